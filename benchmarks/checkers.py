@@ -235,8 +235,9 @@ def realistic_cores() -> None:
         rows[position] = rows[position]._replace(old=chance.choice(past))
         columns = columns_of(rows)
         began = time.process_time()
-        finding = checker.decide(columns, time.monotonic() + 60)
+        finding = checker.by_zones(columns) or checker.searched(columns, checker.limits(time.monotonic() + 60))
         if finding.linearizable is False:  # with few values a changed answer is often right as well
+            finding = checker.proved(columns, finding)
             assert finding.core is not None
             sizes.append(len(finding.core.rows))
             times.append(time.process_time() - began)

@@ -21,12 +21,12 @@ from seatrial.checkers.linear.columns import (
     Row,
     columns_by_key,
 )
-from seatrial.history import Op, OpType
+from seatrial.history import History, Op, OpType
 
 
-def ops(*events: tuple[int, str, str, Any], error: str | None = None) -> list[Op]:
+def ops(*events: tuple[int, str, str, Any], error: str | None = None) -> History:
     """(client, type, f, value) as operations on key x."""
-    return [
+    return History(
         Op(
             index=index,
             time_ns=index,
@@ -38,10 +38,10 @@ def ops(*events: tuple[int, str, str, Any], error: str | None = None) -> list[Op
             error=error if kind == "fail" else None,
         )
         for index, (client, kind, f, value) in enumerate(events)
-    ]
+    )
 
 
-def rows_of(history: list[Op]) -> list[Row]:
+def rows_of(history: History) -> list[Row]:
     return columns_by_key(history)["x"].rows()
 
 

@@ -61,7 +61,7 @@ def worked() -> Story:
 def test_each_input_once_and_nothing_of_what_was_aborted_is_valid() -> None:
     verdict = worked().poll("1:a", "2:a").finish("1:a 2:a . . . 3:c .", "1:a 2:a . . . 3:c .")
     assert verdict.validity is Validity.VALID, verdict
-    assert verdict.stats == {"transactions": 3, "aborted": 1, "outputs": 6}
+    assert verdict.stats == {"transactions": 3, "aborted": 1, "outputs": 6, "anomalies": {}}
 
 
 @pytest.mark.parametrize(

@@ -54,7 +54,7 @@ def test_a_group_that_got_everything_and_went_on_is_valid() -> None:
     story.did("consume", {"0": [[1, 11]]}, client=1)  # again, after a rebalance: allowed
     verdict = story.drain(2, (2, 12)).verdict()
     assert verdict.validity is Validity.VALID
-    assert verdict.stats == {"commits": 1, "records given": 4, "of them again": 1}
+    assert verdict.stats == {"commits": 1, "records given": 4, "of them again": 1, "anomalies": {}}
 
 
 def test_a_record_that_the_group_never_got_is_named() -> None:

@@ -136,17 +136,17 @@ def test_a_log_that_acknowledged_nothing_is_unknown() -> None:
 @pytest.mark.parametrize(
     ("f", "asked", "answer", "reason"),
     [
-        ("append", [1], [0, 1], "op 0: an append needs a number or text as its value, not [1]"),
-        ("append", 1, 7, "op 1: an acknowledged append needs [offset, value], not 7"),
-        ("poll", None, [[0]], "op 1: the response to a read must be a list of [offset, value]"),
-        ("poll", None, [["0", 1]], "op 1: the response to a read must be a list of [offset, value]"),
+        ("append", [1], [0, 1], "op 0: the value of append must be a number or text, not [1]"),
+        ("append", 1, 7, "op 1: the response to append must be [offset, value], not 7"),
+        ("poll", None, [[0]], "op 1: the response to poll must be [[offset, value], …], not [[0]]"),
+        ("poll", None, [["0", 1]], 'op 1: the response to poll must be [[offset, value], …], not [["0", 1]]'),
     ],
 )
 def test_malformed_operations_are_unknown_and_named(f: str, asked: Any, answer: Any, reason: str) -> None:
     recorder = Recorder()
     recorder.both(0, f, asked, answer=answer)
     verdict = recorder.check()
-    assert (verdict.validity, verdict.reason) == (Validity.UNKNOWN, reason)
+    assert (verdict.validity, verdict.reason.partition(" (Expected")[0]) == (Validity.UNKNOWN, reason)
 
 
 def test_a_value_sent_twice_cannot_be_judged() -> None:
@@ -210,4 +210,4 @@ def test_where_a_log_starts_is_a_number() -> None:
     recorder.both(5, "log-start", None, answer="six")
     verdict = recorder.check()
     assert verdict.validity is Validity.UNKNOWN
-    assert 'the value of log-start must be an offset, not "six"' in verdict.reason
+    assert 'the response to log-start must be an offset, not "six"' in verdict.reason

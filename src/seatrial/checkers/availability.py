@@ -18,21 +18,21 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain
+from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
 from seatrial.checkers.access import Access, access_of
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.findings import Findings
+from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
 
 REGISTERS: Final = "registers"
-_LOG_UPDATES: Final = frozenset({"append"})
 # Operations of the built-in workloads that can succeed without a majority, such as a poll that fetches nothing.
 _TAKE_NO_MAJORITY: Final = frozenset(
     {"assign", "consume", "drain", "final-read", "late-commit", "offset-commit", "offset-fetch", "poll", "rejoin"}
     | {"stale-read", "tail"}
 )
-_REGISTER_OPERATIONS: Final = frozenset({"read", "write", "cas", "delete"})
 _NANOSECONDS: Final = 1_000_000_000
 # Clients back off between failed attempts. A pause up to this long counts as trying.
 PAUSE_NS_MAX: Final = 1_000_000_000
@@ -80,20 +80,16 @@ class Availability:
     """
 
     gap_max_s: float | None = None
-
-    @property
-    def name(self) -> str:
-        return "availability"
+    name = "availability"
 
     def check(self, evidence: Evidence) -> Verdict:
-        verdict = partial(Verdict, checker=self.name)
         end_ns = evidence.duration_ns or max((op.time_ns for op in evidence.history), default=0)
         parts = _services(evidence.history, end_ns)
         services = {name: service for (name, access), service in parts.items() if access is None}
         if not any(service.acknowledged for service in services.values()):
             if self.gap_max_s is None and any(op.f == "run-command" for op in evidence.history):
                 return Verdict.skipped(self.name, "the commands of the test template outlasted the faults")
-            return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no operation was acknowledged")
+            return Findings(self.name).verdict({}, doubt="nothing to check: no operation was acknowledged")
         windows = connected_windows(evidence.faults, end_ns)
         gaps = {part: _longest(_all_gaps(service, windows)) for part, service in parts.items()}
         by_service = dict.fromkeys(sorted(services), 0.0)
@@ -130,32 +126,18 @@ class Availability:
                     f"{name}: {what} was acknowledged for {longest.seconds:.2f} s (limit {limit:g} s), but the "
                     f"harness itself was suspended, starved or blocked for {stood_still_s(longest):.2f} s"
                 )
-        if anomalies:
-            return verdict(validity=Validity.INVALID, anomalies=tuple(anomalies.values()), stats=stats)
-        return verdict(validity=Validity.UNKNOWN if doubt else Validity.VALID, reason=doubt, stats=stats)
+        return Findings(self.name, anomalies.values(), by_key=True).verdict(stats, doubt=doubt)
 
 
 def connected_windows(faults: Iterable[FaultEvent], end_ns: int) -> list[tuple[int, int]]:
     """Return the periods in which some majority was up and fully connected, as [start, end) in ns of the run."""
     windows: list[tuple[int, int]] = []
-    start: int | None = 0
-    for fault in sorted((fault for fault in faults if fault.type != "skip"), key=lambda fault: fault.time_ns):
-        if start is not None:
-            windows.append((start, min(fault.time_ns, end_ns)))
-        start = fault.time_ns if fault.majority is not None else None
-    if start is not None:
-        windows.append((start, end_ns))
-    return _joined((start, end) for start, end in windows if start < end)
-
-
-def _joined(windows: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    joined: list[tuple[int, int]] = []
-    for start, end in windows:
-        if joined and joined[-1][1] == start:
-            joined[-1] = (joined[-1][0], end)
-        else:
-            joined.append((start, end))
-    return joined
+    changes = sorted((fault for fault in faults if fault.type != "skip"), key=lambda fault: fault.time_ns)
+    times = [0, *(min(fault.time_ns, end_ns) for fault in changes), end_ns]
+    for (start, end), fault in zip(pairwise(times), (None, *changes), strict=True):
+        if start < end and (fault is None or fault.majority is not None):
+            windows.append((windows.pop()[0] if windows and windows[-1][1] == start else start, end))
+    return windows
 
 
 def _services(history: History, end_ns: int) -> dict[tuple[str, Access | None], _Service]:
@@ -165,7 +147,7 @@ def _services(history: History, end_ns: int) -> dict[tuple[str, Access | None], 
         if op.time_ns > end_ns:
             break
         request = op if op.type is OpType.INVOKE else invoked
-        if request is None or not _needs_majority(request):
+        if request is None or request.f in _TAKE_NO_MAJORITY:
             continue
         name = _service_of(request)
         for access in dict.fromkeys((None, access_of(request))):
@@ -182,14 +164,10 @@ def _services(history: History, end_ns: int) -> dict[tuple[str, Access | None], 
     return dict(services)
 
 
-def _needs_majority(op: Op) -> bool:
-    return op.f not in _TAKE_NO_MAJORITY
-
-
 def _service_of(op: Op) -> str:
-    if op.f in _REGISTER_OPERATIONS:
+    if op.f in REGISTER_OPERATIONS:
         return REGISTERS
-    return (op.key or "log") if op.f in _LOG_UPDATES else (op.key or op.f).partition(".")[0]  # a user's workload
+    return (op.key or "log") if op.f == "append" else (op.key or op.f).partition(".")[0]  # a user's workload
 
 
 def _longest(gaps: Iterable[Gap]) -> Gap | None:

@@ -14,7 +14,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.findings import Findings
 from seatrial.history import StatusSample
 
 STUCK_S: Final = 25.0
@@ -30,10 +31,7 @@ class CatchUp:
     """
 
     rolls_back: bool = False
-
-    @property
-    def name(self) -> str:
-        return "catch-up"
+    name = "catch-up"
 
     def check(self, evidence: Evidence) -> Verdict:
         healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults)])
@@ -54,15 +52,10 @@ class CatchUp:
                 compared += 1
                 if anomaly := _lag(samples, reference, evidence):
                     (stuck if anomaly.name == "replica-stuck" else behind).append(anomaly)
-        stats = {"replicas": compared}
-        if stuck:
-            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=tuple(stuck), stats=stats)
-        if behind:
-            reason = "; ".join(anomaly.message for anomaly in behind)
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason, stats=stats)
         if not compared:
             return Verdict.skipped(self.name, "no leader and follower reported their state after the faults")
-        return Verdict(checker=self.name, validity=Validity.VALID, stats=stats)
+        found = Findings(self.name, stuck, by_key=True)
+        return found.verdict({"replicas": compared}, doubt="; ".join(anomaly.message for anomaly in behind))
 
     def _reference(self, replicas: Sequence[list[StatusSample]], *, has_leaders: bool) -> list[StatusSample] | None:
         """Return the samples of the replica that the others must reach, or None if there is no such replica."""

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.findings import NEVER
 from seatrial.checkers.txn.ops import READ, TRANSACTION, Identity, identity, shown, shown_identity, value_of
 from seatrial.history import History, Json, Op, OpType
 from seatrial.inputs.wording import plural
@@ -21,7 +22,6 @@ from seatrial.inputs.wording import plural
 LOST_WRITE: Final = "lost-write"
 DURABLE_OPERATIONS: Final = frozenset({TRANSACTION, "read", "write", "cas", "delete", "add", "broadcast"})
 _EXAMPLES_MAX: Final = 5
-_NEVER: Final = 1 << 60
 
 
 class _Access(NamedTuple):
@@ -82,7 +82,7 @@ class Durability:
         reads return only older values. A value is older if its write was acknowledged before this write began.
         """
         values = {identity(read.value) for read in final}
-        ends = [one.ended.index if one.ended else _NEVER for one in here.writes if identity(one.value) in values]
+        ends = [one.ended.index if one.ended else NEVER for one in here.writes if identity(one.value) in values]
         if not ends and not values <= {identity(None), identity(self.initial)}:
             return []  # a value that was never written is a different anomaly
         latest = max(ends, default=-1)
@@ -220,7 +220,8 @@ def _missing_elements(due: Sequence[_Access], final: Sequence[_Access]) -> list[
 
 
 def _anomaly(lost: Sequence[tuple[Identity, _Access, _Access]], checked: int) -> Anomaly:
-    rows = sorted(((write.ended or write.begun, key, write, read) for key, write, read in lost), key=_acknowledged)
+    rows = [(write.ended or write.begun, key, write, read) for key, write, read in lost]
+    rows.sort(key=lambda row: row[0].index)
     text, detail = describe_losses([row[0] for row in rows], checked, "write", "missing from the final reads")
     examples = rows[:_EXAMPLES_MAX]
     values: dict[Identity, list[str]] = {}
@@ -242,10 +243,6 @@ def _anomaly(lost: Sequence[tuple[Identity, _Access, _Access]], checked: int) ->
 
 def _subject(key: Identity) -> str:
     return "the store" if key == identity(None) else f"key {key if type(key) is str else shown_identity(key)}"
-
-
-def _acknowledged(row: tuple[Op, Identity, _Access, _Access]) -> int:
-    return row[0].index
 
 
 def _moment(op: Op) -> str:

@@ -9,7 +9,7 @@ from itertools import pairwise, product
 from typing import Final
 
 from seatrial.checkers.base import Evidence, Verdict
-from seatrial.checkers.findings import Findings
+from seatrial.checkers.findings import Findings, successes
 from seatrial.checkers.txn.ops import (
     READ,
     Identity,
@@ -110,14 +110,8 @@ class Comments:
     def check(self, evidence: Evidence) -> Verdict:
         found, history = Findings(self.name), evidence.history
         begun = {identity(op.value): op for op in history if op.f == "write" and op.type is OpType.INVOKE}
-        acknowledged = sorted(
-            (
-                (ended, identity(op.value))
-                for op, ended in history.pairs()
-                if op.f == "write" and ended and _is_ok(ended)
-            ),
-            key=lambda pair: pair[0].index,
-        )
+        writes = ((ended, identity(op.value)) for op, ended in successes(history, "write"))
+        acknowledged = sorted(writes, key=lambda pair: pair[0].index)
         reads = 0
         for read in _responses(history, "read"):
             if type(read.value) not in (list, type(None)):
@@ -136,10 +130,6 @@ class Comments:
         if not reads:
             found.undecided.append("nothing to check: no read succeeded")
         return found.verdict({"reads": reads})
-
-
-def _is_ok(op: Op) -> bool:
-    return op.type is OpType.OK
 
 
 class Sequential:

@@ -11,13 +11,14 @@ taken one element, and a drain with an unknown outcome any number.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.durability import describe_losses
+from seatrial.checkers.findings import LISTED_MAX, NEVER, Findings, located
 from seatrial.checkers.txn.ops import Identity, identity, shown
 from seatrial.history import History, Json, Op, OpType
 
@@ -25,8 +26,6 @@ ENQUEUE: Final = "enqueue"
 DEQUEUE: Final = "dequeue"
 DRAIN: Final = "drain"
 QUEUE_OPERATIONS: Final = frozenset({ENQUEUE, DEQUEUE, DRAIN})
-_SHOWN_MAX: Final = 5  # The most anomalies listed per name and queue.
-_NEVER: Final = 1 << 60
 
 
 @dataclass(slots=True)
@@ -36,7 +35,7 @@ class _Element:
     value: Json
     tried: int = 0
     answers: list[int] = field(default_factory=list)  # completions of its acknowledged enqueues
-    begin: int = _NEVER  # the first enqueue that may have taken effect
+    begin: int = NEVER  # the first enqueue that may have taken effect
     refused: int | None = None  # the completion of an enqueue that definitely failed
     taken: list[tuple[int, int]] = field(default_factory=list)  # begin and end
 
@@ -46,12 +45,12 @@ class _Element:
 
     @property
     def end(self) -> int:
-        """The history index at which an enqueue of this element was first acknowledged, or _NEVER."""
-        return min(self.answers, default=_NEVER)
+        """The history index at which an enqueue of this element was first acknowledged, or NEVER."""
+        return min(self.answers, default=NEVER)
 
     @property
     def out(self) -> tuple[int, int]:
-        return self.taken[0] if self.taken else (_NEVER, _NEVER)
+        return self.taken[0] if self.taken else (NEVER, NEVER)
 
 
 @dataclass(slots=True)
@@ -82,39 +81,28 @@ class Queue:
             queues = _queues(evidence.history)
         except ValueError as error:
             return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=str(error))
-        found: list[Anomaly] = []
-        undecided: list[str] = []
-        counts: Counter[str] = Counter()
+        found = Findings(self.name, by_key=True)
         for queue in queues.values():
             judged = _Judged(queue, evidence.history)
             rules = [judged.unexpected, judged.lost]
             rules += [judged.duplicated, judged.not_empty] if self.once else []
             rules += [judged.out_of_order] if self.ordered else []
-            for rule in rules:
-                for place, anomaly in enumerate(rule()):
-                    counts[anomaly.name] += anomaly.detail.get("lost", 1)
-                    found += [anomaly] if place < _SHOWN_MAX else []
-            undecided += judged.undecided(once=self.once)
+            for anomaly in (one for rule in rules for one in rule()):
+                found.extend([anomaly])
+                found.counts[anomaly.name] += anomaly.detail.get("lost", 1) - 1  # one anomaly covers all lost elements
+            found.undecided += judged.undecided(once=self.once)
         elements = [element for queue in queues.values() for element in queue.elements.values()]
         told_empty = any(queue.drained >= 0 or (self.once and queue.empty) for queue in queues.values())
         if not told_empty and not any(element.taken for element in elements):
-            undecided.append("nothing to check: no element was dequeued")
+            found.undecided.append("nothing to check: no element was dequeued")
         stats: dict[str, Json] = {
-            "anomalies": dict(counts),
             "enqueued": sum(element.acknowledged for element in elements),
             "taken": sum(len(element.taken) for element in elements),
             "recovered": sum(bool(element.taken) and not element.acknowledged for element in elements),
             "duplicated": sum(len(element.taken) > element.tried > 0 for element in elements),
             "unanswered_dequeues": sum(len(queue.unanswered) for queue in queues.values()),
         }
-        validity = Validity.INVALID if found else Validity.UNKNOWN if undecided else Validity.VALID
-        return Verdict(
-            checker=self.name,
-            validity=validity,
-            anomalies=tuple(found),
-            reason="; ".join(undecided[:3]),
-            stats=stats,
-        )
+        return found.verdict(stats)
 
 
 def _queues(history: History) -> dict[str | None, _Contents]:
@@ -161,13 +149,10 @@ class _Judged:
     def __init__(self, queue: _Contents, history: History) -> None:
         self.queue, self.history = queue, history
         self.elements = list(queue.elements.values())
-        # For an element that was enqueued once, the time that it spent in the queue is known.
-        self.single = [element for element in self.elements if element.tried == 1 and len(element.taken) < 2]
-
-    def _anomaly(self, name: str, message: str, ops: Sequence[int]) -> Anomaly:
-        shown_ops = tuple(sorted({op for op in ops if 0 <= op < _NEVER}))
-        time_ns = self.history[shown_ops[-1]].time_ns
-        return Anomaly(name=name, message=message, ops=shown_ops, key=self.queue.key, time_ns=time_ns)
+        # The elements whose time in the queue is known: they were enqueued once, and no unanswered request took them.
+        once = (element for element in self.elements if element.tried == 1 and len(element.taken) < 2)
+        self.known = [element for element in once if element.taken or not (queue.unanswered or queue.cut_off)]
+        self._anomaly = partial(located, history, key=queue.key)
 
     def unexpected(self) -> Iterator[Anomaly]:
         """Yield the elements that were dequeued without having been enqueued before."""
@@ -181,15 +166,12 @@ class _Judged:
                 why, ops = "although its enqueue had definitely failed", [element.refused]
             else:
                 why, ops = "although no client tried to enqueue it", []
-            yield self._anomaly("unexpected", f"{shown(element.value)} was dequeued {why}", [begin, end, *ops])
-
-    def missing(self) -> list[_Element]:
-        """Return the elements that were acknowledged before the last drain and never dequeued."""
-        drained = self.queue.drained
-        return [one for one in self.elements if len(one.taken) < sum(answer < drained for answer in one.answers)]
+            yield self._anomaly("unexpected", f"{shown(element.value)} was dequeued {why}", begin, end, *ops)
 
     def lost(self) -> Iterator[Anomaly]:
-        missing, unanswered = self.missing(), len(self.queue.unanswered)
+        """Yield one anomaly for the elements that were acknowledged before the last drain and never dequeued."""
+        drained, unanswered = self.queue.drained, len(self.queue.unanswered)
+        missing = [one for one in self.elements if len(one.taken) < sum(answer < drained for answer in one.answers)]
         if len(missing) <= unanswered or self.queue.cut_off:
             return
         total = sum(element.acknowledged for element in self.elements)
@@ -197,8 +179,8 @@ class _Judged:
         perhaps = f"; dequeues with an unknown outcome may have taken {unanswered:,} of them" if unanswered else ""
         more = f" and {len(missing) - 1:,} more were" if len(missing) > 1 else " was"
         message = f"{text}: {shown(missing[0].value)}{more} never dequeued{perhaps}"
-        ops = [op for element in missing[:_SHOWN_MAX] for op in (element.begin, element.end)]
-        anomaly = self._anomaly("lost", message, [*ops, self.queue.drained])
+        ops = [op for element in missing[:LISTED_MAX] for op in (element.begin, element.end)]
+        anomaly = self._anomaly("lost", message, *ops, self.queue.drained)
         yield replace(anomaly, time_ns=detail["first_ns"], detail=detail | {"lost": len(missing) - unanswered})
 
     def duplicated(self) -> Iterator[Anomaly]:
@@ -206,26 +188,15 @@ class _Judged:
             if len(element.taken) > element.tried > 0:
                 times = "once" if element.tried == 1 else f"{element.tried} times"
                 message = f"{shown(element.value)} was enqueued {times} but dequeued {len(element.taken)} times"
-                yield self._anomaly("duplicated", message, [end for _, end in element.taken])
-
-    def _definitely_queued(self) -> list[tuple[int, int, _Element]]:
-        """Return the interval in which each element was definitely in the queue."""
-        took_any = self.queue.unanswered or self.queue.cut_off
-        return sorted(
-            (
-                (element.end, element.out[0], element)
-                for element in self.single
-                if element.end < element.out[0] and (element.taken or not took_any)
-            ),
-            key=lambda one: one[:2],
-        )
+                yield self._anomaly("duplicated", message, *(end for _, end in element.taken))
 
     def not_empty(self) -> Iterator[Anomaly]:
         """Yield the "empty" responses during which the queue was never empty."""
         begins: list[int] = []  # starts of the periods in which the queue was never empty
         ends: list[int] = []
         filled: list[list[_Element]] = []  # the elements that cover each period
-        for begin, end, element in self._definitely_queued():
+        queued = ((element.end, element.out[0], element) for element in self.known if element.end < element.out[0])
+        for begin, end, element in sorted(queued, key=lambda one: one[:2]):
             if not ends or begin > ends[-1]:
                 begins.append(begin)
                 ends.append(end)
@@ -238,17 +209,15 @@ class _Judged:
             if place < 0 or ends[place] < told:
                 continue
             there = [one for one in filled[place] if one.end < told and one.out[0] > asked]
-            values = ", then ".join(shown(element.value) for element in there[:_SHOWN_MAX])
+            values = ", then ".join(shown(element.value) for element in there[:LISTED_MAX])
             message = f"a dequeue reported an empty queue, although it held {values} for the whole request"
-            yield self._anomaly("not-empty", message, [asked, told, *(element.end for element in there[:_SHOWN_MAX])])
+            yield self._anomaly("not-empty", message, asked, told, *(element.end for element in there[:LISTED_MAX]))
 
     def out_of_order(self) -> Iterator[Anomaly]:
         """Yield the pairs where the element that was definitely enqueued first was definitely dequeued last."""
-        took_any = self.queue.unanswered or self.queue.cut_off
-        known = [element for element in self.single if element.taken or not took_any]
-        by_end = sorted((element for element in known if element.end < _NEVER), key=lambda element: element.end)
+        by_end = sorted((element for element in self.known if element.end < NEVER), key=lambda element: element.end)
         place, latest = 0, None
-        for element in sorted((one for one in known if one.taken), key=lambda element: element.begin):
+        for element in sorted((one for one in self.known if one.taken), key=lambda element: element.begin):
             while place < len(by_end) and by_end[place].end < element.begin:
                 if latest is None or by_end[place].out[0] > latest.out[0]:
                     latest = by_end[place]
@@ -256,7 +225,7 @@ class _Judged:
             if latest is not None and latest.out[0] > element.out[1]:
                 before = f"{shown(latest.value)} was in the queue before {shown(element.value)} was enqueued"
                 message = f"{before}, but {'was dequeued after it' if latest.taken else 'was never dequeued'}"
-                yield self._anomaly("out-of-order", message, [latest.end, element.begin, element.out[1], latest.out[0]])
+                yield self._anomaly("out-of-order", message, latest.end, element.begin, element.out[1], latest.out[0])
 
     def undecided(self, *, once: bool) -> Iterator[str]:
         queue = self.queue
@@ -273,16 +242,3 @@ class _Judged:
                 f"{shown(twice[0].value)} was enqueued more than once in the queue{where}, so its dequeues cannot "
                 "be attributed"
             )
-
-
-QUEUES: Final[dict[str, tuple[str, Callable[[], Queue]]]] = {
-    "total-queue": ("every enqueued element is dequeued at least once, in any order", Queue),
-    "queue": (
-        "a linearizable unordered queue: each element is dequeued once",
-        lambda: Queue(name="queue", once=True),
-    ),
-    "fifo-queue": (
-        "a linearizable first-in, first-out queue",
-        lambda: Queue(name="fifo-queue", once=True, ordered=True),
-    ),
-}

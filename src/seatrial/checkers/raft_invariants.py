@@ -13,16 +13,12 @@ separately, as etcd does, `atomic=False` checks only that values do not decrease
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
-from typing import Final
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.findings import Findings
 from seatrial.history import FaultEvent, StatusSample
-
-_SHOWN_MAX: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,50 +31,22 @@ class RaftInvariants:
 
     atomic: bool = True
     rolls_back: bool = False
-
-    @property
-    def name(self) -> str:
-        return "raft-invariants"
+    name = "raft-invariants"
 
     def check(self, evidence: Evidence) -> Verdict:
-        verdict = partial(Verdict, checker=self.name)
-        samples = sorted(
-            (sample for sample in evidence.statuses if sample.role is not None), key=lambda sample: sample.time_ns
-        )
-        counts: Counter[str] = Counter()
-        shown = []
-        for anomaly in _all_anomalies(samples, evidence, atomic=self.atomic):
-            if self.rolls_back and anomaly.name.endswith("index-went-back"):
-                continue
-            counts[anomaly.name] += 1
-            if counts[anomaly.name] <= _SHOWN_MAX:
-                shown.append(anomaly)
-        stats = {
-            "samples": len(samples),
-            "groups": len({sample.group for sample in samples}),
-            "terms": len({(sample.group, sample.term) for sample in samples}),
-            "anomalies": dict(counts),
-        }
-        if shown:
-            return verdict(validity=Validity.INVALID, anomalies=tuple(shown), stats=stats)
+        samples = sorted((one for one in evidence.statuses if one.role is not None), key=lambda one: one.time_ns)
         if not samples:
-            return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no node reported its status")
-        numbers = (
-            number for one in samples for number in (one.term, one.commit_index, one.last_applied, one.last_index)
-        )
-        if all(number is None for number in numbers):
+            return Findings(self.name).verdict({}, doubt="nothing to check: no node reported its status")
+        if all(one.term is one.commit_index is one.last_applied is one.last_index is None for one in samples):
             return Verdict.skipped(self.name, "the nodes report no Raft term or index")
-        return verdict(validity=Validity.VALID, stats=stats)
-
-
-def _all_anomalies(samples: Sequence[StatusSample], evidence: Evidence, *, atomic: bool) -> Iterator[Anomaly]:
-    yield from _went_back(evidence.statuses, evidence.faults)
-    if not atomic:
-        return
-    yield from _two_leaders(samples)
-    for sample in samples:
-        yield from _wrong_order_within(sample)
-    yield from _leader_lacks_committed(samples)
+        went_back = _went_back(evidence.statuses, evidence.faults)
+        found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
+        if self.atomic:
+            found.extend(_two_leaders(samples))
+            found.extend(anomaly for sample in samples for anomaly in _wrong_order_within(sample))
+            found.extend(_leader_lacks_committed(samples))
+        groups, terms = {one.group for one in samples}, {(one.group, one.term) for one in samples}
+        return found.verdict({"samples": len(samples), "groups": len(groups), "terms": len(terms)})
 
 
 def _anomaly(name: str, message: str, sample: StatusSample) -> Anomaly:
@@ -213,26 +181,16 @@ def _leader_lacks_committed(samples: Sequence[StatusSample]) -> Iterator[Anomaly
             known = furthest.get(sample.term)
             if known is None or (known.commit_index or 0) < sample.commit_index:
                 furthest[sample.term] = sample
-    # For each term, find the highest commit index seen in it or in an earlier term.
-    for furthest in committed.values():
-        best: StatusSample | None = None
-        for term in sorted(furthest):
-            if best is None or (best.commit_index or 0) < (furthest[term].commit_index or 0):
-                best = furthest[term]
-            furthest[term] = best
     for sample in samples:
         if sample.role != "leader" or sample.term is None or sample.last_index is None:
             continue
-        earlier = max((term for term in committed.get(sample.group, {}) if term < sample.term), default=None)
-        if earlier is None:
-            continue
-        witness = committed[sample.group][earlier]
-        if sample.last_index < (witness.commit_index or 0):
+        earlier = (one for term, one in committed.get(sample.group, {}).items() if term < sample.term)
+        witness = max(earlier, key=lambda one: one.commit_index or 0, default=None)
+        if witness is not None and sample.last_index < (witness.commit_index or 0):
             yield _anomaly(
                 "leader-lacks-committed",
                 f"node {sample.node} led group {sample.group} in term {sample.term} with a log that ends at "
                 f"{sample.last_index}, although node {witness.node} reported index {witness.commit_index} as "
-                "committed in term "
-                f"{witness.term}",
+                f"committed in term {witness.term}",
                 sample,
             )

@@ -28,7 +28,7 @@ from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.checkers.linear.multi_register import MultiRegister
 from seatrial.checkers.linear.string_kv import STRING_OPERATIONS, StringKv
-from seatrial.checkers.queues import QUEUE_OPERATIONS, QUEUES
+from seatrial.checkers.queues import QUEUE_OPERATIONS, Queue
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.sessions import Sessions
@@ -53,6 +53,10 @@ class Model:
     by_key: bool = True  # each key is checked independently
     needs_invocations: bool = True  # False if a history of completions alone can be checked
     uses_real_time: bool = False  # If True, a history of only completions can be INVALID, but never VALID.
+
+
+def _queue(summary: str, checker: Queue) -> Model:
+    return Model(summary, lambda: checker, QUEUE_OPERATIONS, needs_invocations=False, uses_real_time=checker.once)
 
 
 _TRANSACTIONS: Final = frozenset({TRANSACTION})
@@ -86,10 +90,9 @@ MODELS: Final[Mapping[str, Model]] = {
         lambda: Adding("counter", of_counter),
         ADDING_OPERATIONS,
     ),
-    **{
-        name: Model(summary, maker, QUEUE_OPERATIONS, needs_invocations=False, uses_real_time=maker().once)
-        for name, (summary, maker) in QUEUES.items()
-    },
+    "total-queue": _queue("every enqueued element is dequeued at least once, in any order", Queue()),
+    "queue": _queue("a linearizable unordered queue: each element is dequeued once", Queue(name="queue", once=True)),
+    "fifo-queue": _queue("a linearizable first-in, first-out queue", Queue(name="fifo-queue", once=True, ordered=True)),
     "log": Model("Kafka-log anomalies of appends, polls and final reads", PartitionLog, LOG_OPERATIONS),
     "log-sessions": Model(
         "the end offset of a log never decreases and includes every acknowledged append",

@@ -12,50 +12,37 @@ finite run cannot show that it never would.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable
-from dataclasses import dataclass
-from functools import partial
-from typing import Final
+from dataclasses import replace
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.history import Json, StatusSample
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.findings import LISTED_MAX, Findings
+from seatrial.history import StatusSample
 from seatrial.inputs.wording import plural
 
-_SHOWN_MAX: Final = 5
 
-
-@dataclass(frozen=True, slots=True)
 class ReplicaEquality:
     """A checker for equal digests at equal applied indexes, and for equal indexes at the end."""
 
-    @property
-    def name(self) -> str:
-        return "replica-equality"
+    name = "replica-equality"
 
     def check(self, evidence: Evidence) -> Verdict:
-        verdict = partial(Verdict, checker=self.name)
         if not evidence.statuses:
-            return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no node reported its status")
+            return Findings(self.name).verdict({}, doubt="nothing to check: no node reported its status")
         anomalies, compared = _divergences(evidence.statuses)
         behind = _behind_at_the_end(evidence)
-        stats: dict[str, Json] = {"compared": compared, "divergences": len(anomalies), "behind": len(behind)}
-        if anomalies:
-            stats["anomalies"] = dict(Counter(anomaly.name for anomaly in anomalies))
-            return verdict(validity=Validity.INVALID, anomalies=tuple(anomalies[:_SHOWN_MAX]), stats=stats)
-        if behind:
-            reason = "; ".join(anomaly.message for anomaly in behind[:_SHOWN_MAX])
-            return verdict(validity=Validity.UNKNOWN, anomalies=tuple(behind[:_SHOWN_MAX]), reason=reason, stats=stats)
-        if not compared and _held_twice(evidence.statuses):
-            reason = "no two nodes reported a digest at the same applied index"
-            return verdict(validity=Validity.UNKNOWN, reason=reason, stats=stats)
-        not_checked = "" if compared else "no group has two replicas to compare"
-        return verdict(validity=Validity.VALID, stats=stats, not_checked=not_checked)
-
-
-def _held_twice(samples: Iterable[StatusSample]) -> bool:
-    """Return whether the samples include two different nodes for any Raft group."""
-    return len({(sample.group, sample.node) for sample in samples}) > len({sample.group for sample in samples})
+        found = Findings(self.name, anomalies)
+        stats = {"compared": compared, "divergences": len(anomalies), "behind": len(behind)}
+        if behind and not anomalies:
+            listed = tuple(behind[:LISTED_MAX])
+            return replace(found.verdict(stats, doubt="; ".join(one.message for one in listed)), anomalies=listed)
+        if compared:
+            return found.verdict(stats)
+        replicas = {(sample.group, sample.node) for sample in evidence.statuses}
+        if len(replicas) > len({group for group, _ in replicas}):
+            return found.verdict(stats, doubt="no two nodes reported a digest at the same applied index")
+        return replace(found.verdict(stats), not_checked="no group has two replicas to compare")
 
 
 def _divergences(samples: Iterable[StatusSample]) -> tuple[list[Anomaly], int]:
@@ -79,11 +66,7 @@ def _divergences(samples: Iterable[StatusSample]) -> tuple[list[Anomaly], int]:
             if pair not in first or sample.last_applied < first[pair][0]:
                 first[pair] = (sample.last_applied, sample)
         known.setdefault(sample.node, sample.digest)
-    return [_divergence(*pair, index, sample) for pair, (index, sample) in sorted(first.items(), key=_place)], agreed
-
-
-def _place(item: tuple[tuple[str, int, int], tuple[int, StatusSample]]) -> tuple[str, int, int]:
-    return item[0]
+    return [_divergence(*pair, index, sample) for pair, (index, sample) in sorted(first.items())], agreed
 
 
 def _divergence(group: str, one: int, other: int, index: int, sample: StatusSample) -> Anomaly:

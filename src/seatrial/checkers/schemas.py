@@ -6,12 +6,13 @@ would compare as a different offset.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from seatrial.checkers.linear.columns import MalformedHistory
+from seatrial.checkers.notation import whole
 from seatrial.history import History, Op, OpType
 
 _SHOWN_MAX: Final = 80  # characters of a value
@@ -23,26 +24,24 @@ class Shape(NamedTuple):
     kind: Any
     written: str
 
-    def validate(self, op: Op) -> str:
-        """Return what is wrong with the operation's value, or an empty string."""
+    def parse(self, op: Op) -> Any:
+        """Return the operation's value as `kind`. Raises MalformedHistory."""
         try:
-            msgspec.convert(op.value, self.kind)
+            return msgspec.convert(op.value, self.kind)
         except msgspec.ValidationError as error:
-            value = json.dumps(op.value, default=repr)[:_SHOWN_MAX]
             what = "the response to" if op.type is OpType.OK else "the value of"
-            return f"{op.place}: {what} {op.f} must be {self.written}, not {value} ({error})"
-        return ""
+            why = f"must be {self.written}, not {whole(op.value)[:_SHOWN_MAX]} ({error})"
+            raise MalformedHistory(f"{op.place}: {what} {op.f} {why}") from error
 
 
+OFFSET: Final = Shape(int, "an offset")
 RECORDS: Final = Shape(list[tuple[int, Any]], "[[offset, value], …]")
 RECORDS_BY_PARTITION: Final = Shape(dict[Any, list[tuple[int, Any]]], "{partition: [[offset, value], …]}")
 APPENDED: Final = Shape(tuple[int | None, Any], "[offset, value]")
 
 
-def first_misfit(history: History, answers: Mapping[str, Shape]) -> str:
-    """Return a message about the first successful operation with a malformed result, or an empty string.
-
-    `answers` maps each operation name to the expected form of its result.
-    """
-    misfits = (answers[op.f].validate(op) for op in history if op.type is OpType.OK and op.f in answers)
-    return next(filter(None, misfits), "")
+def require_answers(history: History, answers: Mapping[str, Shape]) -> None:
+    """Raise MalformedHistory unless each successful operation has the result that `answers` expects for its name."""
+    for op in history:
+        if op.type is OpType.OK and op.f in answers:
+            answers[op.f].parse(op)

@@ -10,58 +10,35 @@ The values written to a key must be unique. Otherwise the verdict is UNKNOWN.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
-from functools import partial
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.checkers.linear.columns import (
-    CAS,
-    FAIL,
-    INITIAL,
-    NEVER,
-    OK,
-    READ,
-    Columns,
-    Row,
-    columns_by_key,
-)
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.findings import Findings
+from seatrial.checkers.linear.columns import CAS, FAIL, INITIAL, OK, READ, Columns, Row, columns_by_key
 from seatrial.checkers.linear.describe import show
 from seatrial.history import History
 
 
-@dataclass(frozen=True, slots=True)
 class Sessions:
     """A checker of monotonic reads and read-your-writes, per client and key."""
 
-    @property
-    def name(self) -> str:
-        return "sessions"
+    name = "sessions"
 
     def check(self, evidence: Evidence) -> Verdict:
-        verdict = partial(Verdict, checker=self.name)
         undecided: dict[str | None, str] = {}
         by_key = columns_by_key(evidence.history, malformed=undecided)
-        anomalies: list[Anomaly] = []
-        reads = 0
+        found, reads = Findings(self.name, listed_max=10), 0
         for key, columns in by_key.items():
             if key in undecided:
                 continue
             writers = _writers(columns)
             if writers is None:
-                reason = f"a value was written twice to key {key!r}, so its reads cannot be ordered"
-                undecided[key] = reason
+                undecided[key] = f"a value was written twice to key {key!r}, so its reads cannot be ordered"
                 continue
             reads += columns.kind.count(READ)
-            anomalies += _regressions(columns, writers, evidence.history)
-        stats = {"keys": len(by_key), "reads": reads, "anomalies": len(anomalies)}
-        reason = next(iter(undecided.values()), "")
-        if anomalies:
-            return verdict(validity=Validity.INVALID, anomalies=tuple(anomalies[:10]), reason=reason, stats=stats)
-        if reason:
-            return verdict(validity=Validity.UNKNOWN, reason=reason, stats=stats)
-        if not reads:
-            return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no read succeeded", stats=stats)
-        return verdict(validity=Validity.VALID, stats=stats)
+            found.extend(_regressions(columns, writers, evidence.history))
+        found.undecided += [*undecided.values()][:1]
+        stats = {"keys": len(by_key), "reads": reads, "anomalies": found.counts.total()}
+        return found.verdict(stats, doubt="" if reads else "nothing to check: no read succeeded")
 
 
 def _writers(columns: Columns) -> dict[int, Row] | None:
@@ -86,7 +63,7 @@ def _older(value: int, than: int, writers: dict[int, Row]) -> bool:
     if value == INITIAL or (newer.kind == CAS and newer.old == value):
         return True
     older = writers.get(value)
-    return older is not None and older.end != NEVER and older.end < newer.start
+    return older is not None and older.end < newer.start
 
 
 def _regressions(columns: Columns, writers: dict[int, Row], history: History) -> Iterator[Anomaly]:

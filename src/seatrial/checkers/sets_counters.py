@@ -9,26 +9,24 @@ added once, VALID is exact too. For a counter, VALID only means that no read was
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import Final, TypeAlias
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.findings import NEVER, Findings, located
 from seatrial.checkers.txn.ops import Identity, identity, shown, shown_identity
 from seatrial.history import History, Json, OpType
 
 ADD: Final = "add"
 READ: Final = "read"
 ADDING_OPERATIONS: Final = frozenset({ADD, READ})
-_SHOWN_MAX: Final = 5  # The most anomalies listed per name and key.
-_NEVER: Final = 1 << 60
 
 
 @dataclass(frozen=True, slots=True)
 class _Operation:
-    """An addition or a successful read. `end` is _NEVER if the outcome is unknown."""
+    """An addition or a successful read. `end` is NEVER if the outcome is unknown."""
 
     f: str
     begin: int
@@ -63,34 +61,19 @@ class Adding:
 
     def check(self, evidence: Evidence) -> Verdict:
         added = _by_key(evidence.history)
-        found: list[Anomaly] = []
-        undecided = [] if any(here.reads for here in added.values()) else ["nothing to check: no read succeeded"]
-        totals: Counter[str] = Counter()
+        found = Findings(self.name, by_key=True)
+        if not any(here.reads for here in added.values()):
+            found.undecided.append("nothing to check: no read succeeded")
         for key, here in added.items():
             here.initial = self.initial
-            counts: Counter[str] = Counter()
             try:
                 for name, message, shown_by in self.rule(here):
-                    counts[name] += 1
-                    totals[name] += 1
-                    if counts[name] > _SHOWN_MAX:
-                        continue
-                    ops = sorted({op for one in shown_by for op in (one.begin, one.end) if op < _NEVER})
-                    time_ns = evidence.history[ops[-1]].time_ns
-                    found.append(Anomaly(name=name, message=message, ops=tuple(ops), key=key, time_ns=time_ns))
+                    ops = (op for one in shown_by for op in (one.begin, one.end))
+                    found.extend([located(evidence.history, name, message, *ops, key=key)])
             except BadValue as error:
-                undecided.append(str(error))
-        return Verdict(
-            checker=self.name,
-            validity=Validity.INVALID if found else Validity.UNKNOWN if undecided else Validity.VALID,
-            anomalies=tuple(found),
-            reason="; ".join(undecided[:3]),
-            stats={
-                "anomalies": dict(totals),
-                "adds": sum(len(here.adds) for here in added.values()),
-                "reads": sum(len(here.reads) for here in added.values()),
-            },
-        )
+                found.undecided.append(str(error))
+        adds, reads = sum(len(here.adds) for here in added.values()), sum(len(here.reads) for here in added.values())
+        return found.verdict({"adds": adds, "reads": reads})
 
 
 def _by_key(history: History) -> dict[str | None, _Added]:
@@ -100,7 +83,7 @@ def _by_key(history: History) -> dict[str | None, _Added]:
             continue
         here = found.setdefault(begun.key, _Added())
         outcome = None if ended is None else ended.type
-        end = ended.index if ended is not None and outcome is not OpType.INFO else _NEVER
+        end = ended.index if ended is not None and outcome is not OpType.INFO else NEVER
         if begun.f == ADD:
             (here.refused if outcome is OpType.FAIL else here.adds).append(
                 _Operation(ADD, begun.index, end, begun.value)
@@ -163,7 +146,7 @@ def _in_order(
     for elements, reads in sets:
         steps += [[adds[element] for element in elements - had if element in adds], reads]
         had = elements
-    steps.append([one for element, one in adds.items() if element not in had and one.end < _NEVER])
+    steps.append([one for element, one in adds.items() if element not in had and one.end < NEVER])
     for step in steps:
         first = min(step, key=lambda one: one.end, default=None)
         if latest is not None and first is not None and first.end < latest.begin:
@@ -215,7 +198,7 @@ class _Sums:
     def __init__(self, adds: Sequence[_Operation]) -> None:
         self._begins = [one.begin for one in adds]
         self._begun = [0, *accumulate(one.value for one in adds)]
-        ended = sorted((one.end, one.value) for one in adds if one.end < _NEVER)
+        ended = sorted((one.end, one.value) for one in adds if one.end < NEVER)
         self._ends = [end for end, _ in ended]
         self._ended = [0, *accumulate(value for _, value in ended)]
 

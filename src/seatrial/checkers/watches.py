@@ -16,17 +16,17 @@ A change that has not been delivered yet is not an anomaly, because the watch ma
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.findings import Findings
 from seatrial.checkers.notation import whole
-from seatrial.history import History, Json, Op, OpType
+from seatrial.history import Json, Op, OpType
 
 WATCH_OPERATIONS: Final = frozenset({"change", "watch", "compact"})
-SHOWN_MAX: Final = 10  # The most anomalies listed under one name.
 
 Place: TypeAlias = tuple[int, str]  # revision and key
 
@@ -41,51 +41,25 @@ class _Observations:
     watches: list[tuple[Op, int, list[list[tuple[int, str, Json]]]]] = field(default_factory=list)
 
 
-@dataclass(frozen=True, slots=True)
 class Watches:
     """Checks that every change is delivered once, atomically and in order."""
 
-    @property
-    def name(self) -> str:
-        return "watches"
+    name = "watches"
 
     def check(self, evidence: Evidence) -> Verdict:
-        try:
-            known = _known(evidence.history)
-        except ValueError as error:
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=str(error))
+        known = _Observations()
+        for request, ended in evidence.history.pairs():
+            try:
+                _learn(known, request, ended)
+            except (TypeError, ValueError, AttributeError, LookupError) as error:
+                reason = f"{(ended or request).place}: invalid value for {request.f}: {error!r}"
+                return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason)
         told = sum(len(answer) for _, _, answers in known.watches for answer in answers)
-        found: dict[str, list[Anomaly]] = {}
-        order = sorted(known.changes)
+        found, order = Findings(self.name, listed_max=10), sorted(known.changes)
         for watch in known.watches:
-            for anomaly in _wrong(*watch, known, order):
-                found.setdefault(anomaly.name, []).append(anomaly)
-        stats: Mapping[str, Json] = {
-            "watches": len(known.watches),
-            "events": told,
-            "changes": len(order),
-            **{name: len(all_of_it) for name, all_of_it in found.items()},
-            "anomalies": {name: len(all_of_it) for name, all_of_it in found.items()},
-        }
-        verdict = partial(Verdict, checker=self.name, stats=stats)
-        if found:
-            shown = [anomaly for all_of_it in found.values() for anomaly in all_of_it[:SHOWN_MAX]]
-            return verdict(validity=Validity.INVALID, anomalies=tuple(shown))
-        if not told:
-            return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no watch received an event")
-        return verdict(validity=Validity.VALID)
-
-
-def _known(history: History) -> _Observations:
-    """Collect the changes, writes and watch streams of a history. Raises ValueError for a malformed value."""
-    known = _Observations()
-    for request, ended in history.pairs():
-        try:
-            _learn(known, request, ended)
-        except (TypeError, ValueError, AttributeError, LookupError) as error:
-            place = request.place if ended is None else ended.place
-            raise ValueError(f"{place}: invalid value for {request.f}: {error!r}") from error
-    return known
+            found.extend(_wrong(*watch, known, order))
+        stats = {"watches": len(known.watches), "events": told, "changes": len(order), **found.counts}
+        return found.verdict(stats, doubt="" if told else "nothing to check: no watch received an event")
 
 
 def _learn(known: _Observations, request: Op, ended: Op | None) -> None:
@@ -127,7 +101,13 @@ def _wrong(
                 yield anomaly("unordered-event", f"{text}, after revision {last}")
             elif revision == before:
                 yield anomaly("torn-revision", f"{text}, but other events of this revision were in an earlier response")
-            yield from _false(anomaly, text, (revision, key), value, known)
+            agreed, teller = known.changes[revision, key]
+            if agreed != value:
+                yield anomaly("differing-event", f"{text}, but other clients observed {whole(agreed)}", teller)
+            if value is not None and (key, value) not in known.written:
+                yield anomaly("invented-event", f"{text}, which no client wrote")
+            elif (ended := known.written.get((key, value))) and ended.type is OpType.FAIL:
+                yield anomaly("invented-event", f"{text}, although its write had failed", ended)
             met.add((revision, key))
             last = max(last, revision)
         before = last
@@ -138,22 +118,6 @@ def _wrong(
             missed = f"{key} = {whole(value)} at revision {revision}"
             text = f"a watch{where} delivered revisions {start} to {last} without {missed}"
             yield _anomaly(op, key, "missing-event", text, teller)
-
-
-def _false(anomaly: partial[Anomaly], text: str, place: Place, value: Json, known: _Observations) -> Iterator[Anomaly]:
-    """Yield an anomaly if a watch event has a value that no client wrote or that differs from what others saw.
-
-    `place` is the event's (revision, key), and `text` describes the event for messages.
-    """
-    agreed, teller = known.changes[place]
-    if agreed != value:
-        yield anomaly("differing-event", f"{text}, but other clients observed {whole(agreed)}", teller)
-    if value is not None and (place[1], str(value)) not in known.written:
-        yield anomaly("invented-event", f"{text}, which no client wrote")
-    elif value is not None:
-        ended = known.written[place[1], str(value)]
-        if ended is not None and ended.type is OpType.FAIL:
-            yield anomaly("invented-event", f"{text}, although its write had failed", ended)
 
 
 def _anomaly(op: Op, key: str, name: str, message: str, other: Op | None = None) -> Anomaly:

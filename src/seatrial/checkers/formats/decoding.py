@@ -12,7 +12,7 @@ import gzip
 import lzma
 import zipfile
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from io import BufferedReader, BytesIO
 from json import detect_encoding
 from pathlib import Path
@@ -62,23 +62,10 @@ class StoredText:
                 raise UnreadableHistory(f"it unpacks to more than the limit of {allowed >> 20:,} MiB; unpack it first")
             yield block
 
-    def lines(self) -> Iterator[tuple[range, bytes]]:
-        """Yield the text as blocks of whole lines, each with its line numbers."""
-        numbers = range(1, 1)
-        rest: list[bytes] = []
-        for block in self.blocks():
-            if end := block.rfind(b"\n") + 1:
-                numbers = range(numbers.stop, numbers.stop + block.count(b"\n"))
-                yield numbers, b"".join((*rest, memoryview(block)[:end]))
-                rest.clear()
-            rest.append(block[end:])
-        if last := b"".join(rest):
-            yield range(numbers.stop, numbers.stop + 1), last + b"\n"
-
     def excerpt(self, wanted: Sequence[int]) -> Iterator[bytes]:
         """Yield the text with only the `wanted` lines, which are in ascending order. All other lines are empty."""
         done = written = 0
-        for numbers, block in self.lines():
+        for numbers, block in whole_lines(self.blocks()):
             end = bisect_left(wanted, numbers.stop)
             lines = BytesIO(block).readlines() if end > done else []
             parts: list[bytes] = []
@@ -96,21 +83,15 @@ class StoredText:
             self._is_packed = plain is not file
             first = self._read(plain)
             encoding = detect_encoding(first)
-            if encoding in ("utf-8", "utf-8-sig"):
-                first = first.removeprefix(codecs.BOM_UTF8)
-                while first:
-                    yield first
-                    first = self._read(plain)
-                return
-            decoder = codecs.getincrementaldecoder(encoding)()
-            while first:
+            decoder = None if encoding.startswith("utf-8") else codecs.getincrementaldecoder(encoding)()
+            block = first.removeprefix(codecs.BOM_UTF8)
+            while block:
                 try:
-                    yield decoder.decode(first).encode()
+                    yield block if decoder is None else decoder.decode(block).encode()
                 except UnicodeError as error:
-                    raise UnreadableHistory(
-                        f"the file starts as {encoding} but contains invalid data: {error}"
-                    ) from error
-                first = self._read(plain)
+                    why = f"the file starts as {encoding} but contains invalid data: {error}"
+                    raise UnreadableHistory(why) from error
+                block = self._read(plain)
 
     def _read(self, plain: IO[bytes]) -> bytes:
         try:
@@ -122,6 +103,20 @@ class StoredText:
             if isinstance(error, OSError) and error.errno is not None:
                 raise
             raise UnreadableHistory(f"its compressed data is damaged: {error}") from error
+
+
+def whole_lines(blocks: Iterable[bytes]) -> Iterator[tuple[range, bytes]]:
+    """Yield a text as blocks of whole lines, each with its line numbers."""
+    numbers = range(1, 1)
+    rest: list[bytes] = []
+    for block in blocks:
+        if end := block.rfind(b"\n") + 1:
+            numbers = range(numbers.stop, numbers.stop + block.count(b"\n"))
+            yield numbers, b"".join((*rest, memoryview(block)[:end]))
+            rest.clear()
+        rest.append(block[end:])
+    if last := b"".join(rest):
+        yield range(numbers.stop, numbers.stop + 1), last + b"\n"
 
 
 def _decompressed(file: BufferedReader) -> IO[bytes]:

@@ -116,15 +116,12 @@ def _as_json(inside: str) -> Json:
     except (msgspec.DecodeError, RecursionError):
         return None
     names = values[::2]
-    return dict(zip(names, values[1::2], strict=True)) if len(values) % 2 == 0 and _are_text(names) else None
+    is_map = len(values) % 2 == 0 and all(type(name) is str for name in names)
+    return dict(zip(names, values[1::2], strict=True)) if is_map else None
 
 
 def _quoted(keyword: re.Match[str]) -> str:
     return f'"{keyword[1]}"'
-
-
-def _are_text(names: list[Any]) -> bool:
-    return all(type(name) is str for name in names)
 
 
 def _collection(opened: str, values: list[Any]) -> Json:

@@ -12,9 +12,10 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from operator import itemgetter, le, lt
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias, cast, overload
+from typing import Any, Final, NamedTuple, TypeAlias, cast
 
 import msgspec
 
@@ -77,7 +78,7 @@ class PlainOps(Sequence[StoredOp]):
         self._is_numbered = True
         self._last_number = -1
         self._distinct_times = 0
-        self._read_again: tuple[int, list[StoredOp]] = (-1, [])
+        self._block = lru_cache(maxsize=1)(self._read_again)
 
     def operations(self) -> Iterator[tuple[PlainOp, PlainOp | None]]:
         """Read the file and yield (invocation, completion) pairs. The completion is None if there is none.
@@ -116,18 +117,15 @@ class PlainOps(Sequence[StoredOp]):
         with self._path.open("rb") as file:
             progress.file = file
             while True:
+                if len(text) > _SAME_TIME_BYTES_MAX:
+                    raise NotPlain  # the general reader enforces the limit on a line
                 # The read size doubles if a line, or a run of equal timestamps, exceeds a block.
                 more = file.read(max(BLOCK_BYTES, len(text)))
                 text += more
-                lines = text[: text.rfind(b"\n") + 1] if more else text
-                if not lines:
-                    if len(text) > _SAME_TIME_BYTES_MAX:
-                        raise NotPlain  # the general reader enforces the limit on a line
-                    if more:
-                        continue
-                    if is_coarse(self._distinct_times, len(self)):
-                        raise NotPlain
-                    return
+                if not text:
+                    break
+                if not (lines := text[: text.rfind(b"\n") + 1] if more else text):
+                    continue
                 try:
                     ops = decoder.decode_lines(lines)
                 except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -136,8 +134,6 @@ class PlainOps(Sequence[StoredOp]):
                     raise NotPlain
                 length = _before_the_last_time(lines, ops) if more else len(lines)
                 if not length:
-                    if len(text) > _SAME_TIME_BYTES_MAX:
-                        raise NotPlain
                     continue
                 if ops[0].time_ns <= latest:
                     raise NotPlain
@@ -152,6 +148,8 @@ class PlainOps(Sequence[StoredOp]):
                 self.requests += array("q", [-1]) * len(ops)
                 yield ops
                 position, text = position + length, text[length:]
+        if is_coarse(self._distinct_times, len(self)):
+            raise NotPlain
 
     def _note_order(self, ops: list[PlainOp], numbers: list[Any], *, has_ties: bool) -> None:
         """Count the distinct times of a block. Raises NotPlain if its indexes, `numbers`, may contradict the times."""
@@ -165,13 +163,7 @@ class PlainOps(Sequence[StoredOp]):
     def __len__(self) -> int:
         return len(self.requests)
 
-    @overload
-    def __getitem__(self, place: int) -> StoredOp: ...
-    @overload
-    def __getitem__(self, place: slice) -> list[StoredOp]: ...
-    def __getitem__(self, place: int | slice) -> StoredOp | list[StoredOp]:
-        if isinstance(place, slice):
-            return [self[one] for one in range(*place.indices(len(self)))]
+    def __getitem__(self, place: int) -> StoredOp:  # type: ignore[override]
         place = range(len(self))[place]
         number = bisect_right(self._blocks, place, key=lambda block: block.first) - 1
         return self._block(number)[place - self._blocks[number].first]
@@ -180,20 +172,18 @@ class PlainOps(Sequence[StoredOp]):
         for number in range(len(self._blocks)):
             yield from self._block(number)
 
-    def _block(self, number: int) -> list[StoredOp]:
-        if self._read_again[0] != number:
-            block = self._blocks[number]
-            with self._path.open("rb") as file:
-                file.seek(block.position)
-                ops = msgspec.json.Decoder(StoredOp).decode_lines(file.read(block.length))
-            for place, op in enumerate(ops, block.first):
-                op.line = place + 1
-                op.number = op.index if self._is_numbered else place
-            ops = separate_equal_times(ops, ())
-            for place, op in enumerate(ops, block.first):
-                op.index = place
-            self._read_again = number, ops
-        return self._read_again[1]
+    def _read_again(self, number: int) -> list[StoredOp]:
+        block = self._blocks[number]
+        with self._path.open("rb") as file:
+            file.seek(block.position)
+            ops = msgspec.json.Decoder(StoredOp).decode_lines(file.read(block.length))
+        for place, op in enumerate(ops, block.first):
+            op.line = place + 1
+            op.number = op.index if self._is_numbered else place
+        ops = separate_equal_times(ops, ())
+        for place, op in enumerate(ops, block.first):
+            op.index = place
+        return ops
 
 
 def _is_answer(op: PlainOp, asked: PlainOp) -> bool:

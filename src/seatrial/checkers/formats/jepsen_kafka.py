@@ -93,9 +93,7 @@ class _Consumers:
     They show when a consumer's position may change between two polls.
     """
 
-    def __init__(
-        self,
-    ) -> None:
+    def __init__(self) -> None:
         self.subscribed: set[Json] = set()
         self._positioned: dict[Json, set[str | None]] = defaultdict(set)
 

@@ -20,7 +20,7 @@ import msgspec
 import numpy as np
 
 from seatrial.checkers.formats import edn
-from seatrial.checkers.formats.decoding import StoredText
+from seatrial.checkers.formats.decoding import StoredText, whole_lines
 from seatrial.checkers.formats.fast_jsonl import NotPlain
 from seatrial.checkers.formats.ordering import is_coarse
 
@@ -121,7 +121,7 @@ class ListSteps:
 
     def _read(self, text: StoredText) -> None:
         is_edn = is_array = False
-        for numbers, block in text.lines():
+        for numbers, block in whole_lines(text.blocks()):
             if numbers[0] == 1:
                 is_edn, is_array = edn.is_edn(block[:1000].decode(errors="replace")), block.startswith(b"[")
             events, lines = _events(block.replace(b"},\n", b"}\n") if is_array else block, numbers, is_edn=is_edn)

@@ -116,7 +116,7 @@ from seatrial.checkers.linear.columns import (
     ColumnHistory,
     Columns,
     MalformedHistory,
-    columns_as_they_end,
+    columns_of,
 )
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.history import History, Json, Op, OpType
@@ -316,7 +316,7 @@ def _load_plain(path: Path, operations: Collection[str]) -> StoredHistory:
 
 def _columns(pairs: Iterator[tuple[Op, Op | None]]) -> dict[str | None, Columns]:
     try:
-        columns = columns_as_they_end(pairs)
+        columns = columns_of(pairs)
     except MalformedHistory as error:
         raise NotPlain from error
     kinds = {type(value) for one in columns.values() for value in one.values}

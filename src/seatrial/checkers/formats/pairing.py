@@ -251,10 +251,7 @@ class _Several:
         return _is_alike(answer, request) and (not value_counts or _is_same(_echoed(answer), request.value))
 
     def _give_up(self, answer: StoredOp, possible: Sequence[int]) -> None:
-        ops, what = (
-            self.ops,
-            f"{answer.place} is a completion ({answer.type}) of a {answer.f} of client {answer.client}",
-        )
+        ops, what = self.ops, _completion(answer)
         if possible:
             lines = " and ".join(ops[request].place for request in possible[:2])
             why = f"{what}, but it could belong to either of {lines}"
@@ -284,9 +281,9 @@ class _Several:
         first, answer = ops[equals.requests[0]], ops[equals.answers[0]]
         for request in equals.requests:
             ops[request].time_ns = first.time_ns
-        self.pairs.undecided.setdefault(
-            first.key,
-            f"{answer.place} is a completion ({answer.type}) of a {answer.f} of client {answer.client}, which "
-            "had several "
-            "identical ones in flight, so it cannot be matched. Give each concurrent operation its own client",
-        )
+        why = f"{_completion(answer)}, which had several identical ones in flight, so it cannot be matched"
+        self.pairs.undecided.setdefault(first.key, f"{why}. Give each concurrent operation its own client")
+
+
+def _completion(answer: StoredOp) -> str:
+    return f"{answer.place} is a completion ({answer.type}) of a {answer.f} of client {answer.client}"

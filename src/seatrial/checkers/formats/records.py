@@ -17,7 +17,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log
-from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory
+from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory, whole_lines
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
 from seatrial.inputs.wording import plural
@@ -56,14 +56,6 @@ class StoredOp(msgspec.Struct, gc=False):
     def place(self) -> str:
         """The record's location, for messages."""
         return f"line {self.line}"
-
-
-def _decode_lines(lines: bytes) -> list[StoredOp]:
-    """Return the events, or an empty list if the text is not one valid JSON record per line."""
-    try:
-        return msgspec.json.Decoder(StoredOp).decode_lines(lines)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return []
 
 
 @dataclass(slots=True)
@@ -136,42 +128,39 @@ def read_records(path: Path, only_lines: Sequence[int] | None = None) -> StoredR
     """Read a whole file, or only some of its lines. Raises OSError or UnreadableHistory."""
     records = StoredRecords()
     text = StoredText(path)
-    blocks = text.blocks() if only_lines is None else text.excerpt(only_lines)
-    line = 1
-    rest: list[bytes] = []  # the incomplete line that the next block continues
-    for block in blocks:
-        ended, newline, after = block.rpartition(b"\n")
-        if not newline:
-            rest.append(block)
-            continue
-        whole = b"".join((*rest, ended, newline))
-        if whole.isspace():
-            line, rest = line + whole.count(b"\n"), [after]
-            continue
-        ops = _decode_lines(whole)
-        count = whole.count(b"\n")
-        lines = range(line, line + count) if len(ops) == count else _lines_with_text(whole, line)
-        if len(ops) != len(lines) or not all(op.f or is_transaction(op.value) for op in ops):
+    blocks = whole_lines(text.blocks() if only_lines is None else text.excerpt(only_lines))
+    for numbers, block in blocks:
+        if not block.isspace() and not _add_json_lines(block, numbers, records):
             # An array, multi-line objects or damage. Use the slower parser, which reports exact lines.
-            rest = [whole, after, *blocks]
-            break
-        if _may_be_deep(whole):
-            for op, number in zip(ops, lines, strict=True):
-                _require_shallow(msgspec.structs.astuple(op), number)
-        if not records.fields and ops:
-            records.fields = tuple(_FIELDS_OF(whole.split(b"\n", lines[0] - line + 1)[lines[0] - line]))
-            if intervals.has_interval(records.fields):
-                rest = [whole, after, *blocks]
-                break
-        records.add(ops, lines)
-        line, rest = line + count, [after]
-    _scan(b"".join(rest), line, records)
+            _scan(b"".join((block, *(later for _, later in blocks))), numbers.start, records)
     records.drop_repeats()
     if records.ops and (unknown := _unknown_fields(records)):
         records.warnings.append(unknown)
     if text.torn:
         records.warnings.append("the compressed file is truncated; its intact part was checked")
     return records
+
+
+def _add_json_lines(block: bytes, numbers: range, records: StoredRecords) -> bool:
+    """Add the events of some whole lines, and return True, if each line is one event in JSON or is empty."""
+    try:
+        ops = msgspec.json.Decoder(StoredOp).decode_lines(block)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return False
+    lines: Sequence[int] = numbers
+    if len(ops) != len(lines):
+        lines = [number for number, line in enumerate(block.split(b"\n"), numbers.start) if line.strip()]
+    if len(ops) != len(lines) or not all(op.f or is_transaction(op.value) for op in ops):
+        return False
+    if _may_be_deep(block):
+        for op, number in zip(ops, lines, strict=True):
+            _require_shallow(msgspec.structs.astuple(op), number)
+    if not records.fields:
+        records.fields = tuple(_FIELDS_OF(block.lstrip().partition(b"\n")[0]))
+        if intervals.has_interval(records.fields):
+            return False
+    records.add(ops, lines)
+    return True
 
 
 def _may_be_deep(text: bytes) -> bool:
@@ -200,19 +189,9 @@ def _unknown_fields(records: StoredRecords) -> str:
     unknown = [name for name in records.fields if name and name not in StoredOp.__struct_encode_fields__]
     if not unknown or records.has_intervals:
         return ""
-    lacking = [
-        name
-        for name, has in (
-            ("key", any(op.key is not None for op in records.ops)),
-            ("time", any(time is not None for op in records.ops for time in (op.time_ns, op.time, op.timestamp))),
-        )
-        if not has
-    ]
+    has_time = any(time is not None for op in records.ops for time in (op.time_ns, op.time, op.timestamp))
+    lacking = ["key"] * all(op.key is None for op in records.ops) + ["time"] * (not has_time)
     return f"no record has a {' or '.join(lacking)}; ignored fields: {', '.join(unknown)}" if lacking else ""
-
-
-def _lines_with_text(text: bytes, first: int) -> Sequence[int]:
-    return [number for number, line in enumerate(text.split(b"\n"), first) if line.strip()]
 
 
 def _scan(text: bytes, line: int, records: StoredRecords) -> None:

@@ -19,12 +19,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.findings import Findings, successes
 from seatrial.history import Op, OpType
-
-ANOMALIES_MAX: Final = 20
 
 
 class _Transaction(NamedTuple):
@@ -43,7 +42,7 @@ class AtomicCommit:
         transactions = {
             begun.value["number"]: _transaction(begun, over) for begun, over in pairs if begun.f == "transact"
         }
-        answered = [(begun, over) for begun, over in pairs if over is not None and over.type is OpType.OK]
+        answered = [*successes(evidence.history, "read", "final-read", "read-offset", "fence")]
         reads = [over for _, over in answered if over.f == "read"]
         finals = {_partition(over): over for _, over in answered if over.f == "final-read"}
         is_whole = all(set(one.begun.value["writes"]) <= finals.keys() for one in transactions.values())
@@ -55,15 +54,8 @@ class AtomicCommit:
             *(_offset(transactions, there, *pair) for pair in answered if pair[0].f in ("read-offset", "fence")),
             _refusals([over for _, over in pairs if over is not None and over.type is not OpType.OK]),
         )
-        if anomalies := tuple(found):
-            stats = {"anomalies": dict(Counter(anomaly.name for anomaly in anomalies))}
-            return Verdict(
-                checker=self.name, validity=Validity.INVALID, anomalies=anomalies[:ANOMALIES_MAX], stats=stats
-            )
-        if not is_whole:
-            reason = "some partitions have no final read, so a lost transaction cannot be ruled out"
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason)
-        return Verdict(checker=self.name, validity=Validity.VALID)
+        doubt = "" if is_whole else "some partitions have no final read, so a lost transaction cannot be ruled out"
+        return Findings(self.name, found, listed_max=20).verdict({}, doubt=doubt)
 
 
 def _transaction(begun: Op, over: Op | None) -> _Transaction:

@@ -11,19 +11,19 @@ scan.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple, TypeAlias, TypedDict
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.findings import Findings
+from seatrial.checkers.linear.columns import MalformedHistory
 from seatrial.checkers.notation import whole
-from seatrial.checkers.schemas import Shape, first_misfit
+from seatrial.checkers.schemas import Shape
 from seatrial.history import History, Json, OpType
 
 COMPACTED_OPERATIONS: Final = frozenset({"put", "scan", "final-scan"})
-ANOMALIES_MAX: Final = 20  # The most anomalies listed under one name.
 
 
 _Value: TypeAlias = int | float | str | bool | None
@@ -75,47 +75,31 @@ class CompactedLog:
     name = "compacted-log"
 
     def check(self, evidence: Evidence) -> Verdict:
-        partitions = _partitions(evidence.history)
-        if isinstance(partitions, str):
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=partitions)
-        counts: Counter[str] = Counter()
-        shown: list[Anomaly] = []
-        for partition in partitions:
-            for anomaly in _anomalies(partition):
-                counts[anomaly.name] += 1
-                if counts[anomaly.name] <= ANOMALIES_MAX:
-                    shown.append(anomaly)
-        finals = [scan for partition in partitions for scan in _final(partition)]
+        try:
+            partitions = _partitions(evidence.history)
+        except MalformedHistory as error:
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=str(error))
+        found = Findings(self.name, chain.from_iterable(map(_anomalies, partitions)), listed_max=20)
         compacted = sum(map(_compacted, partitions))
         stats: dict[str, Json] = {
             "puts": sum(len(puts) for partition in partitions for puts in partition.puts.values()),
             "scans": sum(len(partition.scans) for partition in partitions),
             "compacted": compacted,
-            "anomalies": dict(counts),
         }
-        if shown:
-            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=tuple(shown), stats=stats)
-        reason = ""
-        if not finals:
-            reason = "no partition has a complete final read"
-        elif not compacted:
-            reason = "nothing was compacted: every acknowledged record is still present"
-        return Verdict(
-            checker=self.name, validity=Validity.UNKNOWN if reason else Validity.VALID, reason=reason, stats=stats
-        )
+        if not any(scan.is_final for partition in partitions for scan in partition.scans):
+            return found.verdict(stats, doubt="no partition has a complete final read")
+        doubt = "" if compacted else "nothing was compacted: every acknowledged record is still present"
+        return found.verdict(stats, doubt=doubt)
 
 
-def _partitions(history: History) -> list[_Partition] | str:
-    """Group the operations by partition, or return a message about the first malformed one."""
-    if misfit := first_misfit(history, {"scan": _SCANNED, "final-scan": _SCANNED}):
-        return misfit
+def _partitions(history: History) -> list[_Partition]:
+    """Group the operations by partition. Raises MalformedHistory."""
     found: dict[str, _Partition] = {}
     for begun, over in history.pairs():
         partition = found.setdefault(begun.key or "", _Partition(begun.key or ""))
         end = len(history) if over is None else over.index
         if begun.f == "put":
-            if misfit := _RECORD.validate(begun):
-                return misfit
+            _RECORD.parse(begun)
             key, value = str(begun.value["key"]), begun.value.get("value")
             if begun.value.get("aborts"):
                 partition.uncommitted.add(value)
@@ -125,21 +109,18 @@ def _partitions(history: History) -> list[_Partition] | str:
                 answer = over.value if over is not None and over.type is OpType.OK else None
                 offset = answer[0] if isinstance(answer, list | tuple) and answer and answer[0] is not None else -1
                 if type(offset) is not int:
-                    return f"{(over or begun).place}: the response to put must be [offset, …], not {answer!r:.80}"
+                    why = f"the response to put must be [offset, …], not {answer!r:.80}"
+                    raise MalformedHistory(f"{(over or begun).place}: {why}")
                 partition.puts.setdefault(key, []).append(_Put(value, offset, begun.index, end))
         elif begun.f in COMPACTED_OPERATIONS and over is not None and over.type is OpType.OK:
-            records = tuple((offset, str(key), value) for offset, key, value in over.value)
+            records = tuple((offset, str(key), value) for offset, key, value in _SCANNED.parse(over))
             partition.scans.append(_Scan(records, begun.index, over.index, over.node, begun.f != "scan"))
     return list(found.values())
 
 
-def _final(partition: _Partition) -> Iterator[_Scan]:
-    return (scan for scan in partition.scans if scan.is_final)
-
-
 def _compacted(partition: _Partition) -> int:
     """Return how many acknowledged records compaction removed, according to the last scan at the end of the run."""
-    finals = list(_final(partition))
+    finals = [scan for scan in partition.scans if scan.is_final]
     if not finals:
         return 0
     there = {offset for offset, _, _ in finals[-1].records}
@@ -147,7 +128,11 @@ def _compacted(partition: _Partition) -> int:
 
 
 def _anomalies(partition: _Partition) -> Iterator[Anomaly]:
-    yield from _order(partition)
+    for scan in partition.scans:
+        for before, after in pairwise(offset for offset, _, _ in scan.records):
+            if after <= before:
+                message = f"a scan of {partition.key} went from offset {before} to {after}"
+                yield Anomaly(name="nonmonotonic-scan", message=message, ops=(scan.over,), key=partition.key)
     yield from _places(partition)
     for scan in partition.scans:
         latest: dict[str, tuple[int, Json]] = {}
@@ -194,14 +179,6 @@ def _last_of_key(
         yield Anomaly(
             name="deleted-key-is-back", message=message, ops=(last.over, scan.over), key=partition.key, node=scan.node
         )
-
-
-def _order(partition: _Partition) -> Iterator[Anomaly]:
-    for scan in partition.scans:
-        for before, after in pairwise(offset for offset, _, _ in scan.records):
-            if after <= before:
-                message = f"a scan of {partition.key} went from offset {before} to {after}"
-                yield Anomaly(name="nonmonotonic-scan", message=message, ops=(scan.over,), key=partition.key)
 
 
 def _places(partition: _Partition) -> Iterator[Anomaly]:

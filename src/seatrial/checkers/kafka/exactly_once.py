@@ -13,19 +13,19 @@ A transaction with an unknown outcome may be present or not, but only as a whole
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypedDict
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.durability import with_loss_summary
-from seatrial.checkers.schemas import APPENDED, RECORDS, RECORDS_BY_PARTITION, Shape, first_misfit
+from seatrial.checkers.findings import Findings, successes
+from seatrial.checkers.linear.columns import MalformedHistory
+from seatrial.checkers.schemas import APPENDED, RECORDS, RECORDS_BY_PARTITION, Shape, require_answers
 from seatrial.history import History, Json, OpType
 from seatrial.inputs.wording import plural
 
 TRANSACTION_OPERATIONS: Final = frozenset({"append", "transform", "poll", "assign", "finish"})
 COPIES: Final = 2  # outputs per input, each in a different partition
-ANOMALIES_MAX: Final = 20  # The most anomalies listed under one name.
 
 
 class _Transform(TypedDict):
@@ -62,9 +62,11 @@ class ExactlyOnce:
 
     def check(self, evidence: Evidence) -> Verdict:
         history = evidence.history
-        if malformed := first_misfit(history, _ANSWERS) or _misfit_transform(history):
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=malformed)
-        transactions = _transactions(history)
+        try:
+            require_answers(history, _ANSWERS)
+            transactions = _transactions(history)
+        except MalformedHistory as error:
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=str(error))
         polled, finished = _outputs(history)
         found = [*_uncommitted(transactions, [*polled, *(finished or ())])]
         if finished is not None:
@@ -74,48 +76,24 @@ class ExactlyOnce:
             "aborted": sum(one.commits is False for one in transactions.values()),
             "outputs": len(finished or ()),
         }
-        anomalies = tuple(_first_of_each(with_loss_summary(found, "lost-effect", history, noun="input")))
-        if anomalies:
-            stats["anomalies"] = dict(Counter(anomaly.name for anomaly in found))
-            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=anomalies, stats=stats)
-        if finished is None:
-            reason = (
-                "the remaining input was not processed and read back at the end, so a lost output cannot be ruled out"
-            )
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason, stats=stats)
-        return Verdict(checker=self.name, validity=Validity.VALID, stats=stats)
-
-
-def _first_of_each(anomalies: Iterable[Anomaly]) -> Iterator[Anomaly]:
-    counts: dict[str, int] = {}
-    for anomaly in anomalies:
-        counts[anomaly.name] = counts.get(anomaly.name, 0) + 1
-        if counts[anomaly.name] <= ANOMALIES_MAX:
-            yield anomaly
-
-
-def _misfit_transform(history: History) -> str:
-    """Return a message about the first `transform` operation with a malformed value, or an empty string.
-
-    Operations that failed or have an unknown outcome are validated too.
-    """
-    for begun, over in history.pairs():
-        if begun.f == "transform":
-            told = begun if over is None or over.value is None else over
-            takes_part = isinstance(told.value, dict) and told.value.get("inputs")
-            if misfit := (_TRANSFORM if takes_part else _TRANSFORM_OF_NOTHING).validate(told):
-                return misfit
-    return ""
+        doubt = "the remaining input was not processed and read back at the end, so a lost output cannot be ruled out"
+        findings = Findings(self.name, with_loss_summary(found, "lost-effect", history, noun="input"), listed_max=20)
+        return findings.verdict(stats, doubt=doubt if finished is None else "")
 
 
 def _transactions(history: History) -> Mapping[str, _Transaction]:
+    """Return the transactions by name. Raises MalformedHistory, also for one that did not succeed."""
     found: dict[str, _Transaction] = {}
     for begun, over in history.pairs():
-        if begun.f != "transform" or over is None or not (over.value or {}).get("inputs"):
+        if begun.f != "transform":
             continue
-        commits = over.value["commits"] if over.type is OpType.OK else False if over.type is OpType.FAIL else None
-        inputs = tuple(map(str, over.value["inputs"]))
-        found[str(over.value["name"])] = _Transaction(inputs, commits, over.index)
+        told = begun if over is None or over.value is None else over
+        inputs = isinstance(told.value, dict) and told.value.get("inputs")
+        (_TRANSFORM if inputs else _TRANSFORM_OF_NOTHING).parse(told)
+        if told is not over or not inputs:
+            continue
+        commits = told.value["commits"] if told.type is OpType.OK else False if told.type is OpType.FAIL else None
+        found[str(told.value["name"])] = _Transaction(tuple(map(str, inputs)), commits, told.index)
     return found
 
 
@@ -126,16 +104,11 @@ def _outputs(history: History) -> tuple[list[_Seen], list[_Seen] | None]:
     """
     polled: list[_Seen] = []
     finished: list[_Seen] | None = None
-    for begun, over in history.pairs():
-        if over is None or over.type is not OpType.OK:
-            continue
+    for begun, over in successes(history, "poll", "finish"):
         if begun.f == "poll":
-            partition = (begun.key or "").rpartition("/")[2]
-            polled += _seen(partition, over.value, over.index)
-        elif begun.f == "finish":
-            finished = []
-            for partition, records in over.value.items():
-                finished += _seen(str(partition), records, over.index)
+            polled += _seen((begun.key or "").rpartition("/")[2], over.value, over.index)
+        else:
+            finished = [one for part, records in over.value.items() for one in _seen(str(part), records, over.index)]
     return polled, finished
 
 
@@ -180,8 +153,8 @@ def _effects(history: History, finished: Iterable[_Seen]) -> Iterator[Anomaly]:
     there: dict[str, list[_Seen]] = {}
     for one in finished:
         there.setdefault(one.value, []).append(one)
-    for begun, over in history.pairs():
-        if begun.f == "append" and over is not None and over.type is OpType.OK and str(over.value[1]) not in there:
+    for begun, over in successes(history, "append"):
+        if str(over.value[1]) not in there:
             message = f"input {over.value[1]} was acknowledged at offset {over.value[0]}, but has no output"
             yield Anomaly(name="lost-effect", message=message, ops=(begun.index, over.index), key=begun.key)
     for value, places in there.items():

@@ -13,19 +13,19 @@ received is therefore lost to the group, whatever the cause. Delivery is at leas
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypedDict
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.durability import with_loss_summary
-from seatrial.checkers.schemas import APPENDED, RECORDS_BY_PARTITION, Shape, first_misfit
-from seatrial.history import History, Json, Op, OpType
+from seatrial.checkers.findings import Findings, successes
+from seatrial.checkers.linear.columns import MalformedHistory
+from seatrial.checkers.schemas import APPENDED, RECORDS_BY_PARTITION, Shape, require_answers
+from seatrial.history import History, Json
 
 GROUP_OPERATIONS: Final = frozenset(
     {"append", "consume", "drain", "offset-commit", "late-commit", "offset-fetch", "rejoin"}
 )
-ANOMALIES_MAX: Final = 20  # The most anomalies listed under one name.
 
 
 class _Drained(TypedDict):
@@ -57,46 +57,29 @@ class GroupOffsets:
 
     def check(self, evidence: Evidence) -> Verdict:
         history = evidence.history
-        if malformed := first_misfit(history, _ANSWERS):
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=malformed)
-        drains = [done for op, done in _done(history) if op.f == "drain"]
+        try:
+            require_answers(history, _ANSWERS)
+        except MalformedHistory as error:
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=str(error))
+        is_drained = any(successes(history, "drain"))
         commits, views = _offsets(history)
         given = _given(history)
-        anomalies = [*_gone_back(commits, views)]
-        if drains:
-            anomalies += with_loss_summary([*_never_given(history, given)], "never-delivered", history)
+        found = Findings(self.name, _gone_back(commits, views), listed_max=20)
+        if is_drained:
+            found.extend(with_loss_summary([*_never_given(history, given)], "never-delivered", history))
         stats: dict[str, Json] = {
             "commits": sum(map(len, commits.values())),
             "records given": sum(len(times) for times in given.values()),
             "of them again": sum(len(times) - 1 for times in given.values()),
         }
-        if anomalies:
-            counts: Counter[str] = Counter()
-            listed = []
-            for anomaly in anomalies:
-                counts[anomaly.name] += 1
-                listed += [anomaly] if counts[anomaly.name] <= ANOMALIES_MAX else []
-            stats["anomalies"] = dict(counts)
-            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=tuple(listed), stats=stats)
-        if not drains:
-            reason = "the group's remaining records were not read at the end, so a lost record cannot be ruled out"
-            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason, stats=stats)
-        return Verdict(checker=self.name, validity=Validity.VALID, stats=stats)
-
-
-def _done(history: History) -> Iterator[tuple[Op, Op]]:
-    """Yield (invocation, completion) for each successful operation."""
-    for begun, over in history.pairs():
-        if over is not None and over.type is OpType.OK:
-            yield begun, over
+        doubt = "the group's remaining records were not read at the end, so a lost record cannot be ruled out"
+        return found.verdict(stats, doubt="" if is_drained else doubt)
 
 
 def _given(history: History) -> Mapping[tuple[str, int], list[tuple[int, Json]]]:
     """Map (partition, offset) to the (operation, value) of each delivery of that record."""
     found: dict[tuple[str, int], list[tuple[int, Json]]] = {}
-    for begun, over in _done(history):
-        if begun.f not in ("consume", "drain"):
-            continue
+    for begun, over in successes(history, "consume", "drain"):
         for partition, records in (over.value["records"] if begun.f == "drain" else over.value).items():
             for offset, value in records:
                 found.setdefault((str(partition), offset), []).append((over.index, value))
@@ -105,9 +88,7 @@ def _given(history: History) -> Mapping[tuple[str, int], list[tuple[int, Json]]]
 
 def _never_given(history: History, given: Mapping[tuple[str, int], Sequence[tuple[int, Json]]]) -> Iterator[Anomaly]:
     offsets = {(partition, str(value)): offset for (partition, offset), times in given.items() for _, value in times}
-    for begun, over in _done(history):
-        if begun.f != "append":
-            continue
+    for begun, over in successes(history, "append"):
         partition = (begun.key or "").rpartition("/")[2]
         offset, value = over.value
         if offset is None or offset < 0:  # the producer received no offset
@@ -129,9 +110,7 @@ def _offsets(history: History) -> tuple[dict[str, list[_Seen]], dict[str, list[_
     """Return two maps by partition: the offsets that clients committed, and the offsets that they read back."""
     commits: dict[str, list[_Seen]] = {}
     views: dict[str, list[_Seen]] = {}
-    for begun, over in _done(history):
-        if begun.f not in ("offset-commit", "late-commit", "offset-fetch", "drain"):
-            continue
+    for begun, over in successes(history, "offset-commit", "late-commit", "offset-fetch", "drain"):
         for partition, offset in (over.value["start"] if begun.f == "drain" else over.value).items():
             into = commits if begun.f in ("offset-commit", "late-commit") else views
             into.setdefault(partition, []).append(_Seen(begun.time_ns, over.time_ns, offset, over.index))

@@ -12,31 +12,25 @@ Invariant: INVALID only for results that no linearizable read could return. Time
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.findings import Findings
 from seatrial.history import History, Op, OpType
 
 TAIL: Final = "tail"
-_SHOWN_MAX: Final = 10
 
 
-@dataclass(slots=True)
-class _HighestOffset:
+class _Highest(NamedTuple):
     """The highest acknowledged offset of a partition so far, and its operation."""
 
     offset: int = -1
     op: Op | None = None
 
-    def learn(self, offset: int, op: Op) -> None:
-        if offset > self.offset:
-            self.offset, self.op = offset, op
 
-
-@dataclass(frozen=True, slots=True)
 class LogSessions:
     """A checker of the log end offsets that readers observe.
 
@@ -44,27 +38,15 @@ class LogSessions:
     the read began.
     """
 
-    @property
-    def name(self) -> str:
-        return "log-sessions"
+    name = "log-sessions"
 
     def check(self, evidence: Evidence) -> Verdict:
-        verdict = partial(Verdict, checker=self.name)
         malformed: dict[str | None, str] = {}
-        tails, found = _judged(evidence.history, malformed)
-        found = [anomaly for anomaly in found if anomaly.key not in malformed]
-        undecided = next(iter(malformed.values()), "")
-        stats = {"tails": tails, "anomalies": len(found)}
-        if found:
-            shown = tuple(found[:_SHOWN_MAX])
-            return verdict(validity=Validity.INVALID, anomalies=shown, reason=undecided, stats=stats)
-        if undecided:
-            return verdict(validity=Validity.UNKNOWN, reason=undecided, stats=stats)
-        if not tails:
-            return verdict(
-                validity=Validity.UNKNOWN, reason="nothing to check: no client read an end offset", stats=stats
-            )
-        return verdict(validity=Validity.VALID, stats=stats)
+        tails, anomalies = _judged(evidence.history, malformed)
+        found = Findings(self.name, (one for one in anomalies if one.key not in malformed), listed_max=10)
+        found.undecided += [*malformed.values()][:1]
+        doubt = "" if tails else "nothing to check: no client read an end offset"
+        return found.verdict({"tails": tails, "anomalies": found.counts.total()}, doubt=doubt)
 
 
 def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, list[Anomaly]]:
@@ -72,11 +54,10 @@ def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, li
 
     Keys that cannot be checked are added to `malformed`, with the reason.
     """
-    everybody: dict[str, _HighestOffset] = {}
-    own: dict[tuple[int, str], _HighestOffset] = {}
-    last: dict[tuple[int, str], tuple[int, Op]] = {}
+    highest: dict[tuple[int | None, str], _Highest] = defaultdict(_Highest)  # by client, or None for all, and key
+    last: dict[tuple[int, str], Op] = {}
     # For each pending read: what had been acknowledged when it began.
-    under_way: dict[int, tuple[Op, _HighestOffset, _HighestOffset]] = {}
+    under_way: dict[int, tuple[Op, _Highest, _Highest]] = {}
     found: list[Anomaly] = []
     tails = 0
     for op, request in history.answered():
@@ -84,35 +65,31 @@ def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, li
         session = (op.client, key)
         if op.type is OpType.INVOKE:
             if op.f == TAIL:
-                all_known, known = everybody.get(key, _HighestOffset()), own.get(session, _HighestOffset())
-                began = (op, _HighestOffset(all_known.offset, all_known.op), _HighestOffset(known.offset, known.op))
-                under_way[op.index] = began
+                under_way[op.index] = op, highest[None, key], highest[session]
         elif op.type is OpType.OK and op.f == "append":
             offset = op.value[0] if isinstance(op.value, list | tuple) and op.value else None
-            if isinstance(offset, int):
-                everybody.setdefault(key, _HighestOffset()).learn(offset, op)
-                own.setdefault(session, _HighestOffset()).learn(offset, op)
+            for who in (None, op.client):
+                if isinstance(offset, int) and offset > highest[who, key].offset:
+                    highest[who, key] = _Highest(offset, op)
         elif op.type is OpType.OK and op.f == TAIL and request is not None:
             began = under_way.pop(request.index)
             if type(op.value) is not int:
                 malformed.setdefault(op.key, f"{op.place}: the response to tail must be an offset, not {op.value!r}")
                 continue
             tails += 1
-            found += _wrong(op, op.value, began, last.get(session))
-            last[session] = (op.value, op)
+            found += _wrong(op, began, last.get(session))
+            last[session] = op
     return tails, found
 
 
-def _wrong(
-    op: Op, end: int, began: tuple[Op, _HighestOffset, _HighestOffset], before: tuple[int, Op] | None
-) -> Iterator[Anomaly]:
-    invoked, everybody, own = began
+def _wrong(op: Op, began: tuple[Op, _Highest, _Highest], before: Op | None) -> Iterator[Anomaly]:
+    (invoked, everybody, own), end = began, op.value
     where = "" if op.node is None else f" from node {op.node}"
     told = f"client {op.client} read the end offset {end} of {op.key}{where}"
     anomaly = partial(Anomaly, key=op.key, node=op.node, time_ns=op.time_ns)
-    if before is not None and before[1].index < invoked.index and end < before[0]:
-        message = f"{told}, after it had read {before[0]}"
-        yield anomaly(name="monotonic-tail", message=message, ops=(before[1].index, invoked.index, op.index))
+    if before is not None and before.index < invoked.index and end < before.value:
+        message = f"{told}, after it had read {before.value}"
+        yield anomaly(name="monotonic-tail", message=message, ops=(before.index, invoked.index, op.index))
     if own.op is not None and own.offset >= end:
         message = f"{told}, after its own append was acknowledged at {own.offset}"
         yield anomaly(name="read-your-writes", message=message, ops=(own.op.index, invoked.index, op.index))

@@ -13,20 +13,20 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.durability import with_loss_summary
+from seatrial.checkers.findings import LISTED_MAX, Findings, located
 from seatrial.checkers.kafka.log_columns import LogColumns, LogHistory
-from seatrial.checkers.kafka.log_order import VersionOrder
-from seatrial.checkers.kafka.log_records import Append, PartitionRecords, Read, Value, partitions
+from seatrial.checkers.kafka.log_records import Append, Offset, PartitionRecords, Read, Value, partitions
 from seatrial.checkers.notation import whole
-from seatrial.history import History, Json, OpType
+from seatrial.history import History, OpType
 from seatrial.inputs.wording import plural
 
-_SHOWN_MAX: Final = 5  # per anomaly name and partition; the rest are only counted
 BATCH_EVENTS: Final = 20_000
 _BATCHES_MAX: Final = 8  # The number of batches is limited, because each one reads the history twice.
 
@@ -40,78 +40,33 @@ class PartitionLog:
     """
 
     asked_only: bool = True
-
-    @property
-    def name(self) -> str:
-        return "partition-log"
+    name = "partition-log"
 
     def check(self, evidence: Evidence) -> Verdict:
-        verdict = partial(Verdict, checker=self.name)
         sound, history = _without_sound_logs(evidence.history)
-        result = _Result()
+        found = Findings(self.name, by_key=True)
+        anomalies, unseen, unread = list[Anomaly](), list[Anomaly](), list[Anomaly]()
+        stats = Counter(partitions=len(sound), appends=0, acknowledged=0, reads=0)
+        for log in sound:
+            stats.update(appends=log.sent, acknowledged=log.acknowledged, reads=log.answered)
         for batch in _batches(history):
-            result.add(batch, history, asked_only=self.asked_only)
-        undecided, anomalies = next(iter(result.malformed), ""), result.anomalies
-        acknowledged = result.acknowledged + sum(log.acknowledged for log in sound)
-        counts = Counter(anomaly.name for anomaly in anomalies)
-        listed: Counter[tuple[str, str | None]] = Counter()
-        shown: list[Anomaly] = []
-        for anomaly in with_loss_summary(anomalies, "lost-write", history, acknowledged):
-            listed[anomaly.name, anomaly.key] += 1
-            if listed[anomaly.name, anomaly.key] <= _SHOWN_MAX:
-                shown.append(anomaly)
-        stats: dict[str, Json] = {
-            "partitions": result.partitions + len(sound),
-            "appends": result.appends + sum(log.sent for log in sound),
-            "acknowledged": acknowledged,
-            "reads": result.reads + sum(log.answered for log in sound),
-            "anomalies": dict(counts),
-        }
-        verdict = partial(verdict, examined=stats["appends"] + stats["reads"])
-        if shown:
-            return verdict(validity=Validity.INVALID, anomalies=tuple(shown), reason=undecided, stats=stats)
-        if undecided:
-            return verdict(validity=Validity.UNKNOWN, reason=undecided, stats=stats)
-        if not acknowledged:
-            return verdict(
-                validity=Validity.UNKNOWN, reason="nothing to check: no append was acknowledged", stats=stats
-            )
-        if result.unseen or result.unread:
-            unchecked = (*result.unseen[:_SHOWN_MAX], *result.unread[:_SHOWN_MAX])
+            by_key, malformed = partitions(batch)
+            found.undecided = found.undecided or [*malformed.values()][:1]
+            for records in by_key.values():
+                partition = _Partition(records, history, asked_only=self.asked_only)
+                stats.update(partitions=1, appends=len(records.appends), reads=len(records.reads))
+                stats["acknowledged"] += sum(append.outcome is OpType.OK for append in records.appends.values())
+                anomalies += partition.anomalies()
+                unseen += partition.unseen()
+                unread += partition.unread_nodes()
+        found.extend(with_loss_summary(anomalies, "lost-write", history, stats["acknowledged"]))
+        verdict = found.verdict(
+            stats, doubt="" if stats["acknowledged"] else "nothing to check: no append was acknowledged"
+        )
+        if verdict.validity is Validity.VALID and (unchecked := (*unseen[:LISTED_MAX], *unread[:LISTED_MAX])):
             reason = "; ".join(anomaly.message for anomaly in unchecked)
-            return verdict(validity=Validity.UNKNOWN, anomalies=unchecked, reason=reason, stats=stats)
-        return verdict(validity=Validity.VALID, stats=stats)
-
-
-@dataclass(slots=True)
-class _Result:
-    """The totals of the partitions checked so far."""
-
-    partitions: int = 0
-    appends: int = 0
-    acknowledged: int = 0
-    reads: int = 0
-    malformed: list[str] = field(default_factory=list)
-    anomalies: list[Anomaly] = field(default_factory=list)
-    unseen: list[Anomaly] = field(default_factory=list)
-    unread: list[Anomaly] = field(default_factory=list)
-
-    def add(self, batch: History, history: History, *, asked_only: bool) -> None:
-        """Check some partitions and add the results to the totals.
-
-        `batch` holds the events of these partitions, and `history` is the whole history.
-        """
-        found, malformed = partitions(batch)
-        self.malformed += malformed.values()
-        for records in found.values():
-            partition = _Partition(records, history, asked_only=asked_only)
-            self.partitions += 1
-            self.appends += len(records.appends)
-            self.acknowledged += partition.acknowledged
-            self.reads += len(records.reads)
-            self.anomalies += partition.anomalies()
-            self.unseen += partition.unseen()
-            self.unread += partition.unread_nodes()
+            verdict = replace(verdict, validity=Validity.UNKNOWN, anomalies=unchecked, reason=reason)
+        return replace(verdict, examined=stats["appends"] + stats["reads"])
 
 
 def _batches(history: History) -> Iterator[History]:
@@ -139,9 +94,7 @@ def _without_sound_logs(history: History) -> tuple[list[LogColumns], History]:
     """
     if not isinstance(history, LogHistory):
         return [], history
-    from seatrial.checkers.kafka.partition_log_numpy import (
-        is_sound,  # Imported late, because importing NumPy takes longer than checking most histories.
-    )
+    from seatrial.checkers.kafka.partition_log_numpy import is_sound  # importing NumPy is slow
 
     sound = {key: log for key, log in history.logs.items() if is_sound(log)}
     others = history.logs.keys() - sound.keys()
@@ -155,9 +108,16 @@ class _Partition:
         self.records, self.history = records, history
         self.asked_only = asked_only
         self.key = records.key
-        self.order = VersionOrder.of(records)
+        # The version order, with the operation that first reported each pair. It may contradict itself.
+        self.by_offset: dict[Offset, dict[Value, int]] = {}
+        self.by_value: dict[Value, dict[Offset, int]] = {}
+        placed = ((one.offset, one.value, one.end) for one in records.appends.values() if one.offset is not None)
+        for offset, value, op in chain(placed, ((*pair, read.end) for read in records.reads for pair in read.pairs)):
+            self.by_offset.setdefault(offset, {}).setdefault(value, op)
+            self.by_value.setdefault(value, {}).setdefault(offset, op)
+        self.rank = {offset: index for index, offset in enumerate(sorted(self.by_offset))}
         self.read_values = {value for read in records.reads for _, value in read.pairs}
-        self.acknowledged = sum(append.outcome is OpType.OK for append in records.appends.values())
+        self._anomaly = partial(located, history, key=records.key)
 
     def anomalies(self) -> Iterator[Anomaly]:
         yield from self._deleted_unasked()
@@ -168,11 +128,6 @@ class _Partition:
         yield from self._order_of_sends()
         yield from self._order_across_clients()
         yield from self._order_of_reads()
-
-    def _anomaly(self, name: str, message: str, *ops: int, node: int | None = None) -> Anomaly:
-        shown = tuple(sorted(set(ops)))
-        time_ns = self.history[shown[-1]].time_ns if shown else None
-        return Anomaly(name=name, message=message, ops=shown, key=self.key, node=node, time_ns=time_ns)
 
     def _is_deleted(self, append: Append) -> bool:
         return append.offset is not None and append.offset < self.records.log_start
@@ -189,25 +144,26 @@ class _Partition:
 
     def _lost_writes(self) -> Iterator[Anomaly]:
         final = [(read, {value for _, value in read.pairs}) for read in self.records.reads if read.complete]
-        bound, witness = self._furthest_read()
+        # The highest offset that any read reached. A value that appears at several offsets counts at the lowest one.
+        reached = ((min(self.by_value[value]), read) for read in self.records.reads for _, value in read.pairs)
+        bound, witness = max(reached, key=lambda one: one[0], default=(-1, None))
         for append in self.records.appends.values():
             if append.outcome is not OpType.OK or self._is_deleted(append):
                 continue
             missing = [read for read, values in final if append.end < read.start and append.value not in values]
             if missing:
                 yield self._missing_on_nodes(append, missing)
-            elif append.value not in self.read_values and witness is not None:
-                index = self.order.last_index(append.value)
-                if index is not None and index <= bound:
-                    yield self._anomaly(
-                        "lost-write",
-                        f"value {whole(append.value)} was acknowledged at offset {append.offset} of {self.key}, "
-                        "but was never read, although consumers read beyond that offset",
-                        append.start,
-                        append.end,
-                        witness.end,
-                        node=witness.node,
-                    )
+            elif (
+                witness
+                and append.offset is not None
+                and append.offset <= bound
+                and append.value not in self.read_values
+            ):
+                message = (
+                    f"value {whole(append.value)} was acknowledged at offset {append.offset} of {self.key}, "
+                    "but was never read, although consumers read beyond that offset"
+                )
+                yield self._anomaly("lost-write", message, append.start, append.end, witness.end, node=witness.node)
 
     def _missing_on_nodes(self, append: Append, missing: list[Read]) -> Anomaly:
         nodes = sorted({read.node for read in missing if read.node is not None})
@@ -223,21 +179,8 @@ class _Partition:
             node=missing[0].node,
         )
 
-    def _furthest_read(self) -> tuple[int, Read | None]:
-        """Return the highest log position that any read reached, and the read that reached it.
-
-        A position is a rank among the known offsets. A value that appears at several offsets counts at the lowest one.
-        """
-        best, witness = -1, None
-        for read in self.records.reads:
-            for _, value in read.pairs:
-                index = self.order.first_index(value)
-                if index is not None and index > best:
-                    best, witness = index, read
-        return best, witness
-
     def _inconsistent_offsets(self) -> Iterator[Anomaly]:
-        for offset, sightings in sorted(self.order.by_offset.items()):
+        for offset, sightings in sorted(self.by_offset.items()):
             if len(sightings) > 1:
                 said = " and ".join(f"{whole(value)} ({self._who(op)})" for value, op in list(sightings.items())[:3])
                 yield self._anomaly(
@@ -248,7 +191,7 @@ class _Partition:
                 )
 
     def _duplicates(self) -> Iterator[Anomaly]:
-        for value, offsets in self.order.by_value.items():
+        for value, offsets in self.by_value.items():
             if len(offsets) > 1:
                 places = sorted(offsets)
                 yield self._anomaly(
@@ -286,11 +229,12 @@ class _Partition:
                     )
 
     def _order_of_sends(self) -> Iterator[Anomaly]:
-        last: dict[int, Append] = {}
-        acknowledged = (a for a in self.records.appends.values() if a.outcome is OpType.OK and a.offset is not None)
-        for append in sorted(acknowledged, key=lambda append: append.start):
-            before = last.get(append.client)
-            if before is not None and self.order.delta(before.offset, append.offset) < 1:
+        last: dict[int, tuple[int, Append]] = {}
+        for append in sorted(self.records.appends.values(), key=lambda append: append.start):
+            if append.offset is None:
+                continue
+            offset, before = last.get(append.client, (-1, append))
+            if append.offset <= offset:
                 yield self._anomaly(
                     "nonmonotonic-send",
                     f"client {append.client} appended {whole(before.value)} and then {whole(append.value)} "
@@ -301,12 +245,15 @@ class _Partition:
                     append.start,
                     append.end,
                 )
-            last[append.client] = append
+            last[append.client] = append.offset, append
 
     def _order_across_clients(self) -> Iterator[Anomaly]:
         """Check that no append completed before one at a lower offset began."""
         latest: Append | None = None
-        for append in self.order.in_offset_order(self.records):
+        placed = (
+            self.records.appends.get(value) for value in sorted(self.by_value, key=lambda it: min(self.by_value[it]))
+        )
+        for append in (one for one in placed if one and one.outcome is not OpType.FAIL):
             if latest is not None and append.end < latest.start and append.client != latest.client:
                 yield self._anomaly(
                     "G0-realtime",
@@ -325,7 +272,7 @@ class _Partition:
             before = position.get(read.client) if read.continues else None
             previous = None if before is None else before[0]
             for number, (offset, _) in enumerate(read.pairs):
-                delta = 1 if previous is None else self.order.delta(previous, offset)
+                delta = 1 if previous is None else self.rank[offset] - self.rank[previous]
                 if delta < 1 or (delta > 1 and self._skips_what_is_kept(previous, offset)):
                     within = "" if number == 0 else "int-"
                     ops = (read.end,) if number or before is None else (before[1].end, read.end)
@@ -338,7 +285,7 @@ class _Partition:
 
     def _skips_what_is_kept(self, previous: int | None, offset: int) -> bool:
         first = max(self.records.log_start, -1 if previous is None else previous + 1)
-        return any(first <= known < offset for known in self.order.rank)
+        return any(first <= known < offset for known in self.rank)
 
     def _misread(self, name: str, read: Read, ops: tuple[int, ...], previous: int | None, offset: int) -> Anomaly:
         what = f"node {read.node}'s final read" if read.final else f"consumer {read.client}"

@@ -29,7 +29,7 @@ from seatrial.checkers.linear.columns import (
     Columns,
     columns_by_key,
 )
-from seatrial.checkers.linear.describe import describe, shown_records, tell
+from seatrial.checkers.linear.describe import Teller, describe, shown_records
 from seatrial.checkers.linear.minimize import Core, evidence_rows, minimise
 from seatrial.checkers.linear.refute import decide
 from seatrial.checkers.linear.schedule import Limits
@@ -74,10 +74,7 @@ class Linearizability:
     configurations_max: int = 2_000_000
     numpy_from: int | None = _NUMPY_FROM  # None disables NumPy
     clock: Callable[[], float] = time.monotonic
-
-    @property
-    def name(self) -> str:
-        return "linearizability"
+    name = "linearizability"
 
     def within(self, seconds: float | None, memory_bytes: int | None) -> Linearizability:
         """Return a copy with these limits. None leaves a limit unchanged."""
@@ -93,32 +90,25 @@ class Linearizability:
         verdict = partial(Verdict, checker=self.name)
         unexpected = {f for f, _ in evidence.history.first_of()} & (REGISTER_OPERATIONS - self.operations)
         if unexpected:
-            return verdict(
-                validity=Validity.UNKNOWN,
-                reason=(
-                    f"the history has {sorted(unexpected)}, which this model does not support: use cas-register or kv"
-                ),
-            )
+            reason = f"the history has {sorted(unexpected)}, which this model does not support: use cas-register or kv"
+            return verdict(validity=Validity.UNKNOWN, reason=reason)
         malformed: dict[str | None, str] = {}
         by_key = columns_by_key(evidence.history, initial=self.initial, operations=self.operations, malformed=malformed)
-        if not malformed and not any(len(columns) for columns in by_key.values()):
-            return verdict(
-                validity=Validity.UNKNOWN,
-                reason=(
-                    f"nothing to check: no operation of this model ({', '.join(sorted(self.operations))}) "
-                    "has a response"
-                ),
-            )
+        examined = sum(map(len, by_key.values()))
+        if not malformed and not examined:
+            names = ", ".join(sorted(self.operations))
+            reason = f"nothing to check: no operation of this model ({names}) has a response"
+            return verdict(validity=Validity.UNKNOWN, reason=reason)
         judged = _Judged(self, evidence.history, by_key)
         judged.findings.update((key, Finding(None, reason=why, method="malformed")) for key, why in malformed.items())
         judged.judge({key: columns for key, columns in by_key.items() if key not in malformed})
         bad = [key for key, finding in judged.findings.items() if finding.linearizable is False]
         undecided = {key: finding for key, finding in judged.findings.items() if finding.linearizable is None}
         crashed = any(finding.crashed for finding in undecided.values())
-        verdict = partial(verdict, examined=sum(map(len, by_key.values())), crashed=crashed)
+        verdict = partial(verdict, examined=examined, crashed=crashed)
         stats: dict[str, Json] = {
             "keys": len(by_key),
-            "operations": sum(map(len, by_key.values())),
+            "operations": examined,
             "keys_searched": sum(finding.method == "search" for finding in judged.findings.values()),
             "keys_invalid": len(bad),
             "keys_undecided": len(undecided),
@@ -130,36 +120,23 @@ class Linearizability:
             return verdict(validity=Validity.INVALID, anomalies=anomalies, reason=reason, stats=stats)
         return verdict(validity=Validity.UNKNOWN if undecided else Validity.VALID, reason=reason, stats=stats)
 
-    def decide(self, columns: Columns, deadline: float) -> Finding:
-        """Check the operations on one key for linearizability.
-
-        The result for a violation includes a core, which is a small set of operations that proves it. The search gives
-        up when `self.clock()` passes `deadline`.
-        """
-        finding = self.by_zones(columns) or self.searched(columns, self.limits(deadline))
-        return finding if finding.linearizable is not False else self.proved(columns, finding)
-
     def by_zones(self, columns: Columns) -> Finding | None:
         """Run the fast check for registers with unique written values (see `unique_values`).
 
         Return None if that check cannot decide, so that a full search is needed.
         """
         try:
-            violation = self._violation(columns)
+            if self.numpy_from is not None and len(columns) >= self.numpy_from:
+                from seatrial.checkers.linear.unique_values_numpy import is_linearizable  # importing NumPy is slow
+
+                if is_linearizable(columns):
+                    return None if MISMATCH in columns.kind else Finding(True)
+            columns.put_in_order()
+            if violation := check_unique(columns):
+                return Finding(False, violation=violation)
         except ReusedValue:
             return None
-        if violation is not None:
-            return Finding(False, violation=violation)
         return None if MISMATCH in columns.kind else Finding(True)
-
-    def _violation(self, columns: Columns) -> Violation | None:
-        if self.numpy_from is not None and len(columns) >= self.numpy_from:
-            from seatrial.checkers.linear.unique_values_numpy import is_linearizable  # importing NumPy is slow
-
-            if is_linearizable(columns):
-                return None
-        columns.put_in_order()
-        return check_unique(columns)
 
     def limits(self, deadline: float) -> Limits:
         return Limits(configurations=self.configurations_max, deadline=deadline, clock=self.clock)
@@ -314,17 +291,17 @@ def _unexplained(columns: Columns, finding: Finding) -> Anomaly:
 
 def _anomaly(columns: Columns, finding: Finding, history: History) -> Anomaly:
     assert finding.core is not None, "a key that is not linearizable must have a core"
-    account = tell(finding.core, columns, history)
-    accused = history[account.accused.end]
+    teller = Teller(finding.core, columns, history)
+    kind, sentence = teller.account()
     return Anomaly(
         name="nonlinearizable",
-        message=account.sentence,
+        message=sentence,
         ops=shown_records(finding.core),
         key=columns.key,
-        node=history[account.accused.start].node if accused.node is None else accused.node,
-        time_ns=accused.time_ns,
+        node=teller.node(teller.accused),
+        time_ns=history[teller.accused.end].time_ns,
         detail={
-            "kind": account.kind,
+            "kind": kind,
             "from": "any state" if finding.core.initial == ANY_STATE else "the initial value",
             "core": describe(finding.core, columns, history),
         },

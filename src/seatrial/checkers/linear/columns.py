@@ -8,7 +8,6 @@ dropped. A compare-and-set that returned "mismatch" observed the register and is
 
 from __future__ import annotations
 
-import json
 from array import array
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -16,7 +15,9 @@ from itertools import chain, starmap
 from operator import lt
 from typing import Final, NamedTuple
 
+from seatrial.checkers.findings import NEVER as NEVER
 from seatrial.checkers.notation import whole
+from seatrial.checkers.txn.ops import identity
 from seatrial.history import History, Json, Op, OpType
 
 # Kinds of operation.
@@ -30,7 +31,6 @@ OK: Final = 0  # it did, between start and end
 FAIL: Final = 1  # it did not, and never will
 INFO: Final = 2  # at any time after its start, or never; its end is NEVER
 
-NEVER: Final = 1 << 60  # the end of an operation that may still take effect
 NO_VALUE: Final = -1
 INITIAL: Final = 0  # the id of the value that a register has before the first write
 
@@ -124,16 +124,10 @@ class _Builder:
         return Columns(self.key, self.values, *(self.rows[place::6] for place in range(6)))
 
     def identify(self, value: Json) -> int:
-        # In JSON, 1 and true differ, 1 and 1.0 do not, and lists and objects are unhashable. Only integers and strings,
-        # the most common values, are their own identity.
-        kind = type(value)
-        if kind is float and value.is_integer():
-            value, kind = int(value), int
-        identity = value if kind is int or kind is str else (json.dumps(value, sort_keys=True),)
-        known = self.ids.get(identity)
-        if known is None:
-            known = self.ids[identity] = len(self.values)
-            self.values.append(value)
+        name = identity(value)
+        known = self.ids.setdefault(name, len(self.values))
+        if known == len(self.values):
+            self.values.append(value if type(name) is tuple else name)
         return known
 
     def add(self, invoked: Op, completed: Op | None) -> None:
@@ -170,7 +164,7 @@ class _Builder:
 
 
 def columns_by_key(
-    ops: Iterable[Op],
+    history: History,
     *,
     initial: Json | Mapping[str | None, Json] = None,
     operations: Collection[str] = REGISTER_OPERATIONS,
@@ -182,54 +176,45 @@ def columns_by_key(
     missing keys. Keys that cannot be checked are added to `malformed` with the reason. Without `malformed`, the first
     one raises MalformedHistory.
     """
-    if isinstance(ops, ColumnHistory) and initial is None:
-        names = {f for f, _ in ops.first_of()}
+    if isinstance(history, ColumnHistory) and initial is None:
+        names = {f for f, _ in history.first_of()}
         if names & REGISTER_OPERATIONS <= {*operations}:
-            return ops.columns
+            return history.columns
+    return columns_of(history.pairs(), initial=initial, operations=operations, malformed=malformed)
+
+
+def columns_of(
+    pairs: Iterable[tuple[Op, Op | None]],
+    *,
+    initial: Json = None,
+    operations: Collection[str] = REGISTER_OPERATIONS,
+    malformed: dict[str | None, str] | None = None,
+) -> dict[str | None, Columns]:
+    """Do the same as `columns_by_key` for (invocation, completion) pairs, which may be in any order."""
     builders: dict[str | None, _Builder] = {}
-    history = ops if isinstance(ops, History) else History(ops)
-    for invoked, completed in history.pairs():
-        if invoked.f not in operations:
+    for invoked, completed in pairs:
+        f = invoked.f
+        if f not in operations:
             continue
         builder = builders.get(invoked.key)
         if builder is None:
             first = initial.get(invoked.key) if isinstance(initial, Mapping) else initial
             builder = builders[invoked.key] = _Builder(invoked.key, first)
+        # The most common cases are inlined, because a call for each would dominate the cost.
+        if completed is not None and completed.type is _OK:
+            if f == "write" and type(value := invoked.value) is int:
+                if (known := builder.ids.setdefault(value, len(builder.values))) == len(builder.values):
+                    builder.values.append(value)
+                builder.add_row([WRITE, NO_VALUE, known, invoked.index, completed.index, OK])
+                continue
+            if f == "read" and type(value := completed.value) is int:
+                known = builder.ids.get(value) or builder.identify(value)
+                builder.add_row([READ, known, NO_VALUE, invoked.index, completed.index, OK])
+                continue
         try:
             builder.add(invoked, completed)
         except MalformedHistory as error:
             if malformed is None:
                 raise
             malformed.setdefault(invoked.key, str(error))
-    return {key: builder.columns() for key, builder in builders.items()}
-
-
-def columns_as_they_end(operations: Iterable[tuple[Op, Op | None]]) -> dict[str | None, Columns]:
-    """Group register operations by key, and store each key's operations as `Columns`.
-
-    `operations` yields (invocation, completion) pairs in any order. Raises MalformedHistory.
-    """
-    builders: dict[str | None, _Builder] = {}
-    for invoked, completed in operations:
-        f = invoked.f
-        if f not in REGISTER_OPERATIONS:
-            continue
-        builder = builders.get(invoked.key)
-        if builder is None:
-            builder = builders[invoked.key] = _Builder(invoked.key, None)
-        # The most common cases are inlined, because a call for each would dominate the cost.
-        if completed is not None and completed.type is _OK:
-            if f == "write" and type(value := invoked.value) is int:
-                known = builder.ids.get(value)
-                if known is None:
-                    known = builder.identify(value)
-                builder.add_row([WRITE, NO_VALUE, known, invoked.index, completed.index, OK])
-                continue
-            if f == "read" and type(value := completed.value) is int:
-                known = builder.ids.get(value)
-                if known is None:
-                    known = builder.identify(value)
-                builder.add_row([READ, known, NO_VALUE, invoked.index, completed.index, OK])
-                continue
-        builder.add(invoked, completed)
     return {key: builder.columns() for key, builder in builders.items()}

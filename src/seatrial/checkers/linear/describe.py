@@ -6,7 +6,6 @@ operations.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.linear.columns import CAS, FAIL, INITIAL, MISMATCH, OK, READ, WRITE, Columns, Row
@@ -16,20 +15,6 @@ from seatrial.checkers.notation import whole
 from seatrial.history import History, Json
 
 _LISTED_MAX: Final = 8
-
-
-@dataclass(frozen=True, slots=True)
-class Account:
-    """The explanation of a linearizability violation: its kind, one sentence, and the offending operation."""
-
-    kind: str
-    sentence: str
-    accused: Row
-
-
-def tell(core: Core, columns: Columns, history: History) -> Account:
-    """Explain a linearizability violation, given the minimal set of operations (`core`) that proves it."""
-    return _Teller(core, columns, history).account()
 
 
 def describe(core: Core, columns: Columns, history: History) -> list[dict[str, Json]]:
@@ -65,7 +50,9 @@ def show(value: Json) -> str:
     return "no value" if value is None else whole(value)
 
 
-class _Teller:
+class Teller:
+    """Explains a violation, given the minimal set of operations (`core`) that proves it."""
+
     def __init__(self, core: Core, columns: Columns, history: History) -> None:
         self.core, self.columns, self.history = core, columns, history
         self.certain = sorted((row for row in core.rows if row.status == OK), key=lambda row: row.end)
@@ -73,32 +60,22 @@ class _Teller:
         self.earlier = [row for row in self.certain[:-1] if row.end < self.accused.start]
         self.makers = [row for row in columns.rows() if row.new == self.accused.old and row.kind in (WRITE, CAS)]
 
-    def account(self) -> Account:
-        accused = self.accused
-        found = None
-        if accused.kind in (READ, CAS):
-            found = (
-                self._never_written()
-                or self._two_swaps()
-                or self._overwritten()
-                or self._came_back()
-                or self._two_at_once()
-            )
-        elif accused.kind == MISMATCH:
-            found = self._wrong_mismatch()
-        kind, sentence = found or ("impossible-order", self._listing())
-        return Account(kind, sentence, accused)
+    def account(self) -> tuple[str, str]:
+        """Return the kind of the violation, and one sentence about the offending operation, `accused`."""
+        observed = (self._never_written, self._two_swaps, self._overwritten, self._came_back, self._two_at_once)
+        patterns = {READ: observed, CAS: observed, MISMATCH: (self._wrong_mismatch,)}.get(self.accused.kind, ())
+        return next(filter(None, (pattern() for pattern in patterns)), None) or ("impossible-order", self._listing())
 
     def _value(self, identity: int) -> str:
         return show(self.columns.values[identity])
 
-    def _node(self, row: Row) -> int | None:
+    def node(self, row: Row) -> int | None:
         node = self.history[row.end].node if row.status == OK else None
         return self.history[row.start].node if node is None else node
 
     def _subject(self, row: Row) -> str:
         """Describe the offending operation as the beginning of a sentence."""
-        node, client = self._node(row), self.history[row.start].client
+        node, client = self.node(row), self.history[row.start].client
         where = f" on key {self.columns.key}" if self.columns.key is not None else ""
         who = f"client {client} received" if node is None else f"node {node} gave client {client}"
         if row.kind == READ:
@@ -140,35 +117,24 @@ class _Teller:
                 )
         return None
 
-    def _stale_since(self) -> Row | None:
-        """Return an acknowledged write that proves the offending operation saw a stale value, or None.
-
-        Such a write overwrote the value for good before the offending operation began.
-        """
+    def _overwritten(self) -> tuple[str, str] | None:
+        """Explain the violation by a write that overwrote the value for good before the offending operation began."""
         makers = [row for row in self.core.rows if row.new == self.accused.old and row.kind in (WRITE, CAS)]
         for row in reversed(self.earlier):
-            if row.kind in (WRITE, CAS) and row.new != self.accused.old:
-                if all(maker.status == OK and maker.end < row.start for maker in makers):
-                    return row
-                if row.kind == CAS and row.old == self.accused.old and len(self.makers) <= 1:
-                    return row
+            is_later = all(maker.status == OK and maker.end < row.start for maker in makers)
+            has_replaced = row.kind == CAS and row.old == self.accused.old and len(self.makers) <= 1
+            if row.kind in (WRITE, CAS) and row.new != self.accused.old and (is_later or has_replaced):
+                return (
+                    "stale-read",
+                    f"{self._subject(self.accused)} although {self._value(row.new)} had been written and acknowledged "
+                    f"before the {self._noun()} began",
+                )
         return None
-
-    def _overwritten(self) -> tuple[str, str] | None:
-        row = self._stale_since()
-        if row is None:
-            return None
-        return (
-            "stale-read",
-            f"{self._subject(self.accused)} although {self._value(row.new)} had been written and acknowledged "
-            f"before the {self._noun()} began",
-        )
 
     def _came_back(self) -> tuple[str, str] | None:
         """Explain the violation as an old value that reappeared after a newer one had been read.
 
-        This applies only if no second write could have restored the old value. Return the anomaly's name and a
-        sentence, or None if the violation has another form.
+        This applies only if no second write could have restored the old value.
         """
         value = self.accused.old
         # If no write in the core produces the value, it was there at the start and cannot return once overwritten.
@@ -182,7 +148,7 @@ class _Teller:
                 value in (other.old, other.new) and other.end < row.start for other in self.certain
             )
             if there_before:
-                other_node = self._node(row)
+                other_node = self.node(row)
                 by = "" if other_node is None else f" from node {other_node}"
                 return (
                     "stale-read",
@@ -192,10 +158,7 @@ class _Teller:
         return None
 
     def _two_at_once(self) -> tuple[str, str] | None:
-        """Explain the violation as two concurrent operations that saw different values without a write in between.
-
-        Return the anomaly's name and a sentence, or None if the violation has another form.
-        """
+        """Explain the violation as two concurrent operations that saw different values with no write in between."""
         if len(self.certain) != 2 or self.earlier or self.core.initial != ANY_STATE:
             return None
         return (
@@ -226,7 +189,7 @@ class _Teller:
         )
 
     def _describe(self, row: Row) -> str:
-        node, client = self._node(row), self.history[row.start].client
+        node, client = self.node(row), self.history[row.start].client
         at = "" if node is None else f" at node {node}"
         if row.kind == READ:
             deed = f"read {self._value(row.old)}"

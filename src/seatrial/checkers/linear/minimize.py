@@ -8,6 +8,7 @@ operation can be weakened further, unless time runs out. In that case it is stil
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -93,14 +94,8 @@ def _earliest_right(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
     A binary search finds the earliest completion up to which the operations are already not linearizable.
     """
     ends = sorted(row.end for row in rows if row.status == OK)
-    low, high = 0, len(ends) - 1
-    while low < high:
-        middle = (low + high) // 2
-        if refuted(cut_right(rows, ends[middle]), initial, limits):
-            high = middle
-        else:
-            low = middle + 1
-    cut = cut_right(rows, ends[high])
+    first = bisect_left(ends, True, hi=len(ends) - 1, key=lambda end: refuted(cut_right(rows, end), initial, limits))
+    cut = cut_right(rows, ends[first])
     return cut if refuted(cut, initial, limits) else rows
 
 
@@ -110,25 +105,21 @@ def _latest_left(rows: list[Row], initial: int, limits: Limits) -> tuple[list[Ro
     The remaining operations must be non-linearizable from every initial state. Return them with ANY_STATE, or return
     `rows` and `initial` unchanged if no such cut is found.
     """
-    starts = sorted({row.start for row in rows})
-    reach = 2
-    while not refuted(cut_left(rows, starts[max(0, len(starts) - reach)]), ANY_STATE, limits):
+
+    def is_too_late(start: int) -> bool:
+        return not refuted(cut_left(rows, start), ANY_STATE, limits)
+
+    starts, reach = sorted({row.start for row in rows}), 2
+    while is_too_late(starts[low := max(0, len(starts) - reach)]):
         if reach >= min(len(starts), _LEFT_WINDOW_MAX) or limits.clock() > limits.deadline:
             return rows, initial
         reach *= 2
-    low, high = max(0, len(starts) - reach), len(starts) - 1
-    while low < high:
-        middle = (low + high + 1) // 2
-        if refuted(cut_left(rows, starts[middle]), ANY_STATE, limits):
-            low = middle
-        else:
-            high = middle - 1
-    return cut_left(rows, starts[low]), ANY_STATE
+    return cut_left(rows, starts[bisect_left(starts, True, low + 1, key=is_too_late) - 1]), ANY_STATE
 
 
 def _doubt_all_possible(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
     """Use delta debugging to treat as many outcomes as possible as unknown, while the violation remains."""
-    certain = _certain(rows)
+    certain = sorted((row for row in rows if row.status == OK), key=lambda row: row.end)
     size = max(1, len(certain) // 2)
     while True:
         position = 0
@@ -144,7 +135,3 @@ def _doubt_all_possible(rows: list[Row], initial: int, limits: Limits) -> list[R
         if size == 1:
             return rows
         size //= 2
-
-
-def _certain(rows: Sequence[Row]) -> list[Row]:
-    return sorted((row for row in rows if row.status == OK), key=lambda row: row.end)

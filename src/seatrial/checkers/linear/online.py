@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from seatrial.checkers.linear.columns import INITIAL, OK, REGISTER_OPERATIONS, MalformedHistory, columns_as_they_end
+from seatrial.checkers.linear.columns import INITIAL, OK, REGISTER_OPERATIONS, MalformedHistory, columns_of
 from seatrial.checkers.linear.describe import show
 from seatrial.checkers.linear.minimize import minimise
 from seatrial.checkers.linear.schedule import Limits
@@ -93,7 +93,7 @@ class RecentRegisters:
     def _judged(self, key: str | None, register: _Register) -> str:
         operations = [*register.over, *((op, None) for op in register.open.values())]
         try:
-            rows = relevant(columns_as_they_end(operations)[key].rows())
+            rows = relevant(columns_of(operations)[key].rows())
         except MalformedHistory:
             return ""  # The check at the end of the run reports the malformed history.
         initial = INITIAL

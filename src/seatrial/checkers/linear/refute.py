@@ -45,10 +45,8 @@ class Decision:
     """
 
     linearizable: bool | None
-    explored: int
     core: tuple[Row, ...] = ()
     core_initial: int = ANY_STATE
-    witness: tuple[Row, ...] = ()
     reason: str = ""
 
 
@@ -61,25 +59,25 @@ def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FI
     kept = sorted(relevant(rows), key=attrgetter("start"))
     explored = 0
     if len(kept) > _SHORT and (pair := _refuted_pair(kept, replace(limits, configurations=stall))):
-        return Decision(linearizable=False, explored=explored, core=tuple(pair))
+        return Decision(linearizable=False, core=tuple(pair))
     while True:
         remaining = limits.configurations - explored
         result = search(kept, initial, replace(limits, configurations=remaining, stall=stall))
         explored += result.explored
         if result.linearizable:
-            return Decision(linearizable=True, explored=explored, witness=result.witness)
+            return Decision(linearizable=True)
         if result.linearizable is False:
             core, core_initial = _exhausted(kept, initial, result.blocked, limits)
-            return Decision(linearizable=False, explored=explored, core=core, core_initial=core_initial)
+            return Decision(linearizable=False, core=core, core_initial=core_initial)
         if result.blocked is not None:
             local = refuted_near(kept, result.blocked.end, replace(limits, configurations=stall))
             if local is not None:
-                return Decision(linearizable=False, explored=explored, core=tuple(local))
+                return Decision(linearizable=False, core=tuple(local))
         if explored >= limits.configurations:
             reason = f"more than {limits.configurations:,} configurations"
-            return Decision(linearizable=None, explored=explored, reason=reason)
+            return Decision(linearizable=None, reason=reason)
         if limits.clock() > limits.deadline:
-            return Decision(linearizable=None, explored=explored, reason="out of time")
+            return Decision(linearizable=None, reason="out of time")
         stall *= 8
 
 

@@ -83,38 +83,6 @@ def search(rows: Iterable[Row], initial: int, limits: Limits) -> SearchResult:
 
 
 class _Search:
-    __slots__ = (
-        "best_returned",
-        "bit",
-        "borrows",
-        "certain",
-        "changes",
-        "enables",
-        "entering",
-        "explored",
-        "full",
-        "has_mismatches",
-        "kind",
-        "limits",
-        "makes",
-        "mask",
-        "needed",
-        "new",
-        "occupant",
-        "old",
-        "previous",
-        "progress_at",
-        "returned",
-        "seen",
-        "sources",
-        "stack",
-        "state",
-        "trail",
-        "unknown",
-        "used",
-        "writers",
-    )
-
     def __init__(self, rows: Iterable[Row], initial: int, limits: Limits) -> None:
         relevant = list(rows)
         self.certain = sorted([row for row in relevant if row.status == OK], key=attrgetter("end"))

@@ -40,14 +40,13 @@ class Violation(NamedTuple):
     """
 
     kind: str
-    values: tuple[int, ...]
     starts: tuple[int, ...] = ()
     ends: tuple[int, ...] = ()
 
 
-# The span that a block must (forward) or can (backward) occupy: its first end, its last start and the first value of
-# its chain. These are plain tuples, because there is one per value and building them is most of the work.
-Zone: TypeAlias = tuple[int, int, int]
+# The span that a block must (forward) or can (backward) occupy: its first end and its last start.
+# These are plain tuples, because there is one per value and building them is most of the work.
+Zone: TypeAlias = tuple[int, int]
 
 
 @dataclass(slots=True)
@@ -109,14 +108,10 @@ def _blocks(columns: Columns) -> _Blocks | Violation:
                     if successor[old] == NONE:
                         successor[old] = new
                     elif clash is None:
-                        clash = _two_cas(old, write_start[successor[old]], start)
+                        clash = Violation("two-cas-from-one-value", (write_start[successor[old]], start))
     # Report two compare-and-sets from one value only after the loop, because a second write of that value would explain
     # them.
     return clash or _Blocks(write_start, write_end, read_end, read_start, source, successor, chained)
-
-
-def _two_cas(value: int, start: int, other_start: int) -> Violation:
-    return Violation("two-cas-from-one-value", (value,), (start, other_start))
 
 
 def _settle_observed(blocks: _Blocks) -> Violation | None:
@@ -139,7 +134,7 @@ def _settle_observed(blocks: _Blocks) -> Violation | None:
         if successor[origin] == value:
             continue
         if successor[origin] != NONE:
-            return _two_cas(origin, write_start[successor[origin]], write_start[value])
+            return Violation("two-cas-from-one-value", (write_start[successor[origin]], write_start[value]))
         successor[origin] = value
         if write_start[origin] == UNWRITTEN:
             return _phantom(blocks, origin)
@@ -150,8 +145,8 @@ def _settle_observed(blocks: _Blocks) -> Violation | None:
 
 def _phantom(blocks: _Blocks, value: int) -> Violation:
     if blocks.read_start[value] != BEFORE_ALL:
-        return Violation("phantom-value", (value,), (blocks.read_start[value],))
-    return Violation("phantom-value", (value,), (blocks.write_start[blocks.successor[value]],))
+        return Violation("phantom-value", (blocks.read_start[value],))
+    return Violation("phantom-value", (blocks.write_start[blocks.successor[value]],))
 
 
 def _zones(blocks: _Blocks) -> list[Zone] | Violation:
@@ -164,7 +159,7 @@ def _zones(blocks: _Blocks) -> list[Zone] | Violation:
         if last_start == UNWRITTEN or origin != NONE:
             continue
         if end < last_start:
-            return Violation("order-inside-chain", (root,), (last_start,), (end,))
+            return Violation("order-inside-chain", (last_start,), (end,))
         if end < first_end:
             first_end = end
         elif first_end == NEVER and successor[root] == NONE:
@@ -172,7 +167,7 @@ def _zones(blocks: _Blocks) -> list[Zone] | Violation:
         if read_start[root] > last_start:
             last_start = read_start[root]
         if successor[root] == NONE:
-            zones.append((first_end, last_start, root))
+            zones.append((first_end, last_start))
             continue
         chain = _chain_zone(blocks, root, first_end, last_start)
         if isinstance(chain, Violation):
@@ -197,20 +192,20 @@ def _chain_zone(blocks: _Blocks, root: int, first_end: int, last_start: int) -> 
         length += 1
         end = write_end[value]
         if end < last_start:
-            return Violation("order-inside-chain", (root, value), (last_start,), (end,))
+            return Violation("order-inside-chain", (last_start,), (end,))
         if end < first_end:
             first_end = end
         if write_start[value] > last_start:
             last_start = write_start[value]
         end = read_end[value]
         if end < last_start:
-            return Violation("order-inside-chain", (root, value), (last_start,), (end,))
+            return Violation("order-inside-chain", (last_start,), (end,))
         if end < first_end:
             first_end = end
         if read_start[value] > last_start:
             last_start = read_start[value]
         value = successor[value]
-    return (first_end, last_start, root), length
+    return (first_end, last_start), length
 
 
 def _rootless(blocks: _Blocks, linked: int) -> Violation | None:
@@ -233,24 +228,19 @@ def _rootless(blocks: _Blocks, linked: int) -> Violation | None:
     cycle = [value]
     while blocks.source[cycle[-1]] != value:
         cycle.append(blocks.source[cycle[-1]])
-    return Violation("cas-cycle", tuple(cycle), tuple(blocks.write_start[value] for value in cycle))
+    return Violation("cas-cycle", tuple(blocks.write_start[value] for value in cycle))
 
 
 def _conflict(zones: list[Zone]) -> Violation | None:
     forward = sorted([zone for zone in zones if zone[0] < zone[1]])
-    if not forward:
-        return None
     for earlier, zone in pairwise(forward):
         if zone[0] < earlier[1]:
-            return _clash("overlapping-values", earlier, zone)
+            return Violation("overlapping-values", (earlier[1], zone[1]), (earlier[0], zone[0]))
     first_ends = [zone[0] for zone in forward]
-    for first_end, last_start, value in zones:
+    for first_end, last_start in zones:
         if first_end >= last_start:
             position = bisect_left(first_ends, last_start) - 1
             if position >= 0 and first_end < forward[position][1]:
-                return _clash("value-inside-another", forward[position], (first_end, last_start, value))
+                outer = forward[position]
+                return Violation("value-inside-another", (outer[1], last_start), (outer[0], first_end))
     return None
-
-
-def _clash(kind: str, one: Zone, other: Zone) -> Violation:
-    return Violation(kind, (one[2], other[2]), (one[1], other[1]), (one[0], other[0]))

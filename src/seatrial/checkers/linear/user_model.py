@@ -11,7 +11,8 @@ from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
+from seatrial.checkers.base import Anomaly, Checker, Evidence, Verdict
+from seatrial.checkers.findings import Findings
 from seatrial.checkers.notation import shown
 from seatrial.history import Json, OpType
 
@@ -90,25 +91,22 @@ class Model:
                 )
             )
         deadline = time.monotonic() + SECONDS_MAX
-        anomalies, undecided = [], []
+        found = Findings(self.name, by_key=True)
         for key, operations in by_key.items():
             shown_by = self.refute(operations)
             blocked = shown_by[-1] if shown_by else _Search(self, operations, deadline).run(self.initial)
             if isinstance(blocked, str):
-                undecided.append(f"key {key}: {blocked}")
+                found.undecided.append(f"key {key}: {blocked}")
             elif blocked is not None:
                 given = "" if blocked.value is None else shown(blocked.value)
                 message = (
                     f"no order of the operations explains why {blocked.f}({given}) returned {shown(blocked.answer)}"
                 )
                 ops = tuple(sorted(op for one in shown_by or [blocked] for op in one.ops))
-                anomalies.append(Anomaly(name="nonlinearizable", message=message, key=key, ops=ops))
+                found.extend([Anomaly(name="nonlinearizable", message=message, key=key, ops=ops)])
         if not any(operation.answer is not ... for operations in by_key.values() for operation in operations):
-            undecided.append("nothing to check: no operation succeeded")
-        validity = Validity.INVALID if anomalies else Validity.UNKNOWN if undecided else Validity.VALID
-        return Verdict(
-            checker=self.name, validity=validity, anomalies=tuple(anomalies), reason="; ".join(undecided[:3])
-        )
+            found.undecided.append("nothing to check: no operation succeeded")
+        return found.verdict({})
 
 
 class _Search:

@@ -20,7 +20,7 @@ Invariant: if `refuted` returns True for the simplified operations, the original
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from seatrial.checkers.linear.columns import CAS, INFO, MISMATCH, NEVER, OK, READ, WRITE, Row
@@ -58,13 +58,16 @@ def doubt(rows: Iterable[Row], starts: Collection[int]) -> list[Row]:
     Reads and failed compare-and-sets are dropped, and writes get an unknown outcome. Writes of unknown outcome that
     nothing observes are then dropped too.
     """
+    return _doubted(rows, lambda row: row.start in starts)
+
+
+def _doubted(rows: Iterable[Row], is_doubted: Callable[[Row], bool]) -> list[Row]:
     kept = []
     for row in rows:
-        if row.start in starts and row.status == OK:
-            if row.kind in (READ, MISMATCH):
-                continue
-            row = row._replace(end=NEVER, status=INFO)
-        kept.append(row)
+        if row.status != OK or not is_doubted(row):
+            kept.append(row)
+        elif row.kind not in (READ, MISMATCH):
+            kept.append(row._replace(end=NEVER, status=INFO))
     return drop_unneeded(kept)
 
 
@@ -79,16 +82,7 @@ def cut_right(rows: Iterable[Row], right: int) -> list[Row]:
     Operations that were invoked later are dropped. Among those still in flight, reads are dropped and writes get an
     unknown outcome.
     """
-    kept = []
-    for row in rows:
-        if row.start > right:
-            continue
-        if row.end > right and row.status == OK:
-            if row.kind in (READ, MISMATCH):
-                continue
-            row = row._replace(end=NEVER, status=INFO)
-        kept.append(row)
-    return drop_unneeded(kept)
+    return _doubted((row for row in rows if row.start <= right), lambda row: row.end > right)
 
 
 def cut_left(rows: Iterable[Row], left: int) -> list[Row]:
@@ -97,16 +91,7 @@ def cut_left(rows: Iterable[Row], left: int) -> list[Row]:
     Among those in flight at `left`, reads are dropped and writes get an unknown outcome. The register's value at the
     cut is unknown, so the result proves a violation only if it is checked from ANY_STATE.
     """
-    kept = []
-    for row in rows:
-        if row.end < left:
-            continue
-        if row.start < left:
-            if row.kind in (READ, MISMATCH):
-                continue
-            row = row._replace(end=NEVER, status=INFO)
-        kept.append(row)
-    return drop_unneeded(kept)
+    return _doubted((row for row in rows if row.end >= left), lambda row: row.start < left)
 
 
 def refuted(rows: Sequence[Row], initial: int, limits: Limits) -> bool:

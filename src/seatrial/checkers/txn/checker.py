@@ -11,13 +11,14 @@ an unknown outcome counts as committed once one of its writes is read, at the le
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.budget import OutOfBudget, paused_gc
+from seatrial.checkers.findings import LISTED_MAX
 from seatrial.checkers.txn import levels
 from seatrial.checkers.txn.cycles import cycles
 from seatrial.checkers.txn.graph import KIND_NAMES, PROCESS, REALTIME, Dependencies, Edge
@@ -36,30 +37,11 @@ from seatrial.checkers.txn.ops import (
     written,
 )
 from seatrial.checkers.txn.version_orders import CASES_MAX, Refutation, VersionOrders, explain_order
-from seatrial.checkers.txn.writes import Footprint
+from seatrial.checkers.txn.writes import TransactionObjects
 from seatrial.history import History, Json
 
-_SHOWN_MAX: Final = 5  # anomalies of one name; the rest are only counted
+Objects: TypeAlias = TransactionObjects[Any]
 _READABLE_MAX: Final = 8  # A cycle with more transactions than this is listed only if there is nothing shorter to show.
-
-
-class Objects(Protocol):
-    """The interface of a data type's analysis (lists or registers), which infers dependencies between transactions."""
-
-    undecided: list[str]
-    reads: int
-
-    def connect(self, graph: Dependencies, *, has_real_time: bool) -> None: ...
-
-    def why(self, edge: Edge, source: str, target: str) -> str: ...
-
-    def witnesses(self, edge: Edge) -> Collection[int]: ...
-
-    def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None: ...
-
-    def to_search(self, suspects: Collection[int]) -> tuple[Collection[str], Collection[int]]: ...
-
-    def footprint(self, number: int) -> Footprint | None: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,7 +118,7 @@ class _Found:
         )
 
     def _is_listed(self, name: str, count: int) -> bool:
-        return count <= _SHOWN_MAX and forbids(self._consistency, name)
+        return count <= LISTED_MAX and forbids(self._consistency, name)
 
     def analyze(self, possible: Sequence[Transaction], objects: Objects, *, has_real_time: bool) -> None:
         self._transactions = len(possible)

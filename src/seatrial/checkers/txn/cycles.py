@@ -25,6 +25,7 @@ from seatrial.checkers.txn.graph import (
     Edge,
     anti_count,
     has_adjacent,
+    moves_along,
 )
 
 TRIED_MAX: Final = 24  # In each component, a short cycle is searched from at most this many edges.
@@ -73,12 +74,13 @@ def _some(
     Cycles that contain an edge of a kind in `through` are preferred. With `apart`, a cycle must not have two
     anti-dependencies in a row.
     """
-    for place, knot in enumerate(graph.components(nodes, kinds, apart=apart)):
+    moves = moves_along(kinds, apart=apart)
+    for place, knot in enumerate(graph.components(nodes, moves)):
         tried = TRIED_MAX if place < SHORTENED_MAX else 1
-        inside = {state // 2 for state in knot} if apart else set(knot)
-        edges = [*islice(graph.edges(knot, through, apart=apart), tried)]
-        edges = edges or [*islice(graph.edges(knot, kinds, apart=apart), tried)]
-        found = [cycle for edge in edges if (cycle := graph.cycle(edge, inside, kinds, apart=apart))]
+        inside = {state // 2 for state in knot}
+        edges = [*islice(graph.edges(knot, moves, through), tried)]
+        edges = edges or [*islice(graph.edges(knot, moves, kinds), tried)]
+        found = [cycle for edge in edges if (cycle := graph.cycle(edge, inside, moves))]
         assert found, "each edge inside such a set lies on a cycle"
         yield min(found, key=lambda cycle: (anti_count(cycle), len(cycle)))
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 WW: Final = 0  # the second overwrote the first one's write
 WR: Final = 1  # the second read what the first wrote
@@ -32,6 +32,17 @@ class Edge(NamedTuple):
     source: int
     target: int
     kind: int
+
+
+# A walk through the graph is in state 2n + 1 at node n if it must not take an anti-dependency next, and else in 2n.
+# `moves[state % 2][kind]` is that flag after an edge of this kind, or -1 if the walk must not take such an edge.
+Moves: TypeAlias = Sequence[Sequence[int]]
+
+
+def moves_along(kinds: Collection[int], *, apart: bool = False) -> Moves:
+    """Return the moves along edges of these kinds. With `apart`, they never take two anti-dependencies in a row."""
+    first = [int(apart and kind in _ANTI) if kind in kinds else -1 for kind in range(_PASS)]
+    return [[*first, 0], [*(-1 if flag else 0 for flag in first), 1]] if apart else [[*first, 0]]
 
 
 class Dependencies:
@@ -102,8 +113,9 @@ class Dependencies:
             if latest >= 0:
                 out[latest].append(number << _BITS | _PASS)
 
-    def cyclic(self) -> list[int]:
-        """Return the nodes that lie on a cycle or are reachable from one. The list is empty if the graph is acyclic."""
+    def tangled(self) -> list[int]:
+        """Return the nodes that lie on a cycle."""
+        # A topological sort quickly leaves only the nodes that lie on a cycle or are reachable from one.
         out = self._out
         incoming = [0] * len(out)
         for edges in out:
@@ -116,116 +128,58 @@ class Dependencies:
                 incoming[target] -= 1
                 if not incoming[target]:
                     free.append(target)
-        return [node for node, count in enumerate(incoming) if count] if len(free) < len(out) else []
+        nodes = [node for node, count in enumerate(incoming) if count]
+        return [state >> 1 for knot in self.components(nodes, moves_along(range(_PASS))) for state in knot]
 
-    def tangled(self) -> list[int]:
-        """Return the nodes that lie on a cycle."""
-        nodes = self.cyclic()
-        return [node for component in self.components(nodes, range(_PASS)) for node in component] if nodes else []
-
-    def components(self, nodes: Iterable[int], kinds: Collection[int], *, apart: bool = False) -> list[list[int]]:
-        """Return the strongly connected components of `nodes` that have a cycle, using only edges of `kinds`.
-
-        With `apart`, a path must not have two anti-dependencies in a row. Node n then appears in the result as 2n + 1
-        if it is reached by an anti-dependency, and as 2n otherwise.
-        """
-        wanted = [kind in kinds or kind == _PASS for kind in range(_KIND + 1)]
-        inside = bytearray(len(self._out))
-        for node in nodes:
-            inside[node] = 1
-        if apart:
-            return _components([2 * node + last for node in nodes for last in (0, 1)], self._states(inside, wanted))
-        out = self._out
-        return _components(
-            nodes, lambda node: [e >> _BITS for e in out[node] if wanted[e & _KIND] and inside[e >> _BITS]]
-        )
-
-    def _states(self, inside: Sequence[int], wanted: Sequence[bool]) -> Callable[[int], list[int]]:
-        """Return the successor function for a traversal that never takes two anti-dependencies in a row.
-
-        The function works on states. Node n has the state 2n + 1 if it was reached by an anti-dependency, and 2n
-        otherwise. `inside` flags the nodes that may be used, and `wanted` flags the edge kinds.
-        """
+    def components(self, nodes: Sequence[int], moves: Moves) -> list[list[int]]:
+        """Return the strongly connected components that have a cycle, as the states of walks among `nodes`."""
+        out, inside = self._out, set(nodes)
 
         def following(state: int) -> list[int]:
-            node, last = divmod(state, 2)
-            found = []
-            for edge in self._out[node]:
-                kind, target = edge & _KIND, edge >> _BITS
-                if not wanted[kind] or not inside[target]:
-                    continue
-                if kind == _PASS:
-                    found.append(2 * target + last)
-                elif kind not in _ANTI:
-                    found.append(2 * target)
-                elif not last:
-                    found.append(2 * target + 1)
-            return found
+            move, edges = moves[state & 1], out[state >> 1]  # `_steps` would take twice as long
+            return [2 * (e >> _BITS) + move[e & _KIND] for e in edges if move[e & _KIND] >= 0 and e >> _BITS in inside]
 
-        return following
+        return _components((2 * node + flag for node in nodes for flag in range(len(moves))), following)
 
-    def edges(self, component: Sequence[int], kinds: Collection[int], *, apart: bool = False) -> Iterator[Edge]:
-        """Yield the edges of these kinds inside a strongly connected component. Each of them lies on a cycle.
+    def _steps(self, state: int, moves: Moves) -> Iterator[tuple[int, int]]:
+        """Yield each state that can follow this one, with the kind of the edge that leads to it."""
+        for edge in self._out[state >> 1]:
+            if (flag := moves[state & 1][edge & _KIND]) >= 0:
+                yield 2 * (edge >> _BITS) + flag, edge & _KIND
 
-        `component` must come from a call to `components` with the same value of `apart`.
-        """
+    def edges(self, component: Sequence[int], moves: Moves, kinds: Collection[int]) -> Iterator[Edge]:
+        """Yield the edges of these kinds inside one of the `components` for `moves`. Each of them lies on a cycle."""
         inside = set(component)
         for state in component:
-            node, last = divmod(state, 2) if apart else (state, 0)
-            for edge in self._out[node]:
-                kind, target = edge & _KIND, edge >> _BITS
-                is_anti = kind in _ANTI
-                if kind in kinds and not (is_anti and last) and (2 * target + is_anti if apart else target) in inside:
-                    yield Edge(node, target, kind)
+            for following, kind in self._steps(state, moves):
+                if kind in kinds and following in inside:
+                    yield Edge(state >> 1, following >> 1, kind)
 
-    def cycle(
-        self, first: Edge, nodes: Collection[int], kinds: Collection[int], *, apart: bool = False
-    ) -> list[Edge] | None:
-        """Return the shortest cycle that starts with the edge `first`, or None if there is none.
+    def cycle(self, first: Edge, nodes: Collection[int], moves: Moves) -> list[Edge] | None:
+        """Return the shortest cycle among `nodes` that starts with the edge `first`, or None if there is none.
 
-        The cycle uses only these nodes and edge kinds. With `apart`, it has no two anti-dependencies in a row.
         Auxiliary nodes, which represent no transaction, are removed from the result.
         """
-        anti = first.kind in _ANTI
-        begin, end = (first.target, int(anti and apart)), first.source
-        came: dict[tuple[int, int], tuple[tuple[int, int], int]] = {}
+        begin = 2 * first.target + moves[0][first.kind]
+        came: dict[int, tuple[int, int]] = {}
         length, waiting = {begin: 0}, deque([(0, begin)])
         while waiting:
             so_far, state = waiting.popleft()
-            node, last = state
             if so_far > length[state]:
                 continue
-            if node == end and not (anti and last):
-                return self._trace_back(first, begin, state, came)
-            for edge in self._out[node]:
-                kind, target = edge & _KIND, edge >> _BITS
-                if target not in nodes or (kind != _PASS and kind not in kinds):
-                    continue
-                is_anti = kind in _ANTI
-                if apart and is_anti and last:
-                    continue
-                # Auxiliary nodes do not add to a path's length.
-                following = (target, last if kind == _PASS else int(is_anti and apart))
-                further = so_far + (kind != _PASS)
-                if following not in length or further < length[following]:
-                    length[following] = further
-                    came[following] = (state, kind)
+            if state >> 1 == first.source and moves[state & 1][first.kind] >= 0:
+                steps = []
+                while state != begin:
+                    before, kind = came[state]
+                    steps.append(Edge(before >> 1, state >> 1, kind))
+                    state = before
+                return self._between_transactions([first, *reversed(steps)])
+            for following, kind in self._steps(state, moves):
+                further = so_far + (kind != _PASS)  # Auxiliary nodes do not add to a path's length.
+                if following >> 1 in nodes and (following not in length or further < length[following]):
+                    length[following], came[following] = further, (state, kind)
                     (waiting.append if kind != _PASS else waiting.appendleft)((further, following))
         return None
-
-    def _trace_back(
-        self,
-        first: Edge,
-        begin: tuple[int, int],
-        state: tuple[int, int],
-        came: dict[tuple[int, int], tuple[tuple[int, int], int]],
-    ) -> list[Edge]:
-        steps = []
-        while state != begin:
-            before, kind = came[state]
-            steps.append(Edge(before[0], state[0], kind))
-            state = before
-        return self._between_transactions([first, *reversed(steps)])
 
     def _between_transactions(self, steps: Sequence[Edge]) -> list[Edge]:
         """Convert a closed walk through the graph to a simple cycle whose nodes are all transactions."""
@@ -275,39 +229,28 @@ def _without_detours(cycle: list[Edge]) -> list[Edge]:
 
 
 def _components(nodes: Iterable[int], following: Callable[[int], list[int]]) -> list[list[int]]:
-    """Find the strongly connected components of more than one node, using Tarjan's algorithm without recursion."""
-    number: dict[int, int] = {}
-    low: dict[int, int] = {}
+    """Find the strongly connected components of more than one node, with Gabow's algorithm and without recursion."""
+    places: dict[int, int] = {}  # each node's place on the path, or -1 once its component is complete
     path: list[int] = []
-    on_path: set[int] = set()
+    bounds = [0]  # the places at which a component may begin
     found: list[list[int]] = []
-    for root in nodes:
-        if root in number:
-            continue
-        number[root] = low[root] = len(number)
-        path.append(root)
-        on_path.add(root)
-        work = [(root, iter(following(root)))]
-        while work:
-            node, rest = work[-1]
-            for target in rest:
-                if target not in number:
-                    number[target] = low[target] = len(number)
-                    path.append(target)
-                    on_path.add(target)
-                    work.append((target, iter(following(target))))
-                    break
-                if target in on_path and number[target] < low[node]:
-                    low[node] = number[target]
-            else:
-                work.pop()
-                if work and low[node] < low[work[-1][0]]:
-                    low[work[-1][0]] = low[node]
-                if low[node] == number[node]:
-                    component: list[int] = []
-                    while not component or component[-1] != node:
-                        component.append(path.pop())
-                    on_path.difference_update(component)
-                    if len(component) > 1:
-                        found.append(component)
+    work = [(-1, iter(nodes))]
+    while work:
+        begin, rest = work[-1]
+        for node in rest:
+            if (place := places.get(node)) is None:
+                places[node] = len(path)
+                bounds.append(len(path))
+                work.append((len(path), iter(following(node))))
+                path.append(node)
+                break
+            while 0 <= place < bounds[-1]:
+                bounds.pop()
+        else:
+            work.pop()
+            if bounds[-1] == begin:
+                component = path[bounds.pop() :][::-1]
+                del path[begin:]
+                places.update(dict.fromkeys(component, -1))
+                found += [component] if len(component) > 1 else []
     return found

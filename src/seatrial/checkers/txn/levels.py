@@ -220,8 +220,11 @@ def strongest_holding(anomalies: Collection[str]) -> tuple[str, ...]:
 
     There can be several, because the levels are only partially ordered.
     """
-    holding = [level for level in LEVELS if not any(forbids(level, anomaly) for anomaly in anomalies)]
-    return tuple(level for level in holding if sum(level in implied(other) for other in holding) == 1)
+    return _strongest([level for level in LEVELS if not any(forbids(level, anomaly) for anomaly in anomalies)])
+
+
+def _strongest(some: Collection[str]) -> tuple[str, ...]:
+    return tuple(level for level in LEVELS if [other for other in some if level in implied(other)] == [level])
 
 
 def describe(stats: Mapping[str, Any]) -> list[str]:
@@ -253,7 +256,5 @@ def without_real_time(stats: Mapping[str, Any]) -> dict[str, Any]:
     Each is replaced by the strongest levels that it implies and that do not depend on real time.
     """
     holding = {weaker for level in stats["holds"] for weaker in implied(level) if not uses_real_time(weaker)}
-    strongest = [
-        level for level in LEVELS if sum(level in implied(other) for other in holding) == 1 and level in holding
-    ]
+    strongest = [*_strongest(holding)]
     return {**stats, "holds": strongest, "unproven": strongest if stats["unproven"] else []}

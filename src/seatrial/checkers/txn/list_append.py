@@ -225,7 +225,6 @@ class ListAppend(TransactionObjects[_List]):
                 self._find("lost-update", message, here, self._all[number], self._all[other])
 
     def connect(self, graph: Dependencies, *, has_real_time: bool) -> None:
-        """Add the dependency edges to the graph."""
         for here in self._objects.values():
             self._connect(here, graph)
 
@@ -259,7 +258,6 @@ class ListAppend(TransactionObjects[_List]):
             graph.add_all(certain[-1:], here.unread, WW)
 
     def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
-        """Report the transactions that see one append of another transaction and miss a second one."""
         for number in suspects:
             one = self._all[number]
             reads = [
@@ -279,11 +277,7 @@ class ListAppend(TransactionObjects[_List]):
                     find(name, message, (one, self._all[min(torn)]), missed.key)
 
     def to_search(self, suspects: Collection[int]) -> tuple[Collection[str], Collection[int]]:
-        """Return the isolation levels that the dependency graph cannot decide, and the transactions to search.
-
-        Only appends that were never read have an unknown order, and it matters only among the `suspects`, which lie on
-        cycles.
-        """
+        # Only appends that were never read have an unknown order, and it matters only on cycles.
         inside = set(suspects)
         if any(len(inside.intersection(here.unread)) > 1 for here in self._objects.values()):
             return [level for level in LEVELS if level.endswith(("snapshot-isolation", "cursor-stability"))], suspects
@@ -298,10 +292,6 @@ class ListAppend(TransactionObjects[_List]):
         return here.writers.get(identity(read[-1])) if read else NOBODY
 
     def why(self, edge: Edge, source: str, target: str) -> str:
-        """Return a sentence that explains why a dependency edge exists.
-
-        `source` and `target` are the names to use for its two transactions, such as "T1" and "T2".
-        """
         first, second = self._all[edge.source], self._all[edge.target]
         if edge.kind == RW:
             for part in first.operations:

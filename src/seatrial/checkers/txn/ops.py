@@ -70,10 +70,10 @@ def transactions(history: History, operations: Collection[str]) -> Transactions:
         if parts is None and ended is not None:
             parts = ended.value
         if type(parts) is not list:
-            raise MalformedTransaction(_malformed(told, parts, operations))
+            raise _malformed(told, parts, operations)
         for part in parts:
             if type(part) is not list or not 2 <= len(part) <= 3 or part[0] not in operations:
-                raise MalformedTransaction(_malformed(told, parts, operations))
+                raise _malformed(told, part, operations)
         completion = None if ended is None else ended.index
         made = Transaction(begun.index, completion if outcome is ok else None, completion, begun.client, parts)
         (found.aborted if outcome is fail else found.possible).append(made)
@@ -94,14 +94,10 @@ def successive(possible: Sequence[Transaction]) -> Iterator[tuple[int, int]]:
             latest[one.client] = number
 
 
-def _malformed(op: Op, parts: Json, operations: Collection[str]) -> str:
+def _malformed(op: Op, wrong: Json, operations: Collection[str]) -> MalformedTransaction:
     shapes = " or ".join(f'["{name}", key, value]' for name in sorted(operations))
-    wrong = parts if type(parts) is not list else next(part for part in parts if not _fits(part, operations))
-    return f"{op.place}: a transaction must be a list of {shapes}, but this one has {json.dumps(wrong)[:80]}"
-
-
-def _fits(part: Json, operations: Collection[str]) -> bool:
-    return type(part) is list and 2 <= len(part) <= 3 and part[0] in operations
+    why = f"a transaction must be a list of {shapes}, but this one has {json.dumps(wrong)[:80]}"
+    return MalformedTransaction(f"{op.place}: {why}")
 
 
 def value_of(part: Sequence[Json]) -> Json:

@@ -8,11 +8,12 @@ observed before another one is older. The exact search covers the remaining orde
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from itertools import permutations, product
 from typing import Final, NamedTuple
 
+from seatrial.checkers.findings import NEVER
 from seatrial.checkers.txn.graph import BY_SESSION, BY_TIME, RW, WR, Dependencies, Edge
 from seatrial.checkers.txn.levels import LEVELS
 from seatrial.checkers.txn.ops import (
@@ -31,7 +32,6 @@ from seatrial.checkers.txn.writes import NOBODY, UNORDERED, Footprint, KeyWrites
 from seatrial.history import Json
 
 WRITE: Final = "w"
-_NEVER: Final = 1 << 60
 _BESIDE_MAX: Final = 64  # maximum number of concurrent values that are compared with each value
 
 
@@ -134,7 +134,6 @@ class RwRegister(TransactionObjects[_Register]):
                 self._find("lost-update", message, here, self._all[updating[0]], self._all[other])
 
     def connect(self, graph: Dependencies, *, has_real_time: bool) -> None:
-        """Add the dependency edges to the graph."""
         for here in self._objects.values():
             for value, readers in here.readers.items():
                 writer = here.writers.get(value, NOBODY)
@@ -171,7 +170,7 @@ class RwRegister(TransactionObjects[_Register]):
         for number, value in seen:
             one = self._all[number]
             before, old = latest.get(one.client, (number, value))
-            if old != value and (self._all[before].end or _NEVER) < one.begin and (old, value) not in here.sessions:
+            if old != value and (self._all[before].end or NEVER) < one.begin and (old, value) not in here.sessions:
                 here.sessions[old, value] = before, number
                 newer.setdefault(old, []).append(here.writers[value])
             latest[one.client] = (number, value)
@@ -179,11 +178,8 @@ class RwRegister(TransactionObjects[_Register]):
             graph.add_all(here.readers.get(old, ()), writers, BY_SESSION)
 
     def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
-        """Report the transactions among `suspects` that saw only a part of another transaction's writes.
-
-        This finds the case where T1 reads one write of T2, but reads the initial value of another key that T2 wrote.
-        Other fractured reads are found by the search over version orders. Each anomaly is passed to `find`.
-        """
+        # This finds a read of one write of T2 beside a read of the initial value of another key that T2 wrote.
+        # The search over version orders finds the other fractured reads.
         for number in suspects:
             reads = (self.footprint(number) or Footprint([], {})).reads
             for (seen_at, seen), (missed_at, missed) in permutations(enumerate(reads), 2):
@@ -195,7 +191,6 @@ class RwRegister(TransactionObjects[_Register]):
                     find(name, message, (self._all[number], self._all[seen.writer]), self._objects[missed.key].key)
 
     def to_search(self, suspects: Collection[int]) -> tuple[Collection[str], Collection[int]]:
-        """Return the isolation levels that the dependency graph cannot decide, and the transactions to search."""
         is_open = suspects or any(len(here.writers) > 1 for here in self._objects.values())
         return LEVELS if is_open else (), range(len(self._all))
 
@@ -215,7 +210,7 @@ class RwRegister(TransactionObjects[_Register]):
             if self._happened[number] and value not in here.followed:
                 seeing = [self._all[one] for one in (number, *here.readers.get(value, ()))]
                 ends = [one.end for one in seeing if one.end is not None]
-                found.append(_Seen(max(one.begin for one in seeing), min(ends, default=_NEVER), value))
+                found.append(_Seen(max(one.begin for one in seeing), min(ends, default=NEVER), value))
         return sorted(found)
 
     def _connect_by_time(self, here: _Register, graph: Dependencies) -> None:
@@ -243,59 +238,49 @@ class RwRegister(TransactionObjects[_Register]):
                     graph.add(number, later[following], BY_TIME)
 
     def why(self, edge: Edge, source: str, target: str) -> str:
-        """Return a sentence that explains why a dependency edge exists.
-
-        `source` and `target` are the names to use for its two transactions, such as "T1" and "T2".
-        """
-        first, second = self._all[edge.source], self._all[edge.target]
         if edge.kind == WR:
-            for part in second.operations:
+            for part in self._all[edge.target].operations:
                 here = self._objects.get(identity(part[1]))
                 if part[0] == READ and here and here.writers.get(identity(value_of(part))) == edge.source:
                     return f"{target} read {shown(value_of(part))} from {shown(part[1])}, which {source} had written"
-            raise AssertionError(f"no operation of the two transactions explains the dependency {edge}")
-        for key, value in written(second):
-            here = self._objects.get(identity(key))
-            if here is None:
-                continue
-            for part in first.operations:
-                if identity(part[1]) != identity(key) or identity(old := value_of(part)) == identity(value):
-                    continue
-                if edge.kind == RW and part[0] == READ and self._is_next(here, identity(old), edge.target):
-                    return (
-                        f"{source} read {shown(old)} from {shown(key)}, and {target} overwrote it with {shown(value)}"
-                    )
-                if edge.kind == BY_SESSION and part[0] == READ and (identity(old), identity(value)) in here.sessions:
-                    client = self._all[here.sessions[identity(old), identity(value)][0]].client
-                    return (
-                        f"{source} read {shown(old)} from {shown(key)}, which is older than {target}'s {shown(value)}: "
-                        f"client {client} observed them in that order"
-                    )
-                if edge.kind == BY_TIME and self._is_older(here, identity(old), identity(value)):
-                    saw = f"{source} {'read' if part[0] == READ else 'wrote'} {shown(old)} in {shown(key)}"
-                    return (
-                        f"{saw}, which is older than {target}'s {shown(value)}: a transaction that saw "
-                        f"{shown(old)} ended before one that saw {shown(value)} began"
-                    )
-        raise AssertionError(f"no operation of the two transactions explains the dependency {edge}")
+        here, part, value = self._overwrite(edge)
+        key, old, new = shown(part[1]), shown(value_of(part)), shown(value)
+        if edge.kind == RW:
+            return f"{source} read {old} from {key}, and {target} overwrote it with {new}"
+        older = f"which is older than {target}'s {new}"
+        if edge.kind == BY_SESSION:
+            client = self._all[here.sessions[identity(value_of(part)), identity(value)][0]].client
+            return f"{source} read {old} from {key}, {older}: client {client} observed them in that order"
+        saw = f"{source} {'read' if part[0] == READ else 'wrote'} {old} in {key}"
+        return f"{saw}, {older}: a transaction that saw {old} ended before one that saw {new} began"
 
     def witnesses(self, edge: Edge) -> Collection[int]:
         """Return the two transactions that justify an edge inferred from session order or real time.
 
-        The first saw the older value and ended before the second, which saw the newer value, began. For any other edge
-        the result is empty.
+        The first saw the older value and ended before the second, which saw the newer value, began.
         """
-        first, second = self._all[edge.source], self._all[edge.target]
-        for (key, value), part in product(written(second), first.operations):
+        if edge.kind not in (BY_SESSION, BY_TIME):
+            return ()
+        here, part, value = self._overwrite(edge)
+        old, new = identity(value_of(part)), identity(value)
+        if edge.kind == BY_SESSION:
+            return here.sessions[old, new]
+        earlier, later = ([here.writers[one], *here.readers.get(one, ())] for one in (old, new))
+        return min(earlier, key=lambda number: self._all[number].end or NEVER), max(later)
+
+    def _overwrite(self, edge: Edge) -> tuple[_Register, Sequence[Json], Json]:
+        """Return the register of an anti-dependency, the step of its source, and the value that its target wrote."""
+        for (key, value), part in product(written(self._all[edge.target]), self._all[edge.source].operations):
             here, old, new = self._objects.get(identity(key)), identity(value_of(part)), identity(value)
             if here is None or identity(part[1]) != identity(key) or old == new:
                 continue
-            if edge.kind == BY_SESSION and part[0] == READ and (old, new) in here.sessions:
-                return here.sessions[old, new]
-            if edge.kind == BY_TIME and self._is_older(here, old, new):
-                earlier, later = ([here.writers[one], *here.readers.get(one, ())] for one in (old, new))
-                return min(earlier, key=lambda number: self._all[number].end or _NEVER), max(later)
-        return ()
+            if (
+                (edge.kind == RW and part[0] == READ and self._is_next(here, old, edge.target))
+                or (edge.kind == BY_SESSION and part[0] == READ and (old, new) in here.sessions)
+                or (edge.kind == BY_TIME and self._is_older(here, old, new))
+            ):
+                return here, part, value
+        raise AssertionError(f"no operation of the two transactions explains the dependency {edge}")
 
     def _is_next(self, here: _Register, old: Identity, writer: int) -> bool:
         return old == self._initial or writer in here.updates.get(old, ()) or here.writers.get(old) == writer

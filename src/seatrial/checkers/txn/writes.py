@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import ClassVar, Final, Generic, NamedTuple, TypeVar
 
-from seatrial.checkers.txn.graph import Edge
+from seatrial.checkers.txn.graph import Dependencies, Edge
 from seatrial.checkers.txn.ops import READ, Find, Identity, Transaction, Transactions, identity, value_of, written
 from seatrial.history import Json
 
@@ -114,6 +114,22 @@ class TransactionObjects(ABC, Generic[T]):
                 latest[key] = len(reads)
                 reads.append(Read(key, writer))
         return Footprint(reads, writes)
+
+    @abstractmethod
+    def connect(self, graph: Dependencies, *, has_real_time: bool) -> None:
+        """Add the dependency edges to the graph."""
+
+    @abstractmethod
+    def why(self, edge: Edge, source: str, target: str) -> str:
+        """Return the reason for an edge. `source` and `target` name its transactions, such as "T1" and "T2"."""
+
+    @abstractmethod
+    def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
+        """Report the `suspects`, which lie on cycles, that saw only a part of another transaction's writes."""
+
+    @abstractmethod
+    def to_search(self, suspects: Collection[int]) -> tuple[Collection[str], Collection[int]]:
+        """Return the isolation levels that the dependency graph cannot decide, and the transactions to search."""
 
     @abstractmethod
     def _rank(self, here: T, value: Json) -> int | None:
