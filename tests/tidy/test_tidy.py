@@ -45,7 +45,7 @@ MAY_IMPORT = {
     "harness.rundir": "",
     "harness.record_file": "",
     "harness.assertion_files": "harness.rundir",
-    "harness.proxy": "",
+    "harness.proxy": "harness.local.subreaper",
     "harness.cluster": "harness.node harness.proxy",
     "harness.workloads": "harness.compose.template harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",

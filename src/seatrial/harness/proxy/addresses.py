@@ -11,6 +11,7 @@ import socket
 from typing import NamedTuple
 
 from seatrial.harness.proxy.errors import ApiError, bad_request_body, cannot_listen
+from seatrial.inputs.addresses import show_address
 
 LISTEN_BACKLOG = 1024
 
@@ -22,8 +23,7 @@ class Address(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        host = self.host or "::"
-        return f"[{host}]:{self.port}" if ":" in host else f"{host}:{self.port}"
+        return show_address(self.host or "::", self.port)
 
 
 def parse(text: str) -> Address:
@@ -91,5 +91,4 @@ def listen(address: Address) -> socket.socket:
 
 
 def bound_address(opened: socket.socket) -> Address:
-    host, port = opened.getsockname()[:2]
-    return Address(host, port)
+    return Address(*opened.getsockname()[:2])

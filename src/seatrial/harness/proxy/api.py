@@ -32,7 +32,6 @@ A User-Agent that starts with `Mozilla/` gets 403, so that no web page can drive
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 from urllib.parse import parse_qs, unquote
@@ -40,7 +39,8 @@ from urllib.parse import parse_qs, unquote
 from seatrial import __version__
 from seatrial.harness.proxy.errors import ApiError, bad_request_body
 from seatrial.harness.proxy.http_server import Request, Response
-from seatrial.harness.proxy.json_bodies import fields_of, read_string
+from seatrial.harness.proxy.json_bodies import fields_of, read_field
+from seatrial.harness.proxy.proxy import Proxy
 from seatrial.harness.proxy.registry import Registry
 from seatrial.harness.proxy.toxic import toxic_from_json
 from seatrial.inputs.http_guard import cross_site_error
@@ -51,8 +51,6 @@ NOT_FOUND = Response(status=404, body=b"404 page not found\n", content_type=TEXT
 METHOD_NOT_ALLOWED = Response(status=405)
 NO_CONTENT = Response(status=204)
 
-Route = Callable[[Request, list[str]], Awaitable[Response]]
-
 
 class Api:
     """The request router. Pass `handle` to an HTTP server. `runtime_metrics` adds process metrics to /metrics."""
@@ -62,33 +60,6 @@ class Api:
         self._requests = 0
         self.on_loopback = False  # Whether the server listens on a loopback address. It is set once the server listens.
         self._runtime_metrics = runtime_metrics
-        # Maps each path, with `*` for variable parts, to its handler for each method.
-        self._routes: dict[tuple[str, ...], dict[str, Route]] = {
-            ("reset",): {"POST": self._reset},
-            ("version",): {"GET": self._version},
-            ("metrics",): {"GET": self._metrics},
-            ("populate",): {"POST": self._populate},
-            ("events",): {"GET": self._events},
-            ("segments",): {"GET": self._segments, "PUT": self._follow},
-            ("callers",): {"GET": self._show_callers, "PUT": self._set_callers},
-            ("proxies",): {"GET": self._list_proxies, "POST": self._create_proxy},
-            ("proxies", "*"): {
-                "GET": self._show_proxy,
-                "POST": self._update_proxy,
-                "PATCH": self._update_proxy,
-                "DELETE": self._delete_proxy,
-            },
-            ("proxies", "*", "reset_connections"): {"POST": self._reset_connections},
-            ("proxies", "*", "refuse"): {"POST": self._refuse},
-            ("proxies", "*", "accept"): {"POST": self._accept},
-            ("proxies", "*", "toxics"): {"GET": self._list_toxics, "POST": self._add_toxic},
-            ("proxies", "*", "toxics", "*"): {
-                "GET": self._show_toxic,
-                "POST": self._update_toxic,
-                "PATCH": self._update_toxic,
-                "DELETE": self._remove_toxic,
-            },
-        }
 
     async def handle(self, request: Request) -> Response:
         """Return the response with a request ID header, as Toxiproxy does."""
@@ -105,119 +76,96 @@ class Api:
         parts = [unquote(part) for part in request.target.partition("?")[0].split("/")[1:]]
         if "" in parts:
             return NOT_FOUND
-        pattern = tuple("*" if place in (1, 3) else part for place, part in enumerate(parts))
-        methods = self._routes.get(pattern)
-        if methods is None:
-            return NOT_FOUND
-        route = methods.get(request.method)
-        if route is None:
-            return METHOD_NOT_ALLOWED
         try:
-            return await route(request, parts[1::2])
+            if parts[:1] == ["proxies"]:
+                return await self._route_proxies(request, parts[1:])
+            return await self._route(request, parts)
         except ApiError as error:
             return answer(error.status, error_json(error))
 
-    async def _reset(self, request: Request, names: list[str]) -> Response:
-        await self._registry.reset()
+    async def _route(self, request: Request, parts: list[str]) -> Response:
+        registry, query = self._registry, parse_qs(request.target.partition("?")[2])
+        match request.method, *parts:
+            case "POST", "reset":
+                await registry.reset()
+            case "GET", "version":
+                shown = {"version": TOXIPROXY_VERSION, "server": "seatrial", "seatrial_version": __version__}
+                return answer(200, shown)
+            case "GET", "metrics":
+                # Imported on first use, because the library would take a third of the server's startup time.
+                from seatrial.harness.proxy.metrics import exposition
+
+                body, content_type = exposition(registry, runtime=self._runtime_metrics)
+                return Response(status=200, body=body, content_type=content_type)
+            case "POST", "populate":
+                return await self._populate(request)
+            case "GET", "events":
+                events = registry.events.since(read_number(query, "since") or 0, read_number(query, "limit"))
+                body = "".join(json.dumps(event) + "\n" for event in events).encode()
+                return Response(status=200, body=body, content_type="application/x-ndjson")
+            case "GET", "segments":
+                last, segments = registry.segments.since(read_number(query, "since") or 0)
+                return answer(200, {"last": last, "segments": segments})
+            case "PUT", "segments":  # The change applies only to new connections.
+                names = read_json(request)
+                if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+                    raise bad_request_body('expected a list of proxy names, such as ["1-2"]')
+                registry.segments.followed = frozenset(names)
+            case "GET", "callers":
+                return answer(200, {"callers": registry.callers.as_json()})
+            case "PUT", "callers":
+                found = registry.set_callers(read_json(request))
+                return answer(200, {"callers": registry.callers.as_json(), "found": found})
+            case _, "reset" | "version" | "metrics" | "populate" | "events" | "segments" | "callers":
+                return METHOD_NOT_ALLOWED
+            case _:
+                return NOT_FOUND
         return NO_CONTENT
 
-    async def _version(self, request: Request, names: list[str]) -> Response:
-        shown = {"version": TOXIPROXY_VERSION, "server": "seatrial", "seatrial_version": __version__}
-        return answer(200, shown)
+    async def _route_proxies(self, request: Request, parts: list[str]) -> Response:
+        """Serve a path below /proxies. An unknown proxy or toxic is reported before an invalid body."""
+        registry, get = self._registry, self._registry.get
+        match request.method, parts:
+            case "GET", []:
+                return answer(200, {name: proxy.as_json() for name, proxy in registry.proxies.items()})
+            case "POST", []:
+                return answer(201, (await registry.create(read_json(request))).as_json())
+            case "GET", [name]:
+                return answer(200, get(name).as_json())
+            case "POST" | "PATCH", [name]:
+                return answer(200, (await registry.update(get(name), read_json(request))).as_json())
+            case "DELETE", [name]:
+                registry.delete(name)
+            case "POST", [name, "reset_connections"]:
+                proxy, body = get(name), fields_of(read_json(request), ("caller",)) if request.body else {}
+                return answer(200, {"reset": proxy.reset_connections(read_field(body, "caller", "") or None)})
+            case "POST", [name, "refuse"]:
+                get(name).refuse()
+            case "POST", [name, "accept"]:
+                get(name).accept()
+            case "GET", [name, "toxics"]:
+                return answer(200, get(name).as_json()["toxics"])
+            case "POST", [name, "toxics"]:
+                return answer(200, get(name).add_toxic(toxic_from_json(read_json(request))).as_json())
+            case "GET", [name, "toxics", toxic]:
+                return answer(200, get(name).toxic(toxic).as_json())
+            case "POST" | "PATCH", [name, "toxics", toxic]:
+                return answer(200, get(name).update_toxic(get(name).toxic(toxic), read_json(request)).as_json())
+            case "DELETE", [name, "toxics", toxic]:
+                get(name).remove_toxics([get(name).toxic(toxic)])
+            case _, [] | [_] | [_, "reset_connections" | "refuse" | "accept" | "toxics"] | [_, "toxics", _]:
+                return METHOD_NOT_ALLOWED
+            case _:
+                return NOT_FOUND
+        return NO_CONTENT
 
-    async def _metrics(self, request: Request, names: list[str]) -> Response:
-        # Imported on first use, because the library would take a third of the server's startup time.
-        from seatrial.harness.proxy.metrics import exposition
-
-        body, content_type = exposition(self._registry, runtime=self._runtime_metrics)
-        return Response(status=200, body=body, content_type=content_type)
-
-    async def _populate(self, request: Request, names: list[str]) -> Response:
+    async def _populate(self, request: Request) -> Response:
+        done: list[Proxy] = []
         try:
-            done, error = await self._registry.populate(read_json(request))
-        except ApiError as unreadable:
-            done, error = [], unreadable
-        shown: dict[str, Any] = {} if error is None else error_json(error)
-        shown["proxies"] = [proxy.as_json() for proxy in done]
-        return answer(201 if error is None else error.status, shown)
-
-    async def _list_proxies(self, request: Request, names: list[str]) -> Response:
-        return answer(200, {name: proxy.as_json() for name, proxy in self._registry.proxies.items()})
-
-    async def _create_proxy(self, request: Request, names: list[str]) -> Response:
-        return answer(201, (await self._registry.create(read_json(request))).as_json())
-
-    async def _show_proxy(self, request: Request, names: list[str]) -> Response:
-        return answer(200, self._registry.get(names[0]).as_json())
-
-    async def _update_proxy(self, request: Request, names: list[str]) -> Response:
-        self._registry.get(names[0])
-        return answer(200, (await self._registry.update(names[0], read_json(request))).as_json())
-
-    async def _delete_proxy(self, request: Request, names: list[str]) -> Response:
-        self._registry.delete(names[0])
-        return NO_CONTENT
-
-    async def _reset_connections(self, request: Request, names: list[str]) -> Response:
-        proxy = self._registry.get(names[0])
-        body = fields_of(read_json(request), ("caller",)) if request.body else {}
-        return answer(200, {"reset": proxy.reset_connections(read_string(body, "caller") or None)})
-
-    async def _refuse(self, request: Request, names: list[str]) -> Response:
-        self._registry.get(names[0]).refuse()
-        return NO_CONTENT
-
-    async def _accept(self, request: Request, names: list[str]) -> Response:
-        self._registry.get(names[0]).accept()
-        return NO_CONTENT
-
-    async def _list_toxics(self, request: Request, names: list[str]) -> Response:
-        return answer(200, [toxic.as_json() for toxic in self._registry.get(names[0]).toxics_in_order()])
-
-    async def _add_toxic(self, request: Request, names: list[str]) -> Response:
-        proxy = self._registry.get(names[0])
-        toxic = toxic_from_json(read_json(request))
-        proxy.add_toxic(toxic)
-        return answer(200, toxic.as_json())
-
-    async def _show_toxic(self, request: Request, names: list[str]) -> Response:
-        return answer(200, self._registry.get(names[0]).toxic(names[1]).as_json())
-
-    async def _update_toxic(self, request: Request, names: list[str]) -> Response:
-        proxy = self._registry.get(names[0])
-        proxy.toxic(names[1])
-        return answer(200, proxy.update_toxic(names[1], read_json(request)).as_json())
-
-    async def _remove_toxic(self, request: Request, names: list[str]) -> Response:
-        self._registry.get(names[0]).remove_toxic(names[1])
-        return NO_CONTENT
-
-    async def _show_callers(self, request: Request, names: list[str]) -> Response:
-        return answer(200, {"callers": self._registry.callers.as_json()})
-
-    async def _set_callers(self, request: Request, names: list[str]) -> Response:
-        found = self._registry.set_callers(read_json(request))
-        return answer(200, {"callers": self._registry.callers.as_json(), "found": found})
-
-    async def _segments(self, request: Request, names: list[str]) -> Response:
-        since = read_number(parse_qs(request.target.partition("?")[2]), "since") or 0
-        last, segments = self._registry.segments.since(since)
-        return answer(200, {"last": last, "segments": segments})
-
-    async def _follow(self, request: Request, names: list[str]) -> Response:
-        """Select the proxies whose traffic is logged. The change applies only to new connections."""
-        wanted = read_json(request)
-        if not isinstance(wanted, list) or not all(isinstance(name, str) for name in wanted):
-            raise bad_request_body('expected a list of proxy names, such as ["1-2"]')
-        self._registry.segments.followed = frozenset(wanted)
-        return NO_CONTENT
-
-    async def _events(self, request: Request, names: list[str]) -> Response:
-        query = parse_qs(request.target.partition("?")[2])
-        since = read_number(query, "since") or 0
-        lines = [json.dumps(event) for event in self._registry.events.since(since, read_number(query, "limit"))]
-        body = "".join(line + "\n" for line in lines).encode()
-        return Response(status=200, body=body, content_type="application/x-ndjson")
+            await self._registry.populate(read_json(request), done.append)
+        except ApiError as error:
+            return answer(error.status, error_json(error) | {"proxies": [proxy.as_json() for proxy in done]})
+        return answer(201, {"proxies": [proxy.as_json() for proxy in done]})
 
 
 def answer(status: int, value: object) -> Response:
@@ -225,7 +173,7 @@ def answer(status: int, value: object) -> Response:
 
 
 def error_json(error: ApiError) -> dict[str, Any]:
-    return {"error": error.message, "status": error.status}
+    return {"error": str(error), "status": error.status}
 
 
 def read_json(request: Request) -> object:

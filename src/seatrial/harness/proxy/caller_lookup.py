@@ -14,7 +14,10 @@ import os
 import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 
+from seatrial.harness.local.subreaper import descendants
+from seatrial.harness.proxy.addresses import Address
 from seatrial.harness.proxy.errors import ApiError
 
 NETLINK_SOCK_DIAG = 4
@@ -51,9 +54,7 @@ class Callers:
                 raise ApiError(f"cannot identify callers, because sock_diag is unavailable ({error})", 501) from None
         self._pids = {name: tuple(those) for name, those in pids.items()}
 
-    def identify(
-        self, client: tuple[str, int], local: tuple[str, int], holders: Mapping[str, str] | None = None
-    ) -> str | None:
+    def identify(self, client: Address, local: Address, holders: Mapping[str, str] | None = None) -> str | None:
         """Return the name of the caller, such as a node, whose process opened this connection, or None if unknown.
 
         `client` and `local` are the numeric addresses of the connection's client end and proxy end. To speed up many
@@ -65,10 +66,7 @@ class Callers:
         wanted = f"socket:[{inode}]"
         if holders is not None:
             return holders.get(wanted)
-        for name, pid in self._processes():
-            if wanted in _open_files(pid):
-                return name
-        return None
+        return next((name for name, pid in self._processes() if wanted in _open_files(pid)), None)
 
     def is_listening(self, address: tuple[str, int]) -> bool:
         """Return whether a socket listens on this IPv4 address of the host, without connecting to it."""
@@ -94,8 +92,9 @@ class Callers:
             for pid in pids:
                 yield name, pid
         for name, pids in self._pids.items():
-            for pid in _descendants(pids):
-                yield name, pid
+            for pid in pids:
+                with suppress(OSError):  # The process is inaccessible.
+                    yield from ((name, descendant) for descendant in descendants(pid))
 
     def close(self) -> None:
         if self._netlink is not None:
@@ -130,10 +129,10 @@ class Callers:
         return int(struct.unpack_from("=I", answer, INODE_OFFSET)[0])
 
 
-def numeric(address: tuple[str, int]) -> tuple[str, int]:
+def numeric(address: tuple[str, int]) -> Address:
     """Convert an IPv4-mapped peer address to plain IPv4, under which the kernel lists its socket."""
     host = address[0]
-    return (host[7:] if host.startswith("::ffff:") and "." in host else host), address[1]
+    return Address(host[7:] if host.startswith("::ffff:") and "." in host else host, address[1])
 
 
 def _open_files(pid: int) -> Iterator[str]:
@@ -148,24 +147,3 @@ def _open_files(pid: int) -> Iterator[str]:
             yield os.readlink(f"{directory}/{name}")  # noqa: PTH115
         except OSError:
             continue
-
-
-def _descendants(pids: Iterable[int]) -> list[int]:
-    """Return all descendants of these processes, excluding the processes themselves."""
-    found: list[int] = []
-    waiting = list(pids)
-    while waiting:
-        pid = waiting.pop()
-        try:
-            threads = os.listdir(f"/proc/{pid}/task")  # noqa: PTH208
-        except OSError:
-            continue
-        for thread in threads:
-            try:
-                with open(f"/proc/{pid}/task/{thread}/children") as file:  # noqa: PTH123
-                    children = [int(child) for child in file.read().split()]
-            except OSError:
-                continue
-            found += children
-            waiting += children
-    return found

@@ -14,53 +14,25 @@ import os
 import socket
 import struct
 from collections.abc import Mapping, Sequence
-from typing import Protocol, cast
+from functools import partial
+from typing import TYPE_CHECKING, cast
 
-from seatrial.env import Rng
-from seatrial.harness.proxy.counters import ProxyCounters
-from seatrial.harness.proxy.events import EventLog
+from seatrial.harness.proxy.addresses import Address
 from seatrial.harness.proxy.link import Link
 from seatrial.harness.proxy.mysql import MysqlSession
 from seatrial.harness.proxy.postgres import PostgresSession
 from seatrial.harness.proxy.sql_session import SqlSession
-from seatrial.harness.proxy.stages import End, Stage
+from seatrial.harness.proxy.stages import End
 from seatrial.harness.proxy.toxic import Toxic
-from seatrial.harness.proxy.traffic_log import FollowedLink, Segments
+from seatrial.harness.proxy.traffic_log import FollowedLink
+
+if TYPE_CHECKING:
+    from seatrial.harness.proxy.proxy import Proxy
 
 CONNECT_TIMEOUT_SECONDS = 30.0
 WRITE_BUFFER_BYTES = 512 * 1024
 LINGER_ZERO = struct.pack("ii", 1, 0)
 PROTOCOLS: Mapping[str, type[SqlSession]] = {"postgres": PostgresSession, "mysql": MysqlSession}
-
-
-class Keeper(Protocol):
-    """The proxy that a connection belongs to."""
-
-    @property
-    def name(self) -> str: ...
-
-    @property
-    def rng(self) -> Rng: ...
-
-    @property
-    def counters(self) -> ProxyCounters: ...
-
-    @property
-    def events(self) -> EventLog: ...
-
-    @property
-    def segments(self) -> Segments: ...
-
-    @property
-    def upstream_address(self) -> tuple[str, int]: ...
-
-    @property
-    def sources(self) -> Mapping[str, str]: ...
-
-    @property
-    def protocol(self) -> str: ...
-
-    def forget(self, connection: Connection) -> None: ...
 
 
 class Endpoint(asyncio.Protocol):
@@ -126,14 +98,7 @@ class Connection:
     `number` counts the proxy's connections from 1. `addresses` are the numeric addresses of the client and the proxy.
     """
 
-    def __init__(
-        self,
-        proxy: Keeper,
-        *,
-        number: int,
-        addresses: tuple[tuple[str, int], tuple[str, int]],
-        caller: str | None,
-    ) -> None:
+    def __init__(self, proxy: Proxy, *, number: int, addresses: tuple[Address, Address], caller: str | None) -> None:
         self.proxy = proxy
         self.number = number
         self.addresses = addresses
@@ -192,10 +157,7 @@ class Connection:
         for link in (self.upstream, self.downstream):
             if self.over:
                 return
-
-            def make(toxic: Toxic, link: Link = link) -> Stage:
-                return toxic.stage(rng=self.proxy.rng, connection=self.number, host=link)
-
+            make = partial(Toxic.stage, rng=self.proxy.rng, connection=self.number, host=link)
             link.sync([t for t in acting if t.stream == link.stream], make)
 
     def updated(self, toxic: Toxic) -> None:
@@ -239,22 +201,23 @@ class Connection:
             self.close("closed by a toxic")
             return
         (self.server if link is self.upstream else self.client).finish()
-        if self._both_ended():
+        if self.upstream.ended and self.downstream.ended:
             self.close("both sides closed")
 
     def close(self, cause: str) -> None:
         """Deliver what has passed the stages, then send a FIN on both sides."""
         self._end(cause)
-        for endpoint in (self.client, self.server):
-            if endpoint.transport is not None:
-                endpoint.transport.close()
+        for transport in self._transports():
+            transport.close()
 
     def abort(self, cause: str) -> None:
         """Close both sides at once and drop unsent data."""
         self._end(cause)
-        for endpoint in (self.client, self.server):
-            if endpoint.transport is not None:
-                endpoint.transport.abort()
+        for transport in self._transports():
+            self.discard(transport)
+
+    def _transports(self) -> list[asyncio.Transport]:
+        return [endpoint.transport for endpoint in (self.client, self.server) if endpoint.transport is not None]
 
     def reset(self, cause: str, *, passed_on: bool = False) -> None:
         """Send an RST on both sides. `passed_on` means that a peer sent the RST, so it does not count as a fault."""
@@ -264,14 +227,11 @@ class Connection:
             self.proxy.counters.connections_reset += 1
         self._event("connection_reset", cause=cause)
         self._by_reset = True
-        self._end(cause)
-        for endpoint in (self.client, self.server):
-            if endpoint.transport is not None:
-                self.discard(endpoint.transport)
+        self.abort(cause)
 
     def discard(self, transport: asyncio.Transport) -> None:
         """Abort a socket of a connection that has already ended. Send an RST if the connection ended with a reset."""
-        if self._by_reset:
+        if self._by_reset and not transport.is_closing():
             opened = transport.get_extra_info("socket")
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_ZERO)
         transport.abort()
@@ -290,16 +250,13 @@ class Connection:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
                 await self._loop.create_connection(lambda: self.server, host, port, local_addr=local)
-        except (OSError, TimeoutError) as error:
+        except OSError as error:
             if self.over:
                 return
             self.proxy.counters.connections_refused += 1
             reason = os.strerror(error.errno) if error.errno else str(error) or "timed out"
             self._event("connection_refused", upstream=f"{host}:{port}", reason=reason)
             self.reset(f"cannot connect to {host}:{port}", passed_on=True)
-
-    def _both_ended(self) -> bool:
-        return self.upstream.ended and self.downstream.ended
 
     def _end(self, cause: str) -> None:
         if self.over:

@@ -20,22 +20,15 @@ class EventLog:
     `monotonic_us` is comparable between processes on one host. `wall_ms` is for display.
     """
 
-    def __init__(self, clock: Clock, *, events_max: int = EVENTS_MAX) -> None:
+    def __init__(self, clock: Clock) -> None:
         self.clock = clock
-        self._events: deque[dict[str, Any]] = deque(maxlen=events_max)
+        self._events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
         self._sequence = 0
 
     def add(self, event: str, **fields: Any) -> None:
         self._sequence += 1
-        self._events.append(
-            {
-                "sequence": self._sequence,
-                "monotonic_us": self.clock.now_us(),
-                "wall_ms": self.clock.wall_ms(),
-                "event": event,
-                **fields,
-            }
-        )
+        times = {"monotonic_us": self.clock.now_us(), "wall_ms": self.clock.wall_ms()}
+        self._events.append({"sequence": self._sequence, **times, "event": event, **fields})
 
     def since(self, sequence: int, limit: int | None = None) -> list[dict[str, Any]]:
         """Return at most `limit` events after `sequence`, oldest first."""

@@ -7,10 +7,12 @@ closest valid one, so that a requested fault is never silently omitted.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, TypeVar
 
 from seatrial.harness.proxy.errors import bad_request_body
 from seatrial.inputs.suggestions import unknown_name_message
+
+T = TypeVar("T", str, bool)
 
 
 def json_object(body: object) -> dict[str, Any]:
@@ -37,21 +39,12 @@ def fields_of(body: object, known: Iterable[str], of: str = "") -> dict[str, Any
     return given
 
 
-def read_string(fields: Mapping[str, Any], key: str, default: str = "") -> str:
-    value = fields.get(key)
-    if value is None:
-        return default
-    if not isinstance(value, str):
-        raise bad_request_body(f"{key} must be a string, not {describe(value)}")
-    return value
-
-
-def read_boolean(fields: Mapping[str, Any], key: str, default: bool) -> bool:
-    value = fields.get(key)
-    if value is None:
-        return default
-    if not isinstance(value, bool):
-        raise bad_request_body(f"{key} must be true or false, not {describe(value)}")
+def read_field(fields: Mapping[str, Any], key: str, default: T) -> T:
+    """Return a field of the result of `fields_of`. Raises ApiError unless it has the type of `default`."""
+    value: T = fields.get(key, default)
+    if not isinstance(value, type(default)):
+        expected = "a string" if isinstance(default, str) else "true or false"
+        raise bad_request_body(f"{key} must be {expected}, not {describe(value)}")
     return value
 
 

@@ -48,10 +48,9 @@ class Link:
         self.target_full = False
         self.target_lost = False
         self.ended = False
-        self.stages: list[Stage] = []
+        self.stages: list[Stage] = []  # one for each toxic
         # The first receiver: the first stage, or this link itself.
         self.head: Receiver = self
-        self._toxics: list[Toxic] = []
         self._pending: list[bytes] = []
         self._pending_bytes = 0
         self._pending_end: End | None = None
@@ -132,11 +131,12 @@ class Link:
 
         `make` creates the stage for a new toxic. The stages of the toxics that remain keep their state.
         """
-        if list(toxics) == self._toxics:
+        before = {stage.toxic: stage for stage in self.stages}
+        if list(toxics) == list(before):
             return
         # Remove stages starting at the sink, so that data released by one removed stage does not enter another.
         following: Receiver = self
-        for toxic, stage in reversed(list(zip(self._toxics, self.stages, strict=True))):
+        for toxic, stage in reversed(before.items()):
             stage.next = following
             if toxic in toxics:
                 following = stage
@@ -145,23 +145,20 @@ class Link:
             stage.cancel()
             if self._cancelled:  # the released data ended the connection
                 return
-        staying = dict(zip(self._toxics, self.stages, strict=True))
-        new = [toxic for toxic in toxics if toxic not in staying]
-        self._toxics = list(toxics)
-        self.stages = [staying[toxic] if toxic in staying else make(toxic) for toxic in toxics]
+        self.stages = [before.get(toxic) or make(toxic) for toxic in toxics]
         receivers: list[Receiver] = [*self.stages[1:], self]
         for stage, receiver in zip(self.stages, receivers, strict=False):
             stage.next = receiver
         self.head = self.stages[0] if self.stages else self
-        for toxic, stage in list(zip(self._toxics, self.stages, strict=True)):
-            if toxic in new:
+        for stage in self.stages:
+            if stage.toxic not in before:
                 stage.start()
         self.owner.connect_if_allowed()
         self.balance()
 
     def updated(self, toxic: Toxic) -> None:
-        for mine, stage in list(zip(self._toxics, self.stages, strict=True)):
-            if mine is toxic:
+        for stage in self.stages:
+            if stage.toxic is toxic:
                 stage.updated()
 
     def holding(self) -> Stage | None:
@@ -177,14 +174,12 @@ class Link:
         self.counters.bytes_dropped += self.kept_bytes()
         for stage in self.stages:
             stage.cancel()
-        self.stages, self._toxics, self.head = [], [], self
+        self.stages, self.head = [], self
         self._pending, self._pending_bytes = [], 0
         self.target_lost, self.target = True, None
 
-    def reset_connection(self, cause: str) -> None:
-        self.owner.reset(cause)
-
     def when_connected(self, then: Callable[[], None]) -> None:
+        """Call `then` now, or as soon as `is_connected` is true."""
         if self.is_connected:
             then()
         else:

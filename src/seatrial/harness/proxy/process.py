@@ -25,7 +25,7 @@ from seatrial.harness.proxy.errors import ApiError
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.http_server import HttpConnection
 from seatrial.harness.proxy.registry import Registry
-from seatrial.inputs.addresses import is_loopback
+from seatrial.inputs.addresses import is_loopback, show_address
 from seatrial.inputs.argparse_errors import explained
 from seatrial.inputs.files import text_of
 from seatrial.inputs.process_lifetime import open_pidfd
@@ -37,9 +37,7 @@ EXIT_CANNOT_LISTEN = 69
 class StartError(Exception):
     """The server could not start. Nothing is left running."""
 
-    definite = True
-
-    def __init__(self, message: str, status: int) -> None:
+    def __init__(self, message: str, status: int = EXIT_USAGE) -> None:
         super().__init__(message)
         self.status = status
 
@@ -129,7 +127,8 @@ async def serve(options: argparse.Namespace) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopped.set)
     watched = watch_parent(options, stopped)
-    raise_descriptor_limit()
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # Each connection needs two sockets.
     seed = fresh_seed() if options.seed is None else options.seed
     registry = Registry(rng=Rng(seed), events=EventLog(RealClock()), sources=dict(options.map_source))
     api = Api(registry, runtime_metrics=options.runtime_metrics)
@@ -142,7 +141,7 @@ async def serve(options: argparse.Namespace) -> int:
         server = await loop.create_server(lambda: HttpConnection(api.handle), sock=opened)
     except ApiError as error:
         registry.close()
-        raise StartError(error.message, EXIT_CANNOT_LISTEN) from None
+        raise StartError(str(error), EXIT_CANNOT_LISTEN) from None
     ready = {"event": "ready", "listen": str(address), "seed": seed, "pid": os.getpid()}
     print(json.dumps(ready), flush=True)
     await stopped.wait()
@@ -158,11 +157,10 @@ async def serve(options: argparse.Namespace) -> int:
 def api_address(options: argparse.Namespace) -> str:
     if options.listen is not None:
         if options.host is not None or options.port is not None:
-            raise StartError("give either --listen or -host and -port, not both", EXIT_USAGE)
+            raise StartError("give either --listen or -host and -port, not both")
         return str(options.listen)
     host = "127.0.0.1" if options.host in (None, "localhost") else options.host
-    port = 8474 if options.port is None else options.port
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return show_address(host, 8474 if options.port is None else options.port)
 
 
 async def populate(registry: Registry, path: Path) -> None:
@@ -170,11 +168,12 @@ async def populate(registry: Registry, path: Path) -> None:
     try:
         body = json.loads(text_of(path.read_bytes()))
     except (OSError, ValueError, RecursionError) as error:
-        raise StartError(f"cannot read --config {path}: {error}", EXIT_USAGE) from None
-    _, failure = await registry.populate(body)
-    if failure is not None:
+        raise StartError(f"cannot read --config {path}: {error}") from None
+    try:
+        await registry.populate(body)
+    except ApiError as error:
         registry.close()
-        raise StartError(f"--config {path}: {failure.message}", EXIT_USAGE)
+        raise StartError(f"--config {path}: {error}") from None
 
 
 def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[int]:
@@ -190,10 +189,10 @@ def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[in
             # spawning thread exits.
             descriptor = open_pidfd(options.parent_pid)
         except ProcessLookupError:
-            raise StartError(f"--parent-pid {options.parent_pid}: that process is not running", EXIT_USAGE) from None
+            raise StartError(f"--parent-pid {options.parent_pid}: that process is not running") from None
         except OSError as error:
             reason = f"--parent-pid needs pidfd_open ({error}); use --exit-on-stdin-eof"
-            raise StartError(reason, EXIT_USAGE) from None
+            raise StartError(reason) from None
         loop.add_reader(descriptor, stopped.set)
         watched.append(descriptor)
     if options.exit_on_stdin_eof:
@@ -206,10 +205,3 @@ def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[in
         loop.add_reader(0, read)
         watched.append(0)
     return watched
-
-
-def raise_descriptor_limit() -> None:
-    """Raise the descriptor limit to its maximum, because each connection needs two sockets."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -11,6 +11,7 @@ import errno
 import re
 import socket
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from seatrial.env import Rng
@@ -18,7 +19,7 @@ from seatrial.harness.proxy.addresses import Address, bound_address, listen, par
 from seatrial.harness.proxy.caller_lookup import Callers, numeric
 from seatrial.harness.proxy.connection import Connection
 from seatrial.harness.proxy.counters import ProxyCounters, ToxicCounters
-from seatrial.harness.proxy.errors import ApiError, toxic_already_exists, toxic_not_found
+from seatrial.harness.proxy.errors import ApiError
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.toxic import STREAMS, Toxic
 from seatrial.harness.proxy.traffic_log import Segments
@@ -30,35 +31,24 @@ UPSTREAM_POLL_SECONDS = 0.05
 TOXIC_NAMES_MAX = 1024
 
 
+@dataclass(eq=False, kw_only=True)
 class Proxy:
     """One proxy. `listen` is the requested address until it listens, and the actual address after that."""
 
-    def __init__(
-        self,
-        *,
-        name: str,
-        listen_text: str,
-        upstream: str,
-        rng: Rng,
-        events: EventLog,
-        segments: Segments,
-        callers: Callers,
-        sources: Mapping[str, str],
-        protocol: str = "",
-    ) -> None:
-        self.protocol = protocol  # the database protocol that the connections are read as, if any
-        self.name = name
-        self.listen = listen_text
-        self.upstream = upstream
-        self.upstream_address = parse_upstream(upstream)
+    name: str
+    listen: str
+    upstream: str
+    protocol: str  # the database protocol that the connections are read as, if any
+    rng: Rng
+    events: EventLog
+    segments: Segments
+    callers: Callers
+    sources: Mapping[str, str]  # client IP -> the IP from which the proxy connects upstream for that client
+
+    def __post_init__(self) -> None:
         self.enabled = False
-        self.rng = rng
-        self.events = events
-        self.segments = segments
         self.counters = ProxyCounters()
         self.toxics: list[Toxic] = []
-        self.sources = sources  # client IP -> the IP from which the proxy connects upstream for that client
-        self._callers = callers
         self._connections: dict[int, Connection] = {}
         self._accepted = 0
         self._toxics_added = 0
@@ -66,20 +56,26 @@ class Proxy:
         self._accept_pause: asyncio.TimerHandle | None = None
         self._refusing: tuple[Address, asyncio.Task[None]] | None = None
 
+    @property
+    def upstream_address(self) -> Address:
+        return parse_upstream(self.upstream)
+
     def as_json(self) -> dict[str, Any]:
+        """Return the proxy as Toxiproxy shows it: with the upstream toxics first, then in the order they were added."""
         return {
             "name": self.name,
             "listen": self.listen,
             "upstream": self.upstream,
             "enabled": self.enabled,
-            "toxics": [toxic.as_json() for toxic in self.toxics_in_order()],
+            "toxics": [toxic.as_json() for stream in STREAMS for toxic in self.toxics if toxic.stream == stream],
             "counters": self.counters.as_json(),
             **({"protocol": self.protocol} if self.protocol else {}),
         }
 
     def start(self, address: Address) -> None:
         """Listen on the resolved `address`. Raises ApiError, in which case the proxy is not enabled."""
-        assert self._listener is None, f"{self.name} is already listening"
+        if self.enabled:  # Another request has started it during name resolution.
+            return
         self._listener = listen(address)
         self.listen = str(bound_address(self._listener))
         self.enabled = True
@@ -131,8 +127,8 @@ class Proxy:
 
         Ask the kernel if possible, because a test connection would use up a server that accepts only one.
         """
-        if self._callers and re.fullmatch(r"127(\.\d+){3}", self.upstream_address[0]):
-            return self._callers.is_listening(self.upstream_address)
+        if self.callers and re.fullmatch(r"127(\.\d+){3}", self.upstream_address[0]):
+            return self.callers.is_listening(self.upstream_address)
         transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, *self.upstream_address)
         transport.close()
         return True
@@ -146,24 +142,15 @@ class Proxy:
             self._listener.close()
             self._listener = None
 
-    def set_upstream(self, upstream: str) -> None:
-        """Set the upstream for new connections."""
-        self.upstream_address = parse_upstream(upstream)
-        self.upstream = upstream
-
-    def toxics_in_order(self) -> list[Toxic]:
-        """Return the toxics as Toxiproxy lists them: upstream first, then in the order they were added."""
-        return [toxic for stream in STREAMS for toxic in self.toxics if toxic.stream == stream]
-
     def toxic(self, name: str) -> Toxic:
         for toxic in self.toxics:
             if toxic.name == name:
                 return toxic
-        raise toxic_not_found()
+        raise ApiError("toxic not found", 404)
 
-    def add_toxic(self, toxic: Toxic) -> None:
+    def add_toxic(self, toxic: Toxic) -> Toxic:
         if any(other.name == toxic.name for other in self.toxics):
-            raise toxic_already_exists()
+            raise ApiError("toxic already exists", 409)
         self._toxics_added += 1
         toxic.ordinal = self._toxics_added
         toxic.counters = self.counters.toxics.setdefault(toxic.name, ToxicCounters())
@@ -171,9 +158,9 @@ class Proxy:
         self._forget_old_evidence()
         self.events.add("toxic_added", proxy=self.name, toxic=toxic.as_json())
         self._sync()
+        return toxic
 
-    def update_toxic(self, name: str, body: object) -> Toxic:
-        toxic = self.toxic(name)
+    def update_toxic(self, toxic: Toxic, body: object) -> Toxic:
         changed = toxic.update(body)
         self.events.add("toxic_updated", proxy=self.name, toxic=toxic.as_json())
         self._sync()
@@ -185,21 +172,13 @@ class Proxy:
     def put_toxic(self, wanted: Toxic) -> None:
         """Add the toxic. If the proxy already has a toxic of that name, update or replace that one."""
         there = next((toxic for toxic in self.toxics if toxic.name == wanted.name), None)
-        if there is not None and there.as_json() == wanted.as_json():
-            return
-        kept = ("type_name", "stream", "caller")
-        if there is not None and all(getattr(there, key) == getattr(wanted, key) for key in kept):
-            self.update_toxic(wanted.name, {"attributes": wanted.attributes, "toxicity": wanted.toxicity})
-            return
-        if there is not None:
-            self.remove_toxic(there.name)
-        self.add_toxic(wanted)
-
-    def remove_toxic(self, name: str) -> None:
-        self._remove([self.toxic(name)])
-
-    def remove_all_toxics(self) -> None:
-        self._remove(list(self.toxics))
+        if there is None:
+            self.add_toxic(wanted)
+        elif (there.type_name, there.stream, there.caller) != (wanted.type_name, wanted.stream, wanted.caller):
+            self.remove_toxics([there])
+            self.add_toxic(wanted)
+        elif there.as_json() != wanted.as_json():
+            self.update_toxic(there, {"attributes": wanted.attributes, "toxicity": wanted.toxicity})
 
     def reset_connections(self, caller: str | None) -> int:
         """Reset the live connections of one caller or of all, and return their number."""
@@ -217,7 +196,7 @@ class Proxy:
         """
         changed = 0
         for connection in list(self._connections.values()):
-            caller = self._callers.identify(*connection.addresses, holders)
+            caller = self.callers.identify(*connection.addresses, holders)
             if caller is None or caller == connection.caller:
                 continue
             changed += 1
@@ -232,7 +211,7 @@ class Proxy:
     def forget(self, connection: Connection) -> None:
         del self._connections[connection.number]
 
-    def _remove(self, toxics: list[Toxic]) -> None:
+    def remove_toxics(self, toxics: list[Toxic]) -> None:
         self.toxics = [toxic for toxic in self.toxics if toxic not in toxics]
         self._sync()
         for toxic in toxics:
@@ -282,8 +261,8 @@ class Proxy:
     def _open(self, accepted: socket.socket, peer: tuple[str, int]) -> None:
         addresses = numeric(peer), numeric(accepted.getsockname()[:2])
         caller = None
-        if self._callers:
-            caller = self._callers.identify(*addresses)
+        if self.callers:
+            caller = self.callers.identify(*addresses)
             self.counters.callers_unknown += caller is None
         self._accepted += 1
         connection = Connection(self, number=self._accepted, addresses=addresses, caller=caller)

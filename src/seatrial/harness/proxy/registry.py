@@ -14,16 +14,9 @@ from seatrial.env import Rng
 from seatrial.harness.proxy.addresses import parse_upstream, resolve_listen
 from seatrial.harness.proxy.caller_lookup import Callers
 from seatrial.harness.proxy.connection import PROTOCOLS
-from seatrial.harness.proxy.errors import (
-    ApiError,
-    bad_request_body,
-    missing_field,
-    proxy_already_exists,
-    proxy_not_found,
-    toxic_already_exists,
-)
+from seatrial.harness.proxy.errors import ApiError, bad_request_body
 from seatrial.harness.proxy.events import EventLog
-from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_boolean, read_string
+from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_field
 from seatrial.harness.proxy.proxy import Proxy
 from seatrial.harness.proxy.toxic import Toxic, toxic_from_json
 from seatrial.harness.proxy.traffic_log import Segments
@@ -48,9 +41,9 @@ class ProxySpec:
 class Registry:
     """Proxies by name, in the order they were created."""
 
-    def __init__(self, *, rng: Rng, events: EventLog, sources: Mapping[str, str] | None = None) -> None:
+    def __init__(self, *, rng: Rng, events: EventLog, sources: Mapping[str, str]) -> None:
         self.rng = rng
-        self.sources = sources or {}
+        self.sources = sources
         self.events = events
         self.segments = Segments(events.clock)
         self.callers = Callers()
@@ -58,70 +51,56 @@ class Registry:
 
     def get(self, name: str) -> Proxy:
         if (proxy := self.proxies.get(name)) is None:
-            raise proxy_not_found()
+            raise ApiError("proxy not found", 404)
         return proxy
 
     async def create(self, body: object) -> Proxy:
         wanted = read_proxy(body)
         if wanted.name in self.proxies:
-            raise proxy_already_exists()
+            raise ApiError("proxy already exists", 409)
         proxy = await self._made(wanted)
         if wanted.name in self.proxies:  # another request created it during name resolution
             proxy.stop()
-            raise proxy_already_exists()
+            raise ApiError("proxy already exists", 409)
         self._add(proxy, wanted.toxics)
         return proxy
 
-    async def update(self, name: str, body: object) -> Proxy:
+    async def update(self, proxy: Proxy, body: object) -> Proxy:
         """Change a proxy's `listen`, `upstream` or `enabled` field, and add any new toxics in the request.
 
         Toxiproxy clients send back the whole proxy as they last saw it, including its toxics. A toxic is therefore
         ignored if the proxy has, or once had, one of that name.
         """
-        proxy = self.get(name)
         fields = fields_of(body, FIELDS)
         new = [toxic for toxic in read_toxics(fields) if toxic.name not in proxy.counters.toxics]
-        listen_text = read_string(fields, "listen", proxy.listen)
-        upstream = read_string(fields, "upstream", proxy.upstream)
-        enabled = read_boolean(fields, "enabled", proxy.enabled)
+        listen_text = read_field(fields, "listen", proxy.listen)
+        upstream = read_field(fields, "upstream", proxy.upstream)
+        enabled = read_field(fields, "enabled", proxy.enabled)
         parse_upstream(upstream)
         if await self._differs(proxy, listen_text, upstream):
             proxy.stop()
-            proxy.listen = listen_text
-            proxy.set_upstream(upstream)
-        if enabled and not proxy.enabled:
-            await self._start(proxy)
-        elif not enabled:
-            proxy.stop()
-        for toxic in new:
-            proxy.put_toxic(toxic)
+            proxy.listen, proxy.upstream = listen_text, upstream
+        await self._adjust(proxy, enabled, new)
         return proxy
 
-    async def populate(self, body: object) -> tuple[list[Proxy], ApiError | None]:
-        """Create or replace the proxies in a JSON list, stopping at the first error.
+    async def populate(self, body: object, completed: Callable[[Proxy], None] = lambda proxy: None) -> None:
+        """Create or replace the proxies in a JSON list, and pass each to `completed`. Raises the first ApiError.
 
-        Return the proxies that were completed, and the error or None. An existing proxy keeps its connections and
-        toxics if its listen address and upstream are unchanged. The toxics that the request lists for it are added or
-        updated.
+        An existing proxy keeps its connections and toxics if its listen address and upstream are unchanged. The toxics
+        that the request lists for it are added or updated.
         """
         if not isinstance(body, list):
-            return [], bad_request_body(f"expected a JSON list of proxies, not {describe(body)}")
-        done: list[Proxy] = []
-        try:
-            for wanted in each_of(body, read_proxy, "{} at proxy {}"):
-                existing = self.proxies.get(wanted.name)
-                if existing is not None and not await self._differs(existing, wanted.listen, wanted.upstream):
-                    await self._adjust(existing, wanted)
-                    done.append(existing)
-                    continue
-                if existing is not None:
-                    existing.stop()
+            raise bad_request_body(f"expected a JSON list of proxies, not {describe(body)}")
+        for wanted in each_of(body, read_proxy, "{} at proxy {}"):
+            proxy = self.proxies.get(wanted.name)
+            if proxy is not None and not await self._differs(proxy, wanted.listen, wanted.upstream):
+                await self._adjust(proxy, wanted.enabled, wanted.toxics)
+            else:
+                if proxy is not None:
+                    proxy.stop()
                 proxy = await self._made(wanted)
                 self._add(proxy, wanted.toxics)
-                done.append(proxy)
-        except ApiError as error:
-            return done, error
-        return done, None
+            completed(proxy)
 
     def delete(self, name: str) -> None:
         proxy = self.get(name)
@@ -132,9 +111,8 @@ class Registry:
     async def reset(self) -> None:
         """Enable every proxy and remove every toxic."""
         for proxy in list(self.proxies.values()):
-            if not proxy.enabled:
-                await self._start(proxy)
-            proxy.remove_all_toxics()
+            await self._adjust(proxy, True, [])
+            proxy.remove_toxics(proxy.toxics)
 
     def set_callers(self, body: object) -> int:
         """Replace the map of callers, and return the number of live connections whose caller changed."""
@@ -160,7 +138,7 @@ class Registry:
         """Create a proxy and start it unless it is disabled. It is not yet registered."""
         proxy = Proxy(
             name=wanted.name,
-            listen_text=wanted.listen,
+            listen=wanted.listen,
             upstream=wanted.upstream,
             rng=self.rng.child(f"proxy/{wanted.name}"),
             events=self.events,
@@ -169,8 +147,7 @@ class Registry:
             sources=self.sources,
             protocol=wanted.protocol,
         )
-        if wanted.enabled is not False:
-            await self._start(proxy)
+        await self._adjust(proxy, wanted.enabled is not False, [])
         return proxy
 
     def _add(self, proxy: Proxy, toxics: list[Toxic]) -> None:
@@ -183,18 +160,14 @@ class Registry:
         for toxic in toxics:
             proxy.add_toxic(toxic)
 
-    async def _adjust(self, proxy: Proxy, wanted: ProxySpec) -> None:
-        if wanted.enabled is False:
+    async def _adjust(self, proxy: Proxy, enabled: bool | None, toxics: list[Toxic]) -> None:
+        """Start or stop a proxy, unless `enabled` is None, and add or update these toxics."""
+        if enabled is False:
             proxy.stop()
-        elif wanted.enabled and not proxy.enabled:
-            await self._start(proxy)
-        for toxic in wanted.toxics:
+        elif enabled and not proxy.enabled:
+            proxy.start(await resolve_listen(proxy.listen))
+        for toxic in toxics:
             proxy.put_toxic(toxic)
-
-    async def _start(self, proxy: Proxy) -> None:
-        address = await resolve_listen(proxy.listen)
-        if not proxy.enabled:
-            proxy.start(address)
 
     async def _differs(self, proxy: Proxy, listen_text: str, upstream: str) -> bool:
         if upstream != proxy.upstream:
@@ -213,27 +186,25 @@ def each_of(bodies: list[object], read: Callable[[object], T], placed: str) -> l
         try:
             done.append(read(body))
         except ApiError as error:
-            raise ApiError(placed.format(error.message, number), error.status) from None
+            raise ApiError(placed.format(error, number), error.status) from None
     return done
 
 
 def read_proxy(body: object) -> ProxySpec:
     """Parse a proxy with its toxics. Raises ApiError."""
     fields = fields_of(body, FIELDS)
-    name, upstream = read_string(fields, "name"), read_string(fields, "upstream")
-    if not name:
-        raise missing_field("name")
-    if not upstream:
-        raise missing_field("upstream")
+    name, upstream = read_field(fields, "name", ""), read_field(fields, "upstream", "")
+    if not (name and upstream):
+        raise ApiError(f"missing required field: {'upstream' if name else 'name'}", 400)
     parse_upstream(upstream)
-    if (protocol := read_string(fields, "protocol")) not in ("", *PROTOCOLS):
+    if (protocol := read_field(fields, "protocol", "")) not in ("", *PROTOCOLS):
         raise bad_request_body(f"protocol must be {' or '.join(PROTOCOLS)}, not {describe(protocol)}")
     return ProxySpec(
         protocol=protocol,
         name=name,
         upstream=upstream,
-        listen=read_string(fields, "listen"),
-        enabled=read_boolean(fields, "enabled", True) if "enabled" in fields else None,
+        listen=read_field(fields, "listen", ""),
+        enabled=read_field(fields, "enabled", True) if "enabled" in fields else None,
         toxics=read_toxics(fields),
     )
 
@@ -245,5 +216,5 @@ def read_toxics(fields: Mapping[str, Any]) -> list[Toxic]:
         raise bad_request_body(f"toxics must be a list of objects, not {describe(given)}")
     toxics = each_of(given, toxic_from_json, "{} (in toxic {})")
     if len({toxic.name for toxic in toxics}) < len(toxics):
-        raise toxic_already_exists()
+        raise ApiError("toxic already exists", 409)
     return toxics

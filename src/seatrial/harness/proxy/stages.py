@@ -12,11 +12,15 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from seatrial.env import Rng
-from seatrial.harness.proxy.counters import ToxicCounters
+
+if TYPE_CHECKING:
+    from seatrial.harness.proxy.link import Link
+    from seatrial.harness.proxy.toxic import Toxic
 
 # Event loops round timers to a millisecond. Anything due within half of one counts as due, or the loop would spin.
 TIMER_SLACK_SECONDS = 0.0005
@@ -51,54 +55,23 @@ class Receiver(Protocol):
     def end(self, how: End) -> None: ...
 
 
-class Host(Protocol):
-    """The interface through which a stage uses the link that contains it."""
-
-    @property
-    def timers(self) -> Timers: ...
-
-    @property
-    def stream(self) -> str: ...
-
-    def balance(self) -> None:
-        """Pause or resume reading from the source after the stages' buffers have changed."""
-
-    def reset_connection(self, cause: str) -> None: ...
-
-    @property
-    def is_connected(self) -> bool:
-        """Whether the server has accepted the connection."""
-
-    def when_connected(self, then: Callable[[], None]) -> None:
-        """Call `then` now, or as soon as `is_connected` is true."""
-
-
-class Settings(Protocol):
-    """The settings of a toxic. They are shared by all connections that it applies to, and can change at any time."""
-
-    @property
-    def name(self) -> str: ...
-
-    @property
-    def attributes(self) -> dict[str, int | float]: ...
-
-    @property
-    def counters(self) -> ToxicCounters: ...
-
-
 class Stage:
-    """A stage that forwards everything. It is the `noop` toxic and the base class of the others."""
+    """A stage that forwards everything. It is the `noop` toxic and the base class of the others.
+
+    All connections that a toxic applies to share its attributes, which can change at any time.
+    """
+
+    next: Receiver  # The link sets this before it calls `start`.
 
     # Above this many buffered bytes, reading from the source pauses and its TCP window fills.
     buffered_max = BUFFERED_BYTES_MAX
     # Whether new connections are kept from reaching the server.
     holds_connects = False
 
-    def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
+    def __init__(self, toxic: Toxic, host: Link, rng: Rng) -> None:
         self.toxic = toxic
         self.host = host
         self.rng = rng
-        self.next: Receiver = _NOWHERE
         self.buffered = 0
         self.counters = toxic.counters
         self.started = host.timers.time()
@@ -135,30 +108,15 @@ class Stage:
         return max(0.0, self.toxic.attributes[attribute] / 1000)
 
 
-class _Nowhere:
-    """The placeholder receiver of a stage that is not yet linked."""
-
-    def receive(self, data: bytes) -> None:
-        raise AssertionError(f"{len(data)} bytes were sent to a pipeline stage that has no receiver yet")
-
-    def end(self, how: End) -> None:
-        raise AssertionError("the end of a stream was sent to a pipeline stage that has no receiver yet")
-
-
-_NOWHERE = _Nowhere()
-
-
+@dataclass(slots=True)
 class Item:
     """A buffered chunk of data, or the end of the stream. For the end, `data` is None and `how` is the kind of end."""
 
-    __slots__ = ("arrived", "data", "draw", "due", "how")
-
-    def __init__(self, arrived: float, draw: float, data: bytes | None, how: End) -> None:
-        self.arrived = arrived
-        self.draw = draw
-        self.data = data
-        self.how = how
-        self.due = math.inf
+    arrived: float
+    draw: float
+    data: bytes | None
+    how: End
+    due: float = math.inf
 
     @property
     def size(self) -> int:
@@ -175,7 +133,7 @@ class QueueStage(Stage):
     passes_directly = True
     counter = "bytes_delayed"
 
-    def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
+    def __init__(self, toxic: Toxic, host: Link, rng: Rng) -> None:
         super().__init__(toxic, host, rng)
         self._items: deque[Item] = deque()
         self._timer: Timer | None = None
@@ -229,6 +187,7 @@ class QueueStage(Stage):
             self.next.receive(item.data)
 
     def _arm(self) -> None:
+        """Set the timer for the first piece, or stop it if there is none."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -264,10 +223,8 @@ class QueueStage(Stage):
             self._pop_and_push()
 
     def cancel(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
         self.counters.bytes_kept_now -= self.buffered
         self.counters.bytes_dropped += self.buffered
         self.buffered = 0
         self._items.clear()
+        self._arm()

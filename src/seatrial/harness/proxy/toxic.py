@@ -8,15 +8,20 @@ attribute is rejected, whereas Toxiproxy ignores it and reports success.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from seatrial.env import Rng
 from seatrial.harness.proxy import toxics_delay, toxics_destructive
 from seatrial.harness.proxy.counters import ToxicCounters
-from seatrial.harness.proxy.errors import bad_request_body, invalid_stream, invalid_toxic_type
-from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_string
+from seatrial.harness.proxy.errors import ApiError, bad_request_body
+from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_field
 from seatrial.harness.proxy.sql_session import DROP_REQUEST, DROP_RESPONSE, REQUEST_ERROR
-from seatrial.harness.proxy.stages import Host, Stage
+from seatrial.harness.proxy.stages import Stage
+from seatrial.inputs.suggestions import unknown_name_message
+
+if TYPE_CHECKING:
+    from seatrial.harness.proxy.link import Link
 
 STREAMS = ("upstream", "downstream")
 FIELDS = ("name", "type", "stream", "toxicity", "attributes", "caller")
@@ -27,7 +32,6 @@ class ToxicType(NamedTuple):
 
     stage: type[Stage]
     defaults: Mapping[str, int | float]
-    ours: bool = False
 
 
 TYPES: Mapping[str, ToxicType] = {
@@ -39,18 +43,19 @@ TYPES: Mapping[str, ToxicType] = {
     "reset_peer": ToxicType(toxics_destructive.ResetPeer, {"timeout": 0}),
     "slicer": ToxicType(toxics_delay.Slicer, {"average_size": 0, "size_variation": 0, "delay": 0}),
     "limit_data": ToxicType(toxics_destructive.LimitData, {"bytes": 0}),
-    "hold": ToxicType(toxics_delay.Hold, {}, ours=True),
-    "clog": ToxicType(toxics_delay.Clog, {"duration": 1000, "interval": 0}, ours=True),
-    "stall": ToxicType(toxics_delay.Stall, {"probability": 0.0, "duration": 200}, ours=True),
-    "corrupt": ToxicType(toxics_destructive.Corrupt, {"bytes": 0}, ours=True),
-    "half_open": ToxicType(toxics_destructive.HalfOpen, {}, ours=True),
+    "hold": ToxicType(toxics_delay.Hold, {}),
+    "clog": ToxicType(toxics_delay.Clog, {"duration": 1000, "interval": 0}),
+    "stall": ToxicType(toxics_delay.Stall, {"probability": 0.0, "duration": 200}),
+    "corrupt": ToxicType(toxics_destructive.Corrupt, {"bytes": 0}),
+    "half_open": ToxicType(toxics_destructive.HalfOpen, {}),
     # A connection's `SqlSession` applies these, because they need both of its directions.
-    DROP_RESPONSE: ToxicType(Stage, {"count": 1}, ours=True),
-    DROP_REQUEST: ToxicType(Stage, {"count": 1}, ours=True),
-    REQUEST_ERROR: ToxicType(Stage, {"count": 1, "error": 0}, ours=True),
+    DROP_RESPONSE: ToxicType(Stage, {"count": 1}),
+    DROP_REQUEST: ToxicType(Stage, {"count": 1}),
+    REQUEST_ERROR: ToxicType(Stage, {"count": 1, "error": 0}),
 }
 
 
+@dataclass(eq=False, kw_only=True)
 class Toxic:
     """One toxic of one proxy.
 
@@ -58,27 +63,15 @@ class Toxic:
     new number, and so makes different random choices.
     """
 
-    def __init__(
-        self,
-        *,
-        name: str,
-        type_name: str,
-        stream: str,
-        toxicity: float,
-        attributes: dict[str, int | float],
-        caller: str | None,
-    ) -> None:
-        assert type_name in TYPES, type_name
-        assert stream in STREAMS, stream
-        self.name = name
-        self.type_name = type_name
-        self.stream = stream
-        self.toxicity = toxicity
-        self.attributes = attributes
-        self.caller = caller
-        self.ordinal = 0
-        self.strikes = 0  # the number of SQL requests that it has affected
-        self.counters = ToxicCounters()
+    name: str
+    type_name: str
+    stream: str
+    toxicity: float
+    attributes: dict[str, int | float]
+    caller: str | None
+    ordinal: int = 0
+    strikes: int = 0  # the number of SQL requests that it has affected
+    counters: ToxicCounters = field(default_factory=ToxicCounters)
 
     def acts_on(self, *, rng: Rng, connection: int, caller: str | None) -> bool:
         """Return whether the toxic applies to this connection, which the node `caller` has opened.
@@ -91,7 +84,7 @@ class Toxic:
         # Skip the random number for the usual toxicity of 1, because it costs a few microseconds.
         return self.toxicity >= 1 or self._rng(rng, connection).child("toxicity").random() < self.toxicity
 
-    def stage(self, *, rng: Rng, connection: int, host: Host) -> Stage:
+    def stage(self, *, rng: Rng, connection: int, host: Link) -> Stage:
         return TYPES[self.type_name].stage(self, host, self._rng(rng, connection))
 
     def _rng(self, rng: Rng, connection: int) -> Rng:
@@ -111,36 +104,33 @@ class Toxic:
         return attributes != before
 
     def as_json(self) -> dict[str, Any]:
-        shown: dict[str, Any] = {
+        return {
             "attributes": self.attributes,
             "name": self.name,
             "type": self.type_name,
             "stream": self.stream,
             "toxicity": self.toxicity,
+            **({} if self.caller is None else {"caller": self.caller}),
         }
-        if self.caller is not None:
-            shown["caller"] = self.caller
-        return shown
 
 
 def toxic_from_json(body: object) -> Toxic:
     """Parse the body of `POST /proxies/{proxy}/toxics`. Raises ApiError that says what is wrong."""
-    given = next((value for key, value in json_object(body).items() if key.casefold() == "type"), None)
-    if isinstance(given, str) and given not in TYPES:
-        raise invalid_toxic_type(given, TYPES)
-    if not isinstance(given, str):
-        # Called only to raise an error for a wrong type or a misspelled key.
-        read_string(fields_of(body, FIELDS), "type")
-        raise invalid_toxic_type("", TYPES)
-    type_name, fields = given, toxic_fields(given, body)
-    stream = read_string(fields, "stream", "downstream").lower()
+    type_name = next((value for key, value in json_object(body).items() if key.casefold() == "type"), None)
+    if not isinstance(type_name, str):
+        read_field(fields_of(body, FIELDS), "type", "")  # This raises an error for a wrong type or a misspelled key.
+        type_name = ""
+    if type_name not in TYPES:
+        raise ApiError(f"invalid toxic type: {unknown_name_message('toxic', type_name, TYPES)}", 400)
+    fields = toxic_fields(type_name, body)
+    stream = read_field(fields, "stream", "downstream").lower()
     if stream not in STREAMS:
-        raise invalid_stream()
-    caller = read_string(fields, "caller") or None
+        raise ApiError("stream was invalid, can be either upstream or downstream", 400)
+    caller = read_field(fields, "caller", "") or None
     toxicity = read_toxicity(fields, 1.0)
     default_name = f"{type_name}_{stream}" if caller is None else f"{type_name}_{stream}_{caller}"
     return Toxic(
-        name=read_string(fields, "name") or default_name,
+        name=read_field(fields, "name", "") or default_name,
         type_name=type_name,
         stream=stream,
         toxicity=toxicity,
@@ -158,9 +148,7 @@ def toxic_fields(type_name: str, body: object) -> dict[str, Any]:
 
 
 def read_toxicity(fields: Mapping[str, Any], default: float) -> float:
-    value = fields.get("toxicity")
-    if value is None:
-        return default
+    value = fields.get("toxicity", default)
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise bad_request_body(f"toxicity must be a number from 0 to 1, not {describe(value)}")
     return value

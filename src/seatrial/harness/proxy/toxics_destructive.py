@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import math
 
-from seatrial.env import Rng
-from seatrial.harness.proxy.stages import End, Host, Settings, Stage, Timer
+from seatrial.harness.proxy.stages import End, Stage, Timer
 from seatrial.harness.proxy.toxics_delay import Hold
 
 
@@ -18,9 +17,7 @@ class Timeout(Stage):
     The time counts from when the toxic was applied to the connection. In Toxiproxy, every arriving chunk restarts it.
     """
 
-    def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
-        super().__init__(toxic, host, rng)
-        self._timer: Timer | None = None
+    _timer: Timer | None = None
 
     def start(self) -> None:
         if self.toxic.attributes["timeout"] > 0:
@@ -63,12 +60,9 @@ class ResetPeer(Hold):
 
     holds_connects = False
     SILENT_SECONDS = 0.1  # long enough for the client's connect() to return
-
-    def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
-        super().__init__(toxic, host, rng)
-        self._deadline: Timer | None = None
-        self._spared_until = -math.inf
-        self._is_due = False
+    _deadline: Timer | None = None
+    _spared_until = -math.inf
+    _is_due = False
 
     def start(self) -> None:
         if self.host.stream == "upstream" and not self.host.is_connected:
@@ -94,7 +88,7 @@ class ResetPeer(Hold):
     def _reset(self) -> None:
         self.bite()
         self.counters.connections_reset += 1
-        self.host.reset_connection(f"toxic {self.toxic.name}")
+        self.host.owner.reset(f"toxic {self.toxic.name}")
 
     def updated(self) -> None:
         self._disarm()
@@ -114,10 +108,8 @@ class ResetPeer(Hold):
 class LimitData(Stage):
     """A stage that passes `bytes` bytes and then closes the connection. The count survives updates."""
 
-    def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
-        super().__init__(toxic, host, rng)
-        self._passed = 0
-        self._closed = False
+    _passed = 0
+    _closed = False
 
     def receive(self, data: bytes) -> None:
         self.counters.bytes_seen += len(data)
@@ -147,9 +139,9 @@ class Corrupt(Stage):
     The positions depend only on the seed and the stream offset, not on how the bytes were split into reads.
     """
 
-    def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
-        super().__init__(toxic, host, rng)
-        self._position = 0
+    _position = 0
+
+    def start(self) -> None:
         self.updated()
 
     def updated(self) -> None:
@@ -184,16 +176,14 @@ class HalfOpen(Stage):
     Bytes sent to the lost peer are dropped. The FIN or RST is delivered when the toxic is removed.
     """
 
-    def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
-        super().__init__(toxic, host, rng)
-        self._ends: list[End] = []
+    _ends: tuple[End, ...] = ()
 
     def end(self, how: End) -> None:
         self.bite()
         self.counters.ends_held += 1
-        self._ends.append(how)
+        self._ends += (how,)
 
     def release(self) -> None:
         for how in self._ends:
             self.next.end(how)
-        self._ends.clear()
+        self._ends = ()

@@ -26,10 +26,10 @@ class Segments:
     monotonic microseconds. The delivery time is None for data that was never delivered.
     """
 
-    def __init__(self, clock: Clock, *, segments_max: int = SEGMENTS_MAX) -> None:
+    def __init__(self, clock: Clock) -> None:
         self.followed: Collection[str] = frozenset()
         self.now_us = clock.now_us
-        self._segments: deque[list[Any]] = deque(maxlen=segments_max)
+        self._segments: deque[list[Any]] = deque(maxlen=SEGMENTS_MAX)
         self._last: dict[tuple[str, str, str | None], list[Any]] = {}
         self._sequence = 0
 
