@@ -62,8 +62,8 @@ async def start_up(bench: Bench, state: State) -> float:
 
 async def compare(system: str, rounds: int) -> None:
     async with open_bench(Subject(system=system)) as bench:
-        bench.subject = await bench.probe()
-        plan = NodePlan((await bench.record())[0], ["kill"])
+        await bench.probe()
+        plan = NodePlan((await bench.record())[0], ["kill"], {})
         experiments = [
             one.experiment for one in plan.entries[1:] if one.experiment.state and one.experiment.state.set_up
         ]

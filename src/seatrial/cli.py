@@ -355,7 +355,7 @@ def explore(
             raise BadTrial("--replay takes its settings from the finding; add only --allow-code, --json or --junit")
         return commands.replay_command(replay, allow_code=allow_code, json=json, junit_file=junit)
     modes = commands.modes_of(words("all" if faults is None else faults))
-    jobs = commands.default_jobs() if jobs is None else jobs
+    jobs = commands.DEFAULT_JOBS if jobs is None else jobs
     limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=jobs, on=on)
     if resume is not None:
         if given or (faults, out, command, setup, check) != (None,) * 5:

@@ -8,7 +8,7 @@ from tests.harness.explore.recordings import log_store, recovery_from
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.command import modes_of
 from seatrial.harness.explore.plan import NodePlan, unsynced_acknowledgement
-from seatrial.harness.explore.records import MODE_GROUPS, RECOVERY, Outcome
+from seatrial.harness.explore.records import MODE_GROUPS, Outcome, Phase
 from seatrial.harness.explore.results import coverage_of, gaps_in
 from seatrial.harness.local.persistence import Operation, Tree
 
@@ -16,7 +16,7 @@ ALL = MODE_GROUPS["all"]
 
 
 def started(recorded, modes=ALL, earlier=None):
-    plan = NodePlan(recorded, modes, earlier)
+    plan = NodePlan(recorded, modes, earlier or {})
     state = plan.baseline.experiment.state
     plan.complete(plan.baseline, Outcome(state=state, recovery=recovery_from(state)))
     return plan
@@ -46,7 +46,7 @@ def test_each_mode_is_tried_before_any_mode_is_tried_again():
 
 def test_errors_during_recovery_come_before_kills_at_plain_writes():
     faults = [entry.experiment.trail[-1] for entry in run(started(log_store(), ("kill", "EIO", "EMFILE")))]
-    recovery = [index for index, fault in enumerate(faults) if fault.at.phase == RECOVERY]
+    recovery = [index for index, fault in enumerate(faults) if fault.at.phase == Phase.RECOVERY]
     assert {faults[index].at.label for index in recovery} == {"stat log", "open log", "read log"}
     assert max(recovery) < min(n for n, one in enumerate(faults) if (one.mode, one.at.label) == ("kill", "sync log"))
 
@@ -79,7 +79,7 @@ def test_a_resumed_plan_runs_exactly_the_remaining_experiments():
 def test_a_kill_before_a_store_to_mapped_memory_is_not_repeated_on_a_live_node():
     recorded = log_store()
     recorded.operations += [recorded.operations[-1]._replace(kind="write", path="snapshot", data=b"x", mapped=True)]
-    kills = [entry.experiment.trail[0] for entry in NodePlan(recorded, ["kill"]).entries]
+    kills = [entry.experiment.trail[0] for entry in NodePlan(recorded, ["kill"], {}).entries]
     assert {fault.at.label for fault in kills if not fault.is_live} == {"rename new -> snapshot"}
 
 

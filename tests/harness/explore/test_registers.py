@@ -52,7 +52,7 @@ def test_no_kill_falls_between_stores_to_a_mapping_whose_order_is_unknown(times,
     create = Operation("create", "f", 1, new=(0, "f"), external=True)
     store = Operation("write", "f", 1, data=b"x", phase="steady state", mapped=True)
     operations = [create, store._replace(time=times[0]), store._replace(time=times[1], offset=8192)]
-    assert len(NodePlan(Incarnation(configuration={}, operations=operations), ["kill"]).entries) == states
+    assert len(NodePlan(Incarnation(configuration={}, operations=operations), ["kill"], {}).entries) == states
 
 
 def test_the_crash_states_of_a_large_recording_are_built_on_demand_and_are_the_same():
@@ -64,7 +64,7 @@ def test_the_crash_states_of_a_large_recording_are_built_on_demand_and_are_the_s
                 create,
                 *(create._replace(kind=kind, new=None, data=b"x" * 9000) for kind in ("write", "sync")),
             ]
-        plan = NodePlan(Incarnation(configuration={}, operations=operations), ["kill", "power", "torn", "hole"])
+        plan = NodePlan(Incarnation(configuration={}, operations=operations), ["kill", "power", "torn", "hole"], {})
         deferred = sum(entry.expand is not None for entry in plan.entries)
         trails = {entry.experiment.trail for entry in iter(plan.pop, None)}
         return deferred, trails, {cell for entry in plan.entries for cell in entry.cells}

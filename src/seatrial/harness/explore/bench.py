@@ -6,36 +6,22 @@ import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.embedded import disconnect, without_redirection
-from seatrial.harness.explore.logs import complaint_in
-from seatrial.harness.explore.records import (
-    CORRUPTIONS,
-    NOT_SITES,
-    OUTAGES,
-    Experiment,
-    Incarnation,
-    Launch,
-    Outcome,
-    State,
-    Symptom,
-)
+from seatrial.harness.explore.logs import last_words
+from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Launch, Outcome, State, Symptom
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux.disk_faults import CallFault, Recording
-from seatrial.harness.local.persistence import Operation, Tree
+from seatrial.harness.local.persistence import Tree
 
-# The time to wait after a maintenance operation, which may continue in the background after it has responded.
-SETTLE_S: Final = 0.05
-WRITES_AFTER: Final = 3  # The number of requests to send after a maintenance operation or an injected error.
-NEW_WRITES: Final = 2
+NODE: Final = 1  # The only node of a bench that is not a cluster.
 LOG_BYTES: Final = 32_000
-WATCH_S: Final = 0.02
 
 
 class WorkloadFailed(Exception):
@@ -43,10 +29,7 @@ class WorkloadFailed(Exception):
 
 
 class Bench(ABC):
-    """A reusable cluster for experiments.
-
-    Between calls, its nodes are down and their directories are left unchanged.
-    """
+    """A reusable cluster for experiments. Between calls, its nodes are down."""
 
     def __init__(self, subject: Subject, cluster: ProcessCluster) -> None:
         self.subject = subject
@@ -54,13 +37,12 @@ class Bench(ABC):
         self.full_timeout = cluster.driver.start_timeout or cluster.spec.start_timeout
         self.configuration = {node: self._configure(node) for node in cluster.nodes}
         self.passed: set[tuple[object, ...]] = set()  # The `State.identity` of each state whose check has passed.
+        self.recordings: dict[int, Recording] = {}
+        self.armed: dict[int, list[int]] = {}  # Each node's triggers. The first one injects the fault.
 
     @abstractmethod
-    async def probe(self) -> Subject:
-        """Run the system once to detect its features, and return a copy of `self.subject` that records them.
-
-        Raises WorkloadFailed.
-        """
+    async def probe(self) -> None:
+        """Run the system once, and add its features to `self.subject`. Raises WorkloadFailed."""
 
     @abstractmethod
     async def record(self) -> Sequence[Incarnation]:
@@ -69,6 +51,9 @@ class Bench(ABC):
     @abstractmethod
     async def run(self, experiment: Experiment, timeout: float) -> Outcome:
         """Inject the faults of an experiment and check the recovery. `timeout` limits each wait for a node."""
+
+    def learn(self, **features: Any) -> None:
+        self.subject = msgspec.structs.replace(self.subject, **features)
 
     def _configure(self, node: int) -> dict[str, bytes]:
         """Return the files that the driver writes before the first start of a node."""
@@ -87,10 +72,7 @@ class Bench(ABC):
         return Launch(argv, environment, directory, self.cluster.addresses(node).http)
 
     def lay_out(self, node: int, state: State | None) -> None:
-        """Replace a node's directory with the given post-crash state.
-
-        With None, remove the directory for a first boot.
-        """
+        """Replace a node's directory with the files after a crash, or remove it for a first boot."""
         directory = self.cluster.data_directory(node)
         if directory.exists():
             shutil.rmtree(directory)
@@ -111,87 +93,55 @@ class Bench(ABC):
                 log.write_bytes(b"")
         return text.decode(errors="replace").replace(str(self.cluster.data_directory(node)), "$DATA")
 
-    async def arm(self, recording: Recording, fault: CallFault) -> int:
-        """Schedule a fault for a future file operation, and return the id for `Recording.fired`."""
-        return await recording.inject(replace(fault, masks=random_names.masks_of(self.subject.random_names)))
+    async def begin(self, node: int, triggers: Sequence[CallFault], **options: Any) -> Recording:
+        """Record a stopped node from its next start on. `options` are those of `DiskCalls.record`."""
+        recording = self.recordings[node] = await self.cluster.record_files(node, **options)
+        masks = random_names.masks_of(self.subject.random_names)
+        self.armed[node] = [await recording.inject(replace(trigger, masks=masks)) for trigger in triggers]
+        return recording
+
+    async def victim(self) -> int | None:
+        """Return the node into which the fault has been injected, or None if that has not happened yet."""
+        for node, triggers in self.armed.items():
+            if triggers and await self.recordings[node].fired(triggers[0]):
+                return node
+        return None
 
     def unexpected_exit(self) -> NodeExited | None:
-        """Return the first unexpected exit of a node in the current run, or None.
-
-        Raises ClusterError if a failure of the harness caused that exit.
-        """
+        """Return the first unexpected exit in the current run. Raises ClusterError if the harness caused it."""
         exited = next(iter(self.cluster.unexpected_exits), None)
         if exited is not None and exited.cause:
             raise ClusterError(exited.cause)
         return exited
 
-    async def finish(
-        self, node: int, recording: Recording, record: Incarnation, history: Sequence[Operation] = ()
-    ) -> None:
-        """End the recording of a stopped node's file operations, and store them and the node's log in `record`.
-
-        `history` holds the operations that the recording started with, which come from before the node's last start.
-        """
+    async def finish(self, node: int, record: Incarnation) -> Incarnation:
+        """End the recording of a stopped node. Append its operations to those of `record`, and return `record`."""
+        recording, triggers, history = self.recordings[node], self.armed.pop(node, []), record.operations
+        record.fired = bool(triggers) and await recording.fired(triggers[0])
         record.problems = await recording.problems()
         # Reuse the operation objects of `history`, so that all recoveries share them in memory.
         own = (await recording.finish())[len(history) :]
         record.operations = [*history, *random_names.masked(own, self.subject.random_names)]
         record.log = self._take_log(node)
         disconnect(self.cluster.data_directory(node))
+        return record
 
     def accept(self, recordings: Sequence[Incarnation]) -> Sequence[Incarnation]:
-        """Validate and return each node's recorded file operations from the run without faults.
-
-        Random parts of file names are replaced by a placeholder, so that different runs can be compared. Raises
-        WorkloadFailed if a recording is unusable.
-        """
+        """Mask the random names in the recordings without faults. Raises WorkloadFailed if one is unusable."""
         patterns = random_names.learn([operation for recorded in recordings for operation in recorded.operations])
         patterns = tuple(dict.fromkeys((*self.subject.random_names, *patterns)))  # Those of a resumed run stay.
-        self.subject = msgspec.structs.replace(self.subject, random_names=patterns)
+        self.learn(random_names=patterns)
         for node, recorded in zip(self.cluster.nodes, recordings, strict=True):
-            self._verify(node, recorded)
+            if different := Tree(recorded.operations).differences(self.cluster.data_directory(node)):
+                files = "; ".join([", ".join(different[:5]), *recorded.problems])
+                raise WorkloadFailed(f"replaying the recorded file operations does not reproduce these files: {files}")
+            if all(operation.external or operation.kind in NOT_SITES for operation in recorded.operations):
+                raise WorkloadFailed(f"node {node} wrote no file below its data directory, so there is no crash point")
             recorded.operations = random_names.masked(recorded.operations, patterns)
         return recordings
 
-    def _verify(self, node: int, recorded: Incarnation) -> None:
-        """Raise WorkloadFailed if a node's recorded file operations are unusable.
-
-        Replaying them must reproduce the node's real directory. They must also include at least one operation at which
-        a crash can be injected.
-        """
-        if different := Tree(recorded.operations).differences(self.cluster.data_directory(node)):
-            reasons = "".join(f"; {problem}" for problem in recorded.problems)
-            raise WorkloadFailed(
-                "replaying the recorded file operations does not reproduce these files: "
-                f"{', '.join(different[:5])}{reasons}"
-            )
-        if all(operation.external or operation.kind in NOT_SITES for operation in recorded.operations):
-            raise WorkloadFailed(f"node {node} wrote no file below its data directory, so there is no crash point")
-
-
-def symptom_of(kind: str, error: Exception, exited: NodeExited | None) -> Symptom:
-    """Return a `Symptom`, which describes one way in which an experiment failed.
-
-    It describes the node's exit if `exited` is set. Otherwise it describes `error` and counts as a timeout. The node's
-    log is not included.
-    """
-    reason = f"{exited.who} {exited.how}" if exited else " ".join(str(error).partition("\n  | ")[0].split())
-    return Symptom(kind, (reason,), timed_out=exited is None)
-
-
-def without_excused(symptoms: Sequence[Symptom], mode: str) -> list[Symptom]:
-    """Remove the symptoms that are a correct reaction to a fault: a node may refuse to use a corrupted file."""
-    return [one for one in symptoms if mode not in CORRUPTIONS or one.kind not in OUTAGES]
-
-
-def require_success(symptoms: Sequence[Symptom], log: str, subject: str) -> None:
-    """Raise WorkloadFailed if a run without faults had any failures (`symptoms`).
-
-    The message names `subject`, such as "cluster", and quotes the most relevant line of `log`.
-    """
-    for symptom in symptoms:
-        complaint = complaint_in(log) or log.strip().rpartition("\n")[2]
-        logged = f"; its log reports: {complaint}" if complaint else ""
-        raise WorkloadFailed(
-            f"without any fault, the {subject} {symptom.kind.replace('-', ' ')}: {symptom.details[0]}{logged}"
-        )
+    def require_success(self, symptoms: Sequence[Symptom], log: str) -> None:
+        """Raise WorkloadFailed if a run without faults has symptoms."""
+        for kind, details, *_ in symptoms:
+            who, logged = "cluster" if self.subject.nodes > 1 else "node", last_words(log, "; its log reports: ")
+            raise WorkloadFailed(f"without any fault, the {who} {kind.replace('-', ' ')}: {details[0]}{logged}")

@@ -7,23 +7,16 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from seatrial.harness.explore.records import (
-    CHECK_FAILS,
-    OUTAGES,
-    RECOVERY,
-    SECOND_START,
-    Injection,
-    Outcome,
-    Step,
-)
+from seatrial.harness.explore.node_bench import SECOND_START
+from seatrial.harness.explore.records import OUTAGES, Harm, Injection, Outcome, Phase, Step
 from seatrial.harness.explore.reproducer import FROM_SAVED, requests_of
 from seatrial.harness.explore.subject import Subject
-from seatrial.history import OpType
+from seatrial.inputs.terminal import printable_line
 
 LINES_MAX: Final = 12
 EXPECTED: Final = {
     **dict.fromkeys(OUTAGES, "The store starts, serves its data and accepts writes, since the fault is over."),
-    CHECK_FAILS: "The check accepts the directory, as it does before the command and after a run without a fault.",
+    Harm.CHECK_FAILS: "The check accepts the directory, as it does before the command and after a run without a fault.",
 }
 
 
@@ -80,7 +73,7 @@ def _steps(subject: Subject, trail: Sequence[Injection], outcome: Outcome) -> It
         requests = [_request(one) for one in requests_of(state, len(states[0].steps) if number else 0)]
         begin = "Start the store again" if number else "Start the store on an empty directory"
         cause = _inline(fault.describe())
-        if fault.at.phase == RECOVERY:
+        if fault.at.phase == Phase.RECOVERY:
             yield f"{begin}, and cause {cause}."
             yield from _titled("Send these requests:", requests, limit=200)
         else:
@@ -96,12 +89,13 @@ def _steps(subject: Subject, trail: Sequence[Injection], outcome: Outcome) -> It
 def _request(step: Step | str) -> str:
     if isinstance(step, str):
         return step
-    request, completion = step.request, step.completion
-    result = "acknowledged" if completion.type is OpType.OK else completion.error or "failed"
-    return (
-        f"{request.f} {request.key or ''} {'' if request.value is None else request.value!s:.60}".strip()
-        + f": {result:.120}"
-    )
+    request, result = step.request, "acknowledged" if step.ok else step.completion.error or "failed"
+    sent = f"{request.f} {request.key or ''} {'' if request.value is None else request.value!s:.60}"
+    return f"{sent.strip()}: {result:.120}"
+
+
+def shortened(lines: Sequence[str], limit: int | None) -> list[str]:
+    return [*lines[:limit], *([f"and {len(lines) - limit} more"] if limit and len(lines) > limit else [])]
 
 
 def _titled(title: str, lines: Iterable[str], limit: int = LINES_MAX) -> list[str]:
@@ -110,14 +104,12 @@ def _titled(title: str, lines: Iterable[str], limit: int = LINES_MAX) -> list[st
 
 def _block(lines: Sequence[str], limit: int = LINES_MAX) -> str:
     """Return an indented code block, in which no text from a program can become markup."""
-    shown = [*lines[:limit], *([f"and {len(lines) - limit} more"] if len(lines) > limit else [])]
-    return "\n".join("    " + re.sub(r"[\x00-\x1f\x7f-\x9f]", " ", line) for line in shown)
+    return "\n".join(f"    {printable_line(line)}" for line in shortened(lines, limit))
 
 
 def _inline(text: str) -> str:
     """Return a description on one line. File names are between backticks, unless a name itself contains one."""
-    text = re.sub(r"[\x00-\x1f\x7f-\x9f]", " ", text)
-    parts = text.split("`")
+    parts = printable_line(text).split("`")
     return "`".join(
         part if n % 2 and len(parts) % 2 else re.sub(r"[<\[\\]", r"\\\g<0>", part) for n, part in enumerate(parts)
     )

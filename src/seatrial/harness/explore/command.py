@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +28,7 @@ from seatrial.harness.explore.confirmation import LIVE, MODELLED, SECOND_TRIAL
 from seatrial.harness.explore.explorer import Checkpoint, Limits, explore, replay
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.programs import Commands
-from seatrial.harness.explore.records import CORRUPTIONS, MODE_GROUPS, MODES, PARTIAL, Experiment, Outcome
+from seatrial.harness.explore.records import CORRUPTIONS, MODE_GROUPS, MODES, Experiment, Harm, Outcome
 from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux import disk_faults
@@ -40,19 +41,15 @@ from seatrial.harness.trial.run_command import require_place_for_junit
 from seatrial.harness.workloads.base import Unsupported
 from seatrial.inputs import cancellation, plugins
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.terminal import printable
 
 DETAILS_SHOWN = 2
-OPERATIONS_RANGE = range(3, 10_001)
-JOBS_RANGE = range(1, 65)
-JOBS_DEFAULT_MAX = 8  # One harness process cannot drive more parallel experiments than this.
+OPERATIONS = range(3, 10_001)
+JOBS = range(1, 65)
+DEFAULT_JOBS = min(os.cpu_count() or 1, 8)  # One harness process cannot drive more parallel experiments.
 CLUSTER_SIZES = range(3, 10)
 CHECKPOINT = "progress.json"
 REPLAY_ATTEMPTS = 2
-
-
-def default_jobs() -> int:
-    """Return the number of experiments that run at a time unless the user chooses it."""
-    return min(os.cpu_count() or 1, JOBS_DEFAULT_MAX)
 
 
 def modes_of(names: Sequence[str]) -> tuple[str, ...]:
@@ -84,41 +81,34 @@ def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json:
     root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
     if root.exists() and (not root.is_dir() or any(root.iterdir())):
         raise BadTrial(f"{root} is not an empty directory; give another --out")
-    return _conclude(_explorer(subject, limits, root, None, json=json), json=json, junit_file=junit_file)
+    return _conclude(partial(_explore, subject, limits, root, None, quiet=json), json=json, junit_file=junit_file)
 
 
 def resume_command(root: Path, limits: Limits, *, allow_code: bool, json: bool, junit_file: Path | None) -> int:
     """Continue the exploration in a directory, with a new budget. Raises BadTrial if there is none."""
     try:
-        checkpoint = msgspec.json.decode((root / CHECKPOINT).read_bytes(), type=Checkpoint)
+        resumed = msgspec.json.decode((root / CHECKPOINT).read_bytes(), type=Checkpoint)
     except (OSError, msgspec.DecodeError) as error:
         raise BadTrial(f"--resume needs a run directory in which experiments have run: {error}") from error
-    subject = provenance.trusted(
-        msgspec.json.encode(checkpoint.subject), root, checkpoint.subject, allow_code=allow_code
-    )
-    modes_of([*checkpoint.modes, *(fault.mode for trail in checkpoint.findings for fault in trail)])
-    _validate(subject, limits := replace(limits, modes=checkpoint.modes))
-    return _conclude(_explorer(subject, limits, root, checkpoint, json=json), json=json, junit_file=junit_file)
+    subject = provenance.trusted(msgspec.json.encode(resumed.subject), root, resumed.subject, allow_code=allow_code)
+    modes_of([*resumed.modes, *(fault.mode for trail in resumed.findings for fault in trail)])
+    _validate(subject, limits := replace(limits, modes=resumed.modes))
+    return _conclude(partial(_explore, subject, limits, root, resumed, quiet=json), json=json, junit_file=junit_file)
 
 
-def _explorer(
-    subject: Subject, limits: Limits, root: Path, resumed: Checkpoint | None, *, json: bool
-) -> Callable[[], dict[str, Any]]:
+def _explore(subject: Subject, limits: Limits, root: Path, resumed: Checkpoint | None, *, quiet: bool) -> Any:
     def save(checkpoint: Checkpoint) -> None:
         write_whole(root / CHECKPOINT, msgspec.json.encode(checkpoint).decode())
         provenance.remember(msgspec.json.encode(checkpoint.subject), root, checkpoint.subject)
 
-    def run() -> dict[str, Any]:
-        _require_support(subject)
-        root.mkdir(parents=True, exist_ok=True)
-        if not json:
-            options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
-            print(f"exploring {subject.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
-        with client_log_of(RunDirectory(root)), _progress_bar(quiet=json) as progress:
-            result = cancellation.run(explore(subject, limits, progress, save, resumed))
-        return write_results(result, root)
-
-    return run
+    _require_support(subject)
+    root.mkdir(parents=True, exist_ok=True)
+    if not quiet:
+        options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
+        print(f"exploring {subject.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
+    with client_log_of(RunDirectory(root)), _progress_bar(quiet=quiet) as progress:
+        result = cancellation.run(explore(subject, limits, progress, save, resumed))
+    return write_results(result, root)
 
 
 def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file: Path | None) -> int:
@@ -129,10 +119,7 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
     except (OSError, msgspec.DecodeError) as error:
         raise BadTrial(f"--replay needs a finding's directory, such as runs/NAME/findings/1: {error}") from error
     if not recipe.trail or any(fault.mode not in MODES for fault in recipe.trail):
-        raise BadTrial(
-            f"{directory / RECIPE} must list at least one fault, and each fault's mode must be one of "
-            f"{', '.join(MODES)}"
-        )
+        raise BadTrial(f"{directory / RECIPE} must list at least one fault, each with a mode of {', '.join(MODES)}")
     subject = provenance.trusted(manifest, directory, recipe.subject, allow_code=allow_code)
     if recipe.replays is None:  # Release 0.2.0 stated this only in the description.
         text = (directory / "finding.txt").read_text(errors="replace") if (directory / "finding.txt").is_file() else ""
@@ -154,10 +141,9 @@ def replay_verdict(recipe: Recipe, outcome: Outcome) -> dict[str, Any]:
     if outcome.error or not outcome.reached:
         raise WorkloadFailed(outcome.error or "the node no longer performs the operation of this finding")
     anomalies = [{"name": one.kind, "message": text} for one in outcome.symptoms for text in one.details]
-    recurs = any(one.kind == recipe.symptom for one in outcome.symptoms)
-    summary = f"Reproduced: {recipe.description}" if recurs else "The finding did not recur."
-    is_remark = recipe.trail[-1].mode == "posix" or recipe.symptom == PARTIAL
-    fails = recipe.trail[-1].mode != "posix" and any(one.kind != PARTIAL for one in outcome.symptoms)
+    summary = f"Reproduced: {recipe.description}" if recipe.symptom in outcome.kinds else "The finding did not recur."
+    is_remark = recipe.trail[-1].mode == "posix" or recipe.symptom == Harm.PARTIAL
+    fails = recipe.trail[-1].mode != "posix" and any(one.kind != Harm.PARTIAL for one in outcome.symptoms)
     verdict = {"validity": "INVALID" if fails else "VALID", "anomalies": anomalies}
     if not (fails or is_remark or recipe.replays):
         reason = "A replay did not reliably show it when it was stored either, so this does not prove a fix."
@@ -173,10 +159,7 @@ def _validate(subject: Subject, limits: Limits) -> None:
         raise BadTrial("corruption does not apply to a command after --, whose check cannot refuse to start")
     if subject.nodes > 1 and set(limits.modes) == {"posix"}:
         raise BadTrial("--faults posix applies to one node only; omit --nodes or choose another fault mode")
-    for flag, value, allowed in (
-        ("operations", subject.operations, OPERATIONS_RANGE),
-        ("jobs", limits.jobs, JOBS_RANGE),
-    ):
+    for flag, value, allowed in (("operations", subject.operations, OPERATIONS), ("jobs", limits.jobs, JOBS)):
         if value not in allowed:
             raise BadTrial(f"--{flag} {value}: give a number from {allowed[0]} to {allowed[-1]}")
     if subject.seed < 0:
@@ -207,7 +190,7 @@ def _conclude(run: Callable[[], dict[str, Any]], *, json: bool, junit_file: Path
     if json:
         print(json_library.dumps(verdict))
     elif "summary" in verdict:
-        print(re.sub(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]", " ", "\n".join(_format_verdict(verdict))))
+        print(printable("\n".join(_format_verdict(verdict))))
     return EXIT_STATUS[verdict["validity"]] if "summary" in verdict else print_error(verdict["reason"])
 
 

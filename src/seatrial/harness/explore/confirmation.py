@@ -14,25 +14,25 @@ from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.experiments import run_experiment
 from seatrial.harness.explore.findings import Failure
 from seatrial.harness.explore.plan import Plan
-from seatrial.harness.explore.records import MODES, OUTAGES, Experiment, Injection, Launch, Outcome, strongest_mode
+from seatrial.harness.explore.records import OUTAGES, Experiment, Injection, Outcome, strongest_mode
 
 LIVE: Final = "on a live process and its real directory"
 MODELLED: Final = "in a new recording, with the persistence model"
 SECOND_TRIAL: Final = "in a second live trial"
+NO_FLUSH: Final = "ext4 with noauto_da_alloc, and others that do not flush a file when it replaces another"
 SUSPECTS_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Confirmation:
-    """The result of reproducing a failure."""
+    """The result of reproducing a failure. For a remark, which is not reproduced, `how` is None."""
 
-    how: str
     trail: tuple[Injection, ...]
     outcome: Outcome
-    launch: Launch
-    timeout: float
-    file_systems: str
-    replays: bool  # Whether the first attempt of the procedure that `--replay` follows reproduced it.
+    how: str | None = None
+    file_systems: str = ""  # It is set if fewer file systems allow the failure than allow its fault.
+    replays: bool = False  # Whether the first attempt of the procedure that `--replay` follows reproduced it.
+    second_start: bool | None = None  # Whether the check passed after one more start.
     culprit: str | None = None  # The file whose damage alone causes the failure.
 
 
@@ -41,22 +41,24 @@ class Contradicted(Exception):
 
 
 class Confirmer:
-    """Reproduces one failure on a bench. `timeout` limits each wait for a node."""
+    """Reproduces one failure on a bench.
 
-    def __init__(self, bench: Bench, failure: Failure, timeout: float) -> None:
-        self._bench = bench
-        self._failure = failure
-        self._timeout = timeout
+    The runs that decide whether it is real wait up to `patience` for the node, and those that only describe it up to
+    `timeout`.
+    """
+
+    def __init__(self, bench: Bench, failure: Failure, timeout: float, patience: float) -> None:
+        self._bench, self._failure, self._timeout, self._patience = bench, failure, timeout, patience
         self.last = Outcome()  # The outcome of the latest experiment.
 
-    async def _recurs(self, experiment: Experiment) -> bool:
-        self.last = await run_experiment(self._bench, experiment, self._timeout)
-        return any(symptom.kind == self._failure.symptom.kind for symptom in self.last.symptoms)
+    async def _recurs(self, experiment: Experiment, timeout: float | None = None) -> bool:
+        self.last = await run_experiment(self._bench, experiment, timeout or self._patience)
+        return self._failure.symptom.kind in self.last.kinds
 
     async def confirm(self, plan: Plan) -> Confirmation | None:
         """Return how the failure was reproduced, or None if it was not. Raises Contradicted."""
         entry = self._failure.entry
-        original, clustered = replace(entry.experiment, starts_twice=True), self._bench.subject.nodes > 1
+        original, clustered = entry.experiment, self._bench.subject.nodes > 1
         for trail in (*plan.shorter(original.trail), original.trail):
             live = all(fault.is_live for fault in trail)
             how = LIVE if live else MODELLED
@@ -88,22 +90,16 @@ class Confirmer:
             )
 
     async def _confirmed(self, experiment: Experiment, how: str, *, replays: bool) -> Confirmation:
-        outcome, mode = self.last, strongest_mode(experiment.trail)
-        file_systems = MODES[mode].file_systems
-        if replays and mode in ("power", "rollback"):
-            recurs = await self._recurs(replace(experiment, auto_da_alloc=True, starts_twice=False))
+        found = Confirmation(trail=experiment.trail, outcome=self.last, how=how, replays=replays)
+        if left := found.outcome.left:
+            await self._recurs(replace(experiment, state=left, pending=()), self._timeout)
+            passes = self.last.kinds.isdisjoint((*OUTAGES, *found.outcome.kinds))
+            found = replace(found, second_start=None if self.last.error else passes)
+        if replays and strongest_mode(experiment.trail) in ("power", "rollback"):
+            recurs = await self._recurs(replace(experiment, auto_da_alloc=True), self._timeout)
             if not recurs and self.last.reached and not self.last.error:
-                file_systems = "ext4 with noauto_da_alloc, and others that do not flush a file when it replaces another"
-        return Confirmation(
-            how=how,
-            trail=experiment.trail,
-            outcome=outcome,
-            launch=self._bench.launch(outcome.node),
-            timeout=self._timeout,
-            file_systems=file_systems,
-            replays=replays,
-            culprit=await self._culprit(experiment, outcome),
-        )
+                found = replace(found, file_systems=NO_FLUSH)
+        return replace(found, culprit=await self._culprit(experiment, found.outcome))
 
     async def _culprit(self, experiment: Experiment, outcome: Outcome) -> str | None:
         """Return a file whose damage causes the failure even if all other files are intact."""
@@ -111,12 +107,11 @@ class Confirmer:
         damaged = damage.differences(state) if state else {}
         if state is None or len(damaged) < 2 or self._bench.subject.nodes > 1:
             return None
-        wanted = self._failure.symptom.kind
-        details = next(one.details for one in outcome.symptoms if one.kind == wanted)
+        details = outcome.symptom(self._failure.symptom.kind).details
         alone = ((path, damage.only(state, path)) for path in damaged)
         suspects = []
         for path, partial in islice((one for one in alone if one[1] is not None), SUSPECTS_MAX):
-            if await self._recurs(replace(experiment, state=partial, pending=(), starts_twice=False)):
+            if await self._recurs(replace(experiment, state=partial, pending=()), self._timeout):
                 if any(one.details == details for one in self.last.symptoms):
                     return path
                 suspects.append(path)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
+from functools import partial
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity
 from seatrial.env import Rng
@@ -29,31 +30,20 @@ class Undecided(Exception):
     """A checker could not decide whether the history is valid."""
 
 
-async def _no_position() -> int:
-    return 0
-
-
 class Conversation:
     """A sender of the workload's requests: one at a time, or in rounds if the workload has concurrent writers.
 
-    Each request and its outcome are appended to the list `steps`, which may already hold requests from before a
-    restart. The callback `position` returns the number of file operations that the node has performed so far.
+    Each request and its outcome are appended to `steps`, which may already hold requests from before a restart.
     """
 
-    def __init__(
-        self,
-        workload: Workload,
-        endpoints: Sequence[Endpoint],
-        steps: list[Step],
-        seed: int,
-        position: Callable[[], Awaitable[int]] = _no_position,
-    ) -> None:
+    def __init__(self, workload: Workload, endpoints: Sequence[Endpoint], steps: list[Step], seed: int) -> None:
         self.workload = workload
         self.endpoints = self._all_endpoints = endpoints
         self.last_error = "no response"
         self.successes = self.failures = 0
         self._steps = steps
-        self._position = position
+        # It returns the number of file operations that the node has performed so far.
+        self.position: Callable[[], Awaitable[int]] = lambda: asyncio.sleep(0, 0)
         self._rng = Rng(seed)
         self._clients: dict[int, tuple[Client, int]] = {}  # Each client has a session number in the history.
         self._sessions = max((step.session for step in steps), default=0)
@@ -98,19 +88,14 @@ class Conversation:
         return completion.type is OpType.OK
 
     async def write(self, count: int, timeout: float) -> None:
-        """Send the workload's requests until `count` of them have succeeded.
-
-        Raises Refused if no request succeeds for `timeout` seconds.
-        """
+        """Send the workload's requests until `count` have succeeded. Raises Refused if none does for `timeout`."""
         for _ in range(count):
             await self.until(self.advance, timeout)
 
     async def perform(self, request: Request, *, client: int = 0, scripted: bool = True) -> Completion:
-        """Send one request, record it in the history, and return its outcome.
+        """Send one request, and record it in the history. If this is cancelled, the outcome is recorded as unknown.
 
-        `client` is the index of the workload's client that sends it. Pass `scripted=False` for a request that belongs
-        to a check and not to the workload. It is then sent by a separate client. If this call is cancelled, the request
-        is recorded with an unknown outcome.
+        Pass `scripted=False` for a request that belongs to a check. A separate client then sends it.
         """
         number = client if scripted else self.workload.clients
         if number not in self._clients:
@@ -121,11 +106,11 @@ class Conversation:
         # Keep the reads of a check out of the lasting history. After the next restart, they would look like stale final
         # reads.
         kept = scripted or not _only_reads(request)
-        steps, sent = (self._steps, await self._position()) if kept else (self._reads, 0)
+        steps, sent = (self._steps, await self.position()) if kept else (self._reads, 0)
         steps.append(step := Step(request, _NO_RESPONSE, sent, sent, scripted, number, session))
         index = len(steps) - 1
         completion = await connection.perform(request)
-        steps[index] = step._replace(completion=completion, answered=await self._position() if kept else 0)
+        steps[index] = step._replace(completion=completion, answered=await self.position() if kept else 0)
         if completion.type is not OpType.OK:
             self.last_error = completion.error or completion.type.value
             self.failures += 1
@@ -134,32 +119,22 @@ class Conversation:
             self.successes += 1
         return completion
 
+    async def succeeds(self, request: Request, *, scripted: bool = True) -> bool:
+        return (await self.perform(request, scripted=scripted)).type is OpType.OK
+
     async def read_everything(self, timeout: float) -> None:
         """Perform the workload's final reads. Raises Refused if one of them fails for `timeout` seconds."""
-        await self._read(self.workload.final(self.endpoints), timeout)
+        for request in self.workload.final(self.endpoints):
+            await self.until(partial(self.succeeds, request, scripted=False), timeout)
 
     async def await_service(self, timeout: float) -> None:
-        """Wait until each node has served one read.
-
-        The reads are taken from those that the workload performs at its end. Raises Refused if a read keeps failing for
-        `timeout` seconds.
-        """
+        """Wait until each node has served the first of its final reads. Raises Refused."""
         reads = [request for request in self.workload.final(self.endpoints) if _only_reads(request)]
-        await self._read(list({request.node: request for request in reversed(reads)}.values()), timeout)
-
-    async def _read(self, requests: Sequence[Request], timeout: float) -> None:
-        for request in requests:
-
-            async def read(request: Request = request) -> bool:
-                return (await self.perform(request, scripted=False)).type is OpType.OK
-
-            await self.until(read, timeout)
+        for request in {request.node: request for request in reversed(reads)}.values():
+            await self.until(partial(self.succeeds, request, scripted=False), timeout)
 
     async def until(self, attempt: Callable[[], Awaitable[bool]], timeout: float) -> None:
-        """Call `attempt` repeatedly until it returns True.
-
-        After `timeout` seconds, raise Refused with the error of the last failed request.
-        """
+        """Call `attempt` until it returns True. After `timeout` seconds, raise Refused with the last error."""
         pause = RETRY_S
         try:
             async with asyncio.timeout(timeout):
@@ -185,7 +160,7 @@ class Conversation:
                 by_name.setdefault(anomaly.name, []).append(anomaly)
         # An UNKNOWN verdict is harmless in two cases. Before the first acknowledged write, there is nothing to lose.
         # And a verdict with statistics means that the checker examined the history and only found it too short.
-        if not by_name and any(step.scripted and step.completion.type is OpType.OK for step in self._steps):
+        if not by_name and any(step.scripted and step.ok for step in self._steps):
             for verdict in verdicts:
                 if verdict.validity is Validity.UNKNOWN and not verdict.stats:
                     raise Undecided(f"{verdict.checker}: {verdict.reason}")
@@ -202,7 +177,7 @@ def _only_reads(request: Request) -> bool:
 def _by_key(step: Step) -> list[Step]:
     """Split a successful multi-key read into one read for each key. Return any other operation unchanged."""
     request, completion = step.request, step.completion
-    if not request.keys or completion.type is not OpType.OK:
+    if not request.keys or not step.ok:
         return [step]
     return [
         step._replace(request=Request(request.f, key), completion=replace(completion, value=value))

@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from seatrial.harness.explore.records import CHANGES, FLIP, Injection, State
+from seatrial.harness.explore.records import CHANGES, Injection, State
 from seatrial.harness.local.persistence import PAGE, File, Operation, Tree, mask_path
 
 DESTRUCTIVE: Final = {"unlink": "deleted", "rename": "replaced", "truncate": "truncated"}
@@ -89,6 +89,6 @@ def corrupted(state: State, fault: Injection) -> State | None:
     rank = sum(PAGE - page.count(0) for page in pages.values()) * fault.percent // 100
     used = ((number * PAGE + index, byte) for number, page in pages.items() for index, byte in enumerate(page) if byte)
     offset, byte = next(islice(used, rank, None))
-    change = Operation("write" if fault.mode == FLIP else "truncate", path, identity, offset=offset, external=True)
-    change = change._replace(data=bytes([byte ^ 1]) if fault.mode == FLIP else b"")
+    kind, data = ("write", bytes([byte ^ 1])) if fault.mode == "flip" else ("truncate", b"")
+    change = Operation(kind, path, identity, offset=offset, data=data, external=True)
     return replace(state, operations=[*state.operations, change], unsynced_remain=False)

@@ -16,6 +16,7 @@ import inspect
 import itertools
 import json
 import os
+import re
 import shutil
 import sys
 from collections.abc import Mapping, Sequence
@@ -203,9 +204,8 @@ def _versions(store: type) -> str | None:
     """Return the attribute `version` of a store, or else the versions of the packages that its file imports."""
     if isinstance(version := getattr(store, "version", None), str):
         return version
-    imported = (inspect.getmodule(value) for value in vars(sys.modules[store.__module__]).values())
-    names = {module.__name__.partition(".")[0] for module in imported if module} - {store.__module__}
-    found = [f"SQLite {sys.modules['sqlite3'].sqlite_version}"] if "sqlite3" in names else []
+    names = set(re.findall(r"(?m)^\s*(?:import|from) (\w+)", Path(inspect.getfile(store)).read_text(errors="replace")))
+    found = [f"SQLite {importlib.import_module('sqlite3').sqlite_version}"] if "sqlite3" in names else []
     for name in sorted(names - sys.stdlib_module_names):
         with suppress(importlib.metadata.PackageNotFoundError):
             found.append(f"{name} {importlib.metadata.version(name)}")

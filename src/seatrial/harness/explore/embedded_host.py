@@ -4,11 +4,12 @@ Requests arrive on stdin and replies go to stdout, as JSON lines in Maelstrom's 
 request gets its own thread. The module imports only the standard library, because it starts once for every experiment.
 """
 
-import importlib.util
 import json
 import os
 import signal
 import sys
+from importlib.machinery import SourceFileLoader
+from types import ModuleType
 
 TYPE_CHECKING = False  # Importing typing would lengthen every start.
 if TYPE_CHECKING:
@@ -23,11 +24,9 @@ def serve(file: str, name: str, directory: str, options: str, threads: str) -> N
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)  # The store may print.
     sys.path[0] = os.path.dirname(file)  # noqa: PTH120  (importing pathlib would lengthen every start)
-    spec = importlib.util.spec_from_file_location("embedded_store", file)
-    assert spec is not None
-    assert spec.loader is not None
-    module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
+    module = sys.modules["embedded_store"] = ModuleType("embedded_store")
+    module.__file__ = file
+    SourceFileLoader(module.__name__, file).exec_module(module)
     store = getattr(module, name)(directory, **json.loads(options))
 
     def stop(*_: object) -> None:

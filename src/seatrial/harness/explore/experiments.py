@@ -1,7 +1,4 @@
-"""Runs crash and I/O error experiments on benches, which are clusters that are reused between experiments.
-
-If the harness itself fails during an experiment, the error is stored in `Outcome.error`.
-"""
+"""Opens benches, and runs experiments on them. A failure of the harness becomes `Outcome.error`."""
 
 from __future__ import annotations
 
@@ -10,26 +7,36 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
+from seatrial.checkers.assertions import verdict_of
+from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.explore.assertions import take_verdict, with_assertions
 from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.cluster_bench import ClusterBench
 from seatrial.harness.explore.conversation import Undecided
 from seatrial.harness.explore.node_bench import NodeBench
 from seatrial.harness.explore.program_bench import ProgramBench
-from seatrial.harness.explore.records import Experiment, Outcome
+from seatrial.harness.explore.records import CORRUPTIONS, OUTAGES, Experiment, Injection, Outcome, Symptom
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.inputs import cancellation, plugins
 
+# The kinds of fault by which a driver excuses an assertion under each mode. All other modes are power failures.
+KINDS = {
+    "kill": ("kill",),
+    "ENOSPC": ("disk-full",),
+    "EMFILE": ("open-files",),
+    "EIO": ("disk-error",),
+    "short": ("disk-error", "disk-full"),
+    "EIO+power": ("disk-error", "power-failure"),
+    "flip": ("bit-flip",),
+    "cut": ("truncate",),
+}
+
 
 @asynccontextmanager
 async def open_bench(subject: Subject) -> AsyncIterator[Bench]:
-    """Create a reusable cluster for experiments, with its own addresses and temporary directory.
-
-    Its nodes are not started.
-    """
+    """Create a bench with its own addresses and temporary directory. Its nodes are not started."""
     spec = ClusterSpec(
         system=subject.system, nodes=subject.nodes, version=subject.version, seed=subject.seed, links=False
     )
@@ -44,8 +51,26 @@ async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -
         outcome = await bench.run(experiment, timeout)
     except (ClusterError, WorkloadFailed, Undecided, plugins.BadExtension, OSError) as error:
         outcome = Outcome(error=str(error) or type(error).__name__)
-    outcome = with_assertions(outcome, take_verdict(bench.cluster, experiment.trail))
-    return replace(outcome, seconds=time.monotonic() - began)
+    # A node may refuse to use a corrupted file.
+    symptoms = [one for one in outcome.symptoms if experiment.mode not in CORRUPTIONS or one.kind not in OUTAGES]
+    if verdict := take_verdict(bench, experiment.trail):
+        outcome = replace(outcome, assertions=verdict.stats)
+        if verdict.validity is Validity.INVALID and outcome.state is not None:
+            facts = frozenset[tuple[object, ...]](("assertion", name) for name in verdict.stats["failed"])
+            symptoms.append(Symptom(verdict.anomalies[0].name, tuple(one.message for one in verdict.anomalies), facts))
+        elif verdict.validity is not Validity.VALID:
+            outcome = replace(outcome, error=outcome.error or verdict.reason)
+    launch = bench.launch(outcome.node) if symptoms else None
+    return replace(outcome, symptoms=symptoms, launch=launch, seconds=time.monotonic() - began)
+
+
+def take_verdict(bench: Bench, trail: Sequence[Injection] = ()) -> Verdict | None:
+    """Judge and discard the assertions in the system's own code since the last call, if there are any."""
+    assertions = bench.cluster.assertions()
+    while bench.cluster.assertion_files:
+        bench.cluster.assertion_files.pop().unlink(missing_ok=True)
+    kinds = {kind for fault in trail for kind in KINDS.get(fault.mode, ("power-failure",))}
+    return verdict_of(assertions, dict.fromkeys(bench.cluster.nodes, kinds)) if assertions else None
 
 
 def run_batch(subject: Subject, timeout: float, experiments: Sequence[Experiment]) -> list[Outcome]:

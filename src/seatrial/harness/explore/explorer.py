@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import math
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -15,28 +15,18 @@ from typing import TypeVar
 import msgspec
 
 from seatrial.checkers.base import Verdict
-from seatrial.harness.explore.assertions import take_verdict
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.cluster_bench import LAGGING
 from seatrial.harness.explore.confirmation import LIVE, Confirmation, Confirmer, Contradicted
-from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment
+from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment, take_verdict
 from seatrial.harness.explore.findings import Failure, Finding, group
 from seatrial.harness.explore.logs import routine_patterns
 from seatrial.harness.explore.plan import ClusterPlan, Entry, NodePlan, Plan, unsynced_acknowledgement
-from seatrial.harness.explore.records import (
-    CATCH_UP,
-    MODE_GROUPS,
-    OUTAGES,
-    RESTART,
-    Experiment,
-    Incarnation,
-    Injection,
-    Launch,
-    Outcome,
-)
+from seatrial.harness.explore.records import MODE_GROUPS, OUTAGES, Experiment, Incarnation, Injection, Outcome, Phase
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import NAMES
 from seatrial.harness.trial.dask_runner import on_workers
+from seatrial.inputs import cancellation
 
 T = TypeVar("T")
 TIMEOUT_MIN_S = 2.0
@@ -67,6 +57,10 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     findings: list[tuple[Injection, ...]] = []  # The faults of each finding so far.
 
 
+Progress = Callable[[str, Sequence[Entry]], None]  # It receives the name of the current activity, and the plan.
+Save = Callable[[Checkpoint], None]
+
+
 @dataclass(slots=True, kw_only=True)
 class Exploration:
     """The result of an exploration."""
@@ -75,13 +69,13 @@ class Exploration:
     recorded: Sequence[Incarnation]  # The run without faults, for each node.
     plan: Plan
     version: str | None
-    launches: Mapping[int, Launch]
     findings: list[Finding] = field(default_factory=list)
     confirmations: dict[tuple[Entry, str], Confirmation] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     assertions: Verdict | None = None  # On those in the system's own code, during the recording.
     routine: frozenset[str] = frozenset()  # The patterns of error lines that a healthy node also logs.
     seconds: float = 0.0
+    timeout: float  # The limit of each wait for a node.
     earlier_findings: Sequence[tuple[Injection, ...]] = ()  # Those of a resumed run that have not run again yet.
 
     def checkpoint(self) -> Checkpoint:
@@ -98,30 +92,25 @@ class Exploration:
 
 
 async def explore(
-    subject: Subject,
-    limits: Limits,
-    progress: Callable[[str, Sequence[Entry]], None],
-    save: Callable[[Checkpoint], None],
-    resumed: Checkpoint | None = None,
+    subject: Subject, limits: Limits, progress: Progress, save: Save, resumed: Checkpoint | None
 ) -> Exploration:
     """Explore a subject. Raises WorkloadFailed or ClusterError if the workload cannot be recorded.
 
     `save` is called now and then, and also if the exploration is interrupted.
     """
-    began, earlier = time.monotonic(), None if resumed is None else resumed.settled
     async with AsyncExitStack() as stack:
         progress("recording", ())
         home = await stack.enter_async_context(open_bench(subject))
-        home.subject = await home.probe() if resumed is None else subject
+        began = time.monotonic()  # The installation of the system does not count.
+        if resumed is None:
+            await home.probe()
         recorded = await home.record()
-        modes = limits.modes
+        modes, earlier = limits.modes, resumed.settled if resumed else {}
         plan = NodePlan(recorded[0], modes, earlier) if subject.nodes == 1 else ClusterPlan(recorded, modes, earlier)
-        version = home.cluster.driver.program_version or home.cluster.driver.version
-        launches = {node: home.launch(node) for node in home.cluster.nodes}
-        result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, launches=launches)
-        result.notes += _notes(home.subject, recorded)
-        result.assertions = take_verdict(home.cluster)
-        result.earlier_findings = () if resumed is None else resumed.findings
+        version, timeout = home.cluster.driver.program_version or home.cluster.driver.version, home.full_timeout
+        result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, timeout=timeout)
+        result.notes, result.assertions = _notes(home.subject, recorded), take_verdict(home)
+        result.earlier_findings = resumed.findings if resumed else ()
         stack.callback(lambda: save(result.checkpoint()))
         others = limits.jobs - 1 or (limits.on is not None)
         benches = [home, *[await stack.enter_async_context(open_bench(home.subject)) for _ in range(others)]]
@@ -134,7 +123,7 @@ async def explore(
         else:
             await explorer.run_queue(usable)
         await explorer.confirm_findings(usable)
-    if abstained := sum(entry.outcome is not None and entry.outcome.abstained for entry in plan.entries):
+    if abstained := sum(one.abstained for _, one in plan.outcomes()):
         result.notes.append(
             f"In {abstained} of the experiments, the faulty node did not form a majority with the lagging nodes. "
             "These experiments checked only that the whole cluster heals it."
@@ -155,12 +144,10 @@ def _notes(subject: Subject, recorded: Sequence[Incarnation]) -> list[str]:
     if subject.nodes == 1 and (file := unsynced_acknowledgement(recorded[0])):
         notes.append(f"The node acknowledged a request after writing to {file}, without any sync.")
     if not subject.failover:
-        notes.append(
-            "The cluster did not serve without its leader, so there was no leader change and no test of votes."
-        )
+        notes.append("The cluster did not serve without its leader, so no leader change and no vote was tested.")
     changes = [one for run in recorded for one in run.operations if one.kind in NAMES]
-    catching_up = {one.label for one in changes if one.phase == f"{CATCH_UP}, {LAGGING}"}
-    if subject.nodes > 1 and catching_up <= {one.label for one in changes if one.phase.startswith(RESTART)}:
+    catching_up = {one.label for one in changes if one.phase == f"{Phase.CATCH_UP}, {LAGGING}"}
+    if subject.nodes > 1 and catching_up <= {one.label for one in changes if one.phase.startswith(Phase.RESTART)}:
         notes.append(
             "The lagging follower caught up without creating a new kind of file, so it probably installed no snapshot. "
             "More --operations or a lower snapshot threshold may force one."
@@ -170,23 +157,14 @@ def _notes(subject: Subject, recorded: Sequence[Incarnation]) -> list[str]:
 
 class _Explorer:
     def __init__(
-        self,
-        result: Exploration,
-        benches: Sequence[Bench],
-        deadline: float,
-        progress: Callable[[str, Sequence[Entry]], None],
-        save: Callable[[Checkpoint], None],
+        self, result: Exploration, benches: Sequence[Bench], deadline: float, progress: Progress, save: Save
     ) -> None:
-        self._result = result
-        self._save, self._save_at = save, time.monotonic() + CHECKPOINT_EVERY_S
+        self._result, self._plan, self._benches, self._deadline = result, result.plan, benches, deadline
+        self._progress, self._save, self._save_at = progress, save, time.monotonic() + CHECKPOINT_EVERY_S
         self._contradiction = ""
+        self._long_timeout = result.timeout
         for bench in benches:
             bench.passed = benches[0].passed
-        self._plan = result.plan
-        self._benches = benches
-        self._deadline = deadline
-        self._progress = progress
-        self._timeout = self._long_timeout = benches[0].full_timeout
 
     async def run_baseline(self) -> bool:
         """Run the first experiment, a simple kill, and derive the timeouts from the time that its recovery takes.
@@ -194,26 +172,22 @@ class _Explorer:
         Return whether experiments can run in parallel. They cannot if the node's files work only at their original path
         and address.
         """
-        baseline = self._plan.baseline
-        outcome = await run_experiment(self._benches[0], baseline.experiment, self._timeout)
-        self._result.routine = routine_patterns("\n".join(run.log for run in self._result.recorded))
-        if not _kinds(outcome).intersection(OUTAGES):
-            self._result.routine |= routine_patterns("\n".join(log for _, log in outcome.logs))
+        result, baseline, (home, *others) = self._result, self._plan.baseline, self._benches
+        outcome = await run_experiment(home, baseline.experiment, result.timeout)
+        healthy = [log for _, log in outcome.logs if outcome.kinds.isdisjoint(OUTAGES)]
+        result.routine = routine_patterns("\n".join([*(run.log for run in result.recorded), *healthy]))
         if outcome.recovery_s:
-            self._timeout = min(self._timeout, max(TIMEOUT_MIN_S, TIMEOUT_FACTOR * outcome.recovery_s))
-        self._long_timeout = min(self._long_timeout, CONFIRMATION_FACTOR * self._timeout)
+            result.timeout = min(result.timeout, max(TIMEOUT_MIN_S, TIMEOUT_FACTOR * outcome.recovery_s))
+        self._long_timeout = min(self._long_timeout, CONFIRMATION_FACTOR * result.timeout)
         self._plan.complete(baseline, outcome)
-        if len(self._benches) == 1 or baseline.experiment.state is None:
+        if not others or baseline.experiment.state is None:
             return True
-        home = self._benches[0]
         # Remove the original directory, so that absolute paths in the node's files cannot lead back to it.
         home.lay_out(1, None)
-        moved = await run_experiment(self._benches[1], baseline.experiment, self._timeout)
-        portable = not moved.error and _kinds(moved) <= _kinds(outcome) and not home.cluster.data_directory(1).exists()
+        moved = await run_experiment(others[0], baseline.experiment, result.timeout)
+        portable = not moved.error and moved.kinds <= outcome.kinds and not home.cluster.data_directory(1).exists()
         if not portable:
-            self._result.notes.append(
-                "The node's files depend on its address or path, so one experiment ran at a time."
-            )
+            result.notes.append("The node's files depend on its address or path, so one experiment ran at a time.")
         return portable
 
     def _next(self) -> Entry | None:
@@ -242,7 +216,7 @@ class _Explorer:
 
     async def run_queue(self, benches: Sequence[Bench]) -> None:
         async def run(bench: Bench, entry: Entry) -> None:
-            outcome = await run_experiment(bench, entry.experiment, self._timeout)
+            outcome = await run_experiment(bench, entry.experiment, self._result.timeout)
             # An overloaded host can cause an error or a missed trigger, so retry once with a longer timeout.
             if outcome.error or not outcome.reached:
                 outcome = await run_experiment(bench, entry.experiment, self._long_timeout)
@@ -258,10 +232,7 @@ class _Explorer:
             raise
 
     def _feed_workers(self, scheduler: str) -> None:
-        """Run the queued experiments on Dask workers.
-
-        Results can queue more experiments, so repeat until none is left.
-        """
+        """Run the queued experiments on Dask workers, and then those that their results have queued."""
         function = partial(run_batch, self._result.subject.with_absolute_paths(), self._long_timeout)
         waiting: dict[int, Entry] = {}
 
@@ -276,10 +247,7 @@ class _Explorer:
                     self._complete(waiting.pop(id(experiment)), outcome)
 
     async def confirm_findings(self, benches: Sequence[Bench]) -> None:
-        """Confirm each finding, which is a group of similar failures, by reproducing its first failure.
-
-        If that failure does not recur, the remaining failures are grouped again and the next one is tried.
-        """
+        """Reproduce the first failure of each finding. If it does not recur, regroup the others and try again."""
         result = self._result
         deadline = max(self._deadline, time.monotonic()) + CONFIRMATION_GRACE_S
         while True:
@@ -294,7 +262,7 @@ class _Explorer:
 
     async def _confirm(self, bench: Bench, failure: Failure) -> None:
         entry, kind = failure.entry, failure.symptom.kind
-        confirmer = Confirmer(bench, failure, self._long_timeout)
+        confirmer = Confirmer(bench, failure, self._result.timeout, self._long_timeout)
         try:
             confirmation = await confirmer.confirm(self._plan)
         except Contradicted as contradiction:
@@ -313,24 +281,16 @@ class _Explorer:
     def _discard_computed_failures(self) -> None:
         """Turn each failure that rests on the persistence model into an error, since the model is wrong here."""
         live = {entry for (entry, _), one in self._result.confirmations.items() if one.how == LIVE}
-        for entry in self._plan.entries:
+        for entry, outcome in self._plan.outcomes():
             computed = entry.experiment.state is not None or not all(one.is_live for one in entry.experiment.trail)
-            if computed and entry not in live and entry.outcome and entry.outcome.symptoms:
+            if computed and entry not in live and outcome.symptoms:
                 entry.outcome = Outcome(error=self._contradiction)
-
-
-def _kinds(outcome: Outcome) -> set[str]:
-    return {symptom.kind for symptom in outcome.symptoms}
 
 
 async def _share(
     benches: Sequence[Bench], take: Callable[[], T | None], run: Callable[[Bench, T], Awaitable[None]]
 ) -> None:
-    """Process items concurrently, with one item at a time on each of the clusters in `benches`.
-
-    `take()` returns the next item, or None if none is queued. `run(bench, item)` processes an item and may queue more.
-    This returns when no item is queued or running.
-    """
+    """Run each item that `take` returns on an idle bench, until none is queued or running. `run` may queue more."""
     idle = list(benches)
     running: dict[asyncio.Future[None], Bench] = {}
     try:
@@ -344,6 +304,4 @@ async def _share(
                 idle.append(running.pop(task))
                 task.result()
     finally:
-        for task in running:
-            task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        await cancellation.cancel_and_wait(running)

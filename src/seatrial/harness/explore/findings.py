@@ -9,37 +9,20 @@ from functools import cached_property
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.logs import complaint_in, pattern_of, same_error
 from seatrial.harness.explore.plan import Entry
-from seatrial.harness.explore.records import (
-    CHECK_FAILS,
-    DIVERGED,
-    NO_SERVICE,
-    NO_START,
-    NO_WRITES,
-    NOT_HEALED,
-    NOT_SITES,
-    OUTAGES,
-    PARTIAL,
-    RANK,
-    STEADY,
-    Injection,
-    State,
-    Symptom,
-)
-from seatrial.harness.explore.registers import CORRUPT, LOST, RESURRECTED
-from seatrial.history import OpType
+from seatrial.harness.explore.records import NOT_SITES, OUTAGES, RANK, Harm, Injection, Outcome, Phase, State, Symptom
 
-CONSEQUENCES = {
-    NO_START: "the node does not start",
-    NO_SERVICE: "the node starts but does not serve its data",
-    NO_WRITES: "the node rejects new writes",
-    LOST: "acknowledged writes are lost",
-    RESURRECTED: "deleted data comes back",
-    CORRUPT: "the node returns a value that was never written",
-    NOT_HEALED: "the node does not catch up with the cluster",
+CONSEQUENCES: dict[str, str] = {
+    Harm.NO_START: "the node does not start",
+    Harm.NO_SERVICE: "the node starts but does not serve its data",
+    Harm.NO_WRITES: "the node rejects new writes",
+    Harm.LOST: "acknowledged writes are lost",
+    Harm.RESURRECTED: "deleted data comes back",
+    Harm.CORRUPT: "the node returns a value that was never written",
+    Harm.NOT_HEALED: "the node does not catch up with the cluster",
     "assertion-failed": "an assertion in the node fails",
-    DIVERGED: "the replicas hold different data",
-    PARTIAL: "the node temporarily serves incomplete data",
-    CHECK_FAILS: "the check fails",
+    Harm.DIVERGED: "the replicas hold different data",
+    Harm.PARTIAL: "the node temporarily serves incomplete data",
+    Harm.CHECK_FAILS: "the check fails",
 }
 EXTENTS = ALL, NEWEST, OLDER = ("all", "newest", "older")
 FEW_KEYS = 2  # The loss of all of so few keys shows nothing about the extent of a loss.
@@ -56,6 +39,8 @@ class Failure:
     """One problem that an experiment revealed, such as a lost write. An experiment can reveal several."""
 
     entry: Entry
+    outcome: Outcome
+    state: State
     symptom: Symptom
     complaint: str = ""  # The pattern of the error that the node logged at its last start.
 
@@ -65,43 +50,34 @@ class Failure:
 
     @property
     def is_remark(self) -> bool:
-        return self.fault.mode == "posix" or self.symptom.kind == PARTIAL
+        return self.fault.mode == "posix" or self.symptom.kind == Harm.PARTIAL
 
     @property
     def is_side_effect(self) -> bool:
-        """Whether the same experiment revealed a more important problem than this one.
-
-        For example, a crash that loses recent writes can also bring back deleted keys. The lost writes are then the
-        main problem.
-        """
-        symptoms = self.entry.outcome.symptoms if self.entry.outcome else ()
-        return self.symptom is not min(symptoms, key=lambda one: one.kind != LOST)
-
-    @property
-    def _state(self) -> State | None:
-        return self.entry.outcome.state if self.entry.outcome else None
+        """Whether the same experiment revealed a more important problem, as a lost write is beside a deletion."""
+        return self.symptom is not min(self.outcome.symptoms, key=lambda one: one.kind != Harm.LOST)
 
     @cached_property
     def damaged(self) -> frozenset[str]:
         """The masked paths of the files that lost changes in the crash, or that were corrupted."""
-        operations = damage.dropped(self._state) if self._state else ()
-        return frozenset([self.fault.file] if self.fault.file else (_file(one.label) for one in operations))
+        operations = damage.dropped(self.state)
+        return frozenset([self.fault.file] if self.fault.file else (file_of(one.label) for one in operations))
 
     @cached_property
     def reaction(self) -> frozenset[str]:
         """The labels of the operations by which the node removed data after an error."""
-        return frozenset(one.label for one in damage.reaction(self._state)) if self._state else frozenset()
+        return frozenset(one.label for one in damage.reaction(self.state))
 
     @cached_property
     def extents(self) -> frozenset[str]:
         """The possible descriptions of a loss: all keys, only the newest writes, or older data below newer writes."""
-        if self.symptom.kind != LOST or self._state is None:
+        if self.symptom.kind != Harm.LOST:
             return frozenset(EXTENTS)
         latest: dict[object, bool] = {}  # For each key in the order of its last write, whether that write is lost.
         lost = {fact[0] for fact in self.symptom.facts}
-        for step in self._state.steps:
+        for step in self.state.steps:
             latest.pop(step.request.key, None)
-            if step.request.f == "write" and step.completion.type is OpType.OK:
+            if step.request.f == "write" and step.ok:
                 latest[step.request.key] = step.request.key in lost
         flags = list(latest.values())
         if all(flags):
@@ -112,33 +88,31 @@ class Failure:
         """Return whether `other`, whose fault is at least as severe, probably has the same cause."""
         mine, theirs, facts = self.fault, other.fault, other.symptom.facts
         # One dropped or failed operation can lose a write at one site and a deletion at another.
-        both_data = mine.mode != "kill" and {self.symptom.kind, other.symptom.kind} <= {LOST, RESURRECTED}
+        both_data = mine.mode != "kill" and {self.symptom.kind, other.symptom.kind} <= {Harm.LOST, Harm.RESURRECTED}
         if self.symptom.kind != other.symptom.kind and not both_data:
             return False
         if self.is_remark or other.is_remark:
             return other.is_remark
         is_plain_kill = mine.mode == "kill" and len(self.entry.experiment.trail) == 1
-        anywhere = is_plain_kill and mine.at.phase.startswith(STEADY)
+        anywhere = is_plain_kill and mine.at.phase.startswith(Phase.STEADY)
         if anywhere and facts and facts <= self.symptom.facts:
             return True
-        if self.complaint and other.complaint and self.symptom.kind != RESURRECTED:
+        if self.complaint and other.complaint and self.symptom.kind != Harm.RESURRECTED:
             if not same_error(self.complaint, other.complaint):
                 return False
-            if (
-                self.symptom.kind == CHECK_FAILS
-            ):  # Going on after a failed read is not the same as an interrupted write.
-                return len({one.at.label.split()[0] in NOT_SITES for one in (mine, theirs)}) == 1
+            if self.symptom.kind == Harm.CHECK_FAILS:  # Going on after a failed read differs from an interrupted write.
+                return (mine.at.kind in NOT_SITES) == (theirs.at.kind in NOT_SITES)
             if self.symptom.kind in OUTAGES:
                 return True
         same_extent = bool(self.extents & other.extents)
         if mine.is_error:
-            same_way = _file(mine.at.label) == _file(theirs.at.label) or bool(self.reaction & other.reaction)
+            same_way = file_of(mine.at.label) == file_of(theirs.at.label) or bool(self.reaction & other.reaction)
             same_loss = mine.at.phase == theirs.at.phase and facts == self.symptom.facts and same_way
             return theirs.is_error and (theirs.at.label == mine.at.label or same_loss)
         if mine.mode != "kill":
             return bool(self.damaged & other.damaged) and (same_extent or self.damaged == other.damaged)
         # If a plain kill in steady state loses data, the same bug causes a similar loss after any other fault.
-        anywhere |= theirs.mode == "kill" and theirs.at.phase.startswith(STEADY)
+        anywhere |= theirs.mode == "kill" and theirs.at.phase.startswith(Phase.STEADY)
         if anywhere and facts and same_extent and abs(len(facts) - len(self.symptom.facts)) <= 1:
             return True
         if theirs.is_error:
@@ -146,26 +120,20 @@ class Failure:
         if theirs.mode != "kill":
             return facts <= self.symptom.facts and (bool(facts) or mine.at == theirs.at)
         if not facts and self.complaint != other.complaint:
-            return _file(mine.at.label) == _file(theirs.at.label)
+            return file_of(mine.at.label) == file_of(theirs.at.label)
         related = mine.at.phase == theirs.at.phase or bool(facts & self.symptom.facts)
         return mine.at[:2] == theirs.at[:2] or (related and same_extent)
 
 
 @dataclass(eq=False)
 class Finding:
-    """A group of failed experiments that probably have the same cause.
-
-    `failures` is sorted so that the first one is the simplest: it has the mildest fault, at the earliest operation.
-    """
+    """Failures that probably have the same cause. The first has the mildest fault, at the earliest operation."""
 
     failures: list[Failure] = field(default_factory=list)
 
     @property
     def first(self) -> Failure:
         return self.failures[0]
-
-    def describe(self) -> str:
-        return describe(self.first.symptom.kind, self.first.entry.experiment.trail)
 
     def explains(self, failure: Failure) -> bool:
         """Return whether `failure` resembles one of the failures that have the mildest kind of fault."""
@@ -175,16 +143,12 @@ class Finding:
 
 
 def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
-    """Group the failures of these experiments by their probable cause, and return one finding for each group.
-
-    Findings that are only informational, such as a failure under strict POSIX rules, come last. `routine` holds the
-    patterns of the error lines that a healthy node logs too. Those lines are ignored.
-    """
+    """Group failures by their probable cause, with remarks last. Log lines with a `routine` pattern are ignored."""
     failures = [
-        Failure(entry, symptom, pattern_of(_complaint(entry.outcome.logs[-1][1], symptom, routine)))
+        Failure(entry, outcome, outcome.state, symptom, pattern_of(_complaint(outcome.logs[-1][1], symptom, routine)))
         for entry in entries
-        if entry.outcome
-        for symptom in entry.outcome.symptoms
+        if (outcome := entry.outcome) and outcome.state
+        for symptom in outcome.symptoms
     ]
     failures.sort(key=_strength)
     findings: list[Finding] = []
@@ -200,7 +164,7 @@ def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
 
 
 def _complaint(log: str, symptom: Symptom, routine: Collection[str]) -> str:
-    return complaint_in(log, routine) or (symptom.details[0] if symptom.kind == CHECK_FAILS else "")
+    return complaint_in(log, routine) or (symptom.details[0] if symptom.kind == Harm.CHECK_FAILS else "")
 
 
 def _strength(failure: Failure) -> tuple[int, ...]:
@@ -213,10 +177,10 @@ def _strength(failure: Failure) -> tuple[int, ...]:
         failure.fault.computed,
         failure.fault.is_error and (failure.fault.graceful or failure.fault.sudden),
         len(failure.damaged),
-        failure.fault.mode == "kill" and not failure.fault.at.phase.startswith(STEADY),
+        failure.fault.mode == "kill" and not failure.fault.at.phase.startswith(Phase.STEADY),
         failure.entry.position,
     )
 
 
-def _file(label: str) -> str:
+def file_of(label: str) -> str:
     return label.partition(" ")[2].partition(" -> ")[0]

@@ -33,9 +33,12 @@ def routine_patterns(log: str) -> frozenset[str]:
 
 
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
-    """Return the last unusual error line of a log, or an empty string if there is no such line.
-
-    `routine` holds the patterns of the error lines that a healthy node logs too. Those lines are skipped.
-    """
+    """Return the last error line of a log whose pattern is not in `routine`, or an empty string."""
     lines = (line for line in reversed(log.splitlines()) if COMPLAINT.search(line))
     return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")
+
+
+def last_words(log: str, prefix: str) -> str:
+    """Return the last error line of a log, or else its last line, after a prefix. An empty log gives nothing."""
+    line = complaint_in(log) or log.strip().rpartition("\n")[2][:LINE_MAX]
+    return line and prefix + line

@@ -11,52 +11,31 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
-from seatrial.harness.explore import actions, damage
-from seatrial.harness.explore.bench import (
-    NEW_WRITES,
-    SETTLE_S,
-    WATCH_S,
-    WRITES_AFTER,
-    Bench,
-    require_success,
-    symptom_of,
-    without_excused,
-)
-from seatrial.harness.explore.conversation import Conversation, Refused
+from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.explore import damage
+from seatrial.harness.explore.bench import NODE, Bench
+from seatrial.harness.explore.conversation import Refused
+from seatrial.harness.explore.embedded import ProgramStore
 from seatrial.harness.explore.records import (
-    FIRST_BOOT,
-    MAINTENANCE,
-    NO_SERVICE,
-    NO_START,
-    NO_WRITES,
     NOT_SITES,
     OUTAGES,
-    PARTIAL,
-    RECOVERED,
-    RECOVERY,
-    SECOND_START,
-    SHUTDOWN,
-    STEADY,
-    SYNC_THEN_POWER,
     Experiment,
+    Harm,
     Incarnation,
     Injection,
     Outcome,
+    Phase,
     State,
 )
-from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.linux.disk_faults import CallFault, Recording
-from seatrial.harness.trial.phases import endpoints_of
-from seatrial.harness.workloads.base import SetupFailed
-from seatrial.history import OpType
-from seatrial.inputs import cancellation
+from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
+from seatrial.harness.local.linux.disk_faults import CallFault
 
-NODE: Final = 1
 # Each file operation is delayed by this much, so that a response that does not wait for it arrives first.
 HOLD_S: Final = 0.002
+CLOSE_S: Final = 5.0  # The wait for an embedded store to exit. A thread that it has left running may prevent that.
 REJECTIONS: Final = 5
 QUIET_SHARE: Final = 0.25  # Even this fraction of the timeout is at least as long as a complete healthy recovery.
+SECOND_START: Final = "a second start, after new writes and a kill"  # The title of that log.
 # These modes get a second restart. Recovery may skip damaged data without removing it, and later writes are then lost
 # at the next start.
 RESTARTED_TWICE: Final = ("short", "torn", "hole")
@@ -70,41 +49,23 @@ class NodeBench(Bench):
     experiments therefore start the node only once, to check its recovery.
     """
 
-    async def probe(self) -> Subject:
-        subject = self.subject
-        if not subject.uses_registers():
-            return subject
-
-        async def script(run: _Run) -> None:
-            nonlocal subject
-            await run.start()
-            subject = msgspec.structs.replace(
-                subject, abilities=await actions.probe(subject, self.cluster, run.timeout)
-            )
-
-        self.lay_out(NODE, None)
-        probed = await self._incarnate(None, None, self.full_timeout, script, reads=False)
-        require_success(probed.symptoms, probed.log, "node")
-        return subject
+    async def probe(self) -> None:
+        if self.subject.uses_registers():
+            await self._incarnate(_Run.probe, None, self.full_timeout)
 
     async def record(self) -> Sequence[Incarnation]:
-        return self.accept([await self._run_workload(None, self.full_timeout, reads=True)])
+        return self.accept([await self._incarnate(_Run.workload, None, self.full_timeout, reads=True)])
 
     async def run(self, experiment: Experiment, timeout: float) -> Outcome:
         state, start, sooner, logs, remarks = experiment.state, None, [], [], []
         if state is not None:
             self.lay_out(NODE, state)
         for fault in experiment.pending:
-            start, reads = state, fault.at.label.split()[0] in NOT_SITES
-            if state is None:
-                faulty = await self._run_workload(fault, timeout, reads=reads)
-            else:
-                faulty = await self._incarnate(state, fault, timeout, _Run.recovery, reads=reads)
-            state = state_after(faulty, fault, auto_da_alloc=experiment.auto_da_alloc)
+            start, faulty = state, await self._inject(state, fault, timeout)
+            state = _state_after(faulty, fault, auto_da_alloc=experiment.auto_da_alloc)
             if state is None:
                 return Outcome(reached=False)
-            # After a live kill, the real directory is already correct. Other faults need the computed one.
-            if not fault.is_live:
+            if not fault.is_live:  # Otherwise the real directory is already correct.
                 self.lay_out(NODE, state)
             sooner = list(_sooner(faulty, fault, state))
             logs.append((f"the run with {fault.describe()}", faulty.log))
@@ -113,209 +74,152 @@ class NodeBench(Bench):
         outcome = Outcome(state=state, start=start, sooner=sooner, logs=logs)
         # A node that stops at an error often leaves files that an earlier experiment has already checked.
         if not experiment.pending or experiment.mode not in ERRNOS or state.identity() not in self.passed:
-            outcome = await self._check(experiment, outcome, timeout)
+            outcome = await self._check(experiment, state, outcome, timeout)
         if remarks and not outcome.symptoms:
-            return replace(outcome, symptoms=[remarks[0]._replace(kind=PARTIAL)])
+            return replace(outcome, symptoms=[remarks[0]._replace(kind=Harm.PARTIAL)])
         return outcome
 
-    async def _check(self, experiment: Experiment, outcome: Outcome, timeout: float) -> Outcome:
-        """Start the node on the files of `outcome.state`, and add the result of the check to the outcome."""
-        assert outcome.state is not None
+    async def _inject(self, state: State | None, fault: Injection, timeout: float) -> Incarnation:
+        script = _Run.workload if state is None else _Run.recovery
+        return await self._incarnate(script, state, timeout, fault, reads=fault.at.kind in NOT_SITES)
 
-        async def start_again() -> Incarnation:
-            again = last.crash(len(last.operations), "kill")
-            return await self._incarnate(again, None, timeout, _Run.recovery, reads=False)
-
-        began, reads = time.monotonic(), experiment.records_reads
-        recovery = last = await self._incarnate(outcome.state, None, timeout, _Run.recovery, reads=reads)
-        recovery_s = time.monotonic() - began
+    async def _check(self, experiment: Experiment, state: State, outcome: Outcome, timeout: float) -> Outcome:
+        """Start the node on the files of `state`, and add the result of the check to the outcome."""
+        began = time.monotonic()
+        recovery = last = await self._incarnate(_Run.recovery, state, timeout, reads=experiment.records_reads)
+        outcome = replace(outcome, recovery=recovery, recovery_s=time.monotonic() - began)
         logs = [*outcome.logs, ("the next start, without faults", recovery.log)]
         if not recovery.symptoms and experiment.mode in RESTARTED_TWICE:
-            last = await start_again()
+            last = await self._incarnate(_Run.recovery, recovery.killed(), timeout)
             logs.append((SECOND_START, last.log))
         if not last.symptoms:
-            self.passed.add(outcome.state.identity())
+            self.passed.add(state.identity())
         symptoms = [one for one in last.symptoms if one.kind in OUTAGES or one.facts - experiment.inherited]
-        symptoms = without_excused(symptoms, experiment.mode)
-        if symptoms and experiment.starts_twice:
-            kinds = {one.kind for one in (await start_again()).symptoms}
-            outcome = replace(outcome, second_start=kinds.isdisjoint((*OUTAGES, *(one.kind for one in symptoms))))
-        return replace(outcome, symptoms=symptoms, recovery=recovery, logs=logs, recovery_s=recovery_s)
-
-    async def _run_workload(self, fault: Injection | None, timeout: float, *, reads: bool) -> Incarnation:
-        """Start the node on an empty directory, run the workload with an optional fault, and return the recording.
-
-        Raises WorkloadFailed if the workload fails although no fault was injected.
-        """
-        self.lay_out(NODE, None)
-        incarnation = await self._incarnate(None, fault, timeout, _Run.workload, reads=reads)
-        if not incarnation.fired:
-            require_success(incarnation.symptoms, incarnation.log, "node")
-        return incarnation
+        return replace(outcome, symptoms=symptoms, logs=logs, left=last.killed() if symptoms else None)
 
     async def _incarnate(
-        self,
-        state: State | None,
-        fault: Injection | None,
-        timeout: float,
-        script: Callable[[_Run], Coroutine[Any, Any, None]],
-        *,
-        reads: bool,
+        self, script: _Script, state: State | None, timeout: float, fault: Injection | None = None, reads: bool = False
     ) -> Incarnation:
-        """Start the node, run the coroutine function `script` against it, and return the recording of that run.
+        """Start the node, run `script` against it, and return the recording of that run.
 
-        The node's directory must already contain the files of `state`, which is None for a first boot. If `reads` is
-        true, read syscalls are recorded too. Reads from sockets are then intercepted as well.
+        The directory must already hold the files of `state`. For a first boot, that is None, and a failure before the
+        fault raises WorkloadFailed. `reads` also records read syscalls, which intercepts reads from sockets too.
         """
-        history = state.operations if state is not None and state.unsynced_remain else ()
-        steps = [] if state is None else list(state.steps)
-        incarnation = Incarnation(configuration=self.configuration[NODE], first=len(history), steps=steps)
-        incarnation.set_up_at = 0 if state is not None and state.set_up else None
-        # The order of responses and file operations matters only if the node crashes between them.
-        crashes = fault is None or not fault.is_error or fault.mode == SYNC_THEN_POWER
-        phase, hold_s = (FIRST_BOOT, HOLD_S * crashes) if state is None else (RECOVERY, 0.0)
-        recording = await self.cluster.record_files(NODE, history=history, phase=phase, hold_s=hold_s, reads=reads)
-        call_fault = None if fault is None else call_fault_of(fault)
-        armed = None if call_fault is None else await self.arm(recording, call_fault)
-        run = _Run(self, recording, incarnation, armed, timeout)
-        run.requests_after_error = 0 if fault is not None and fault.sudden else WRITES_AFTER
+        record, phase, hold_s = Incarnation(configuration=self.configuration[NODE]), Phase.RECOVERY, 0.0
+        if state is None:
+            self.lay_out(NODE, None)
+            # The order of responses and file operations matters only if the node crashes between them.
+            phase, hold_s = Phase.FIRST_BOOT, 0.0 if fault and fault.is_error and fault.is_live else HOLD_S
+        else:
+            record.operations, record.steps = state.operations if state.unsynced_remain else (), list(state.steps)
+            record.first, record.set_up_at = len(record.operations), 0 if state.set_up else None
+        await self.begin(NODE, triggers_of(fault), history=record.operations, phase=phase, hold_s=hold_s, reads=reads)
+        run = _Run(self, fault, timeout, record)
         try:
-            await run.supervise(script(run), stops=call_fault is not None and call_fault.action == "stop")
-            if fault is not None and fault.graceful and await run.fired() and self.cluster.running():
-                incarnation.terminated_at = await recording.position()
+            await run.supervise(script(run))
+            if fault is not None and fault.graceful and await self.victim() and self.cluster.running():
+                record.terminated_at = await run.recording.position()
                 await run.shut_down()
         finally:
             if self.cluster.node_state(NODE).state != "down":
                 await self.cluster.kill(NODE)
-            await run.conversation.close()
-            incarnation.fired = await run.fired()
-            await self.finish(NODE, recording, incarnation, history)
-        return incarnation
+            await run.talk.close()
+            await self.finish(NODE, record)
+        if state is None and not record.fired:
+            self.require_success(record.symptoms, record.log)
+        return record
 
 
-class _Run:
+class _Run(Run):
     """One run of the node, from its start to its exit."""
 
-    def __init__(self, bench: Bench, recording: Recording, record: Incarnation, armed: Any, timeout: float) -> None:
-        self.recording = recording
-        self.timeout = timeout
-        self.requests_after_error = WRITES_AFTER
-        self._bench = bench
-        self._cluster = bench.cluster
-        self._subject = bench.subject
-        self._record = record
-        self._armed = armed
-        self._stage = NO_START  # The kind of symptom to report if the current step fails.
+    def __init__(self, bench: Bench, fault: Injection | None, timeout: float, record: Incarnation) -> None:
+        super().__init__(bench, fault, timeout, record.steps)
+        self.recording, self._record, self.symptoms = bench.recordings[NODE], record, record.symptoms
+        self.talk.position = self.recording.position
+        self._is_embedded = isinstance(self.cluster.driver, ProgramStore)
         self._progress, self._progress_at, self._failures = (-1, 0), 0.0, 0
-        endpoints, workload = endpoints_of(self._cluster), self._subject.new_workload()
-        self.conversation = Conversation(workload, endpoints, record.steps, self._subject.seed, recording.position)
 
-    async def fired(self) -> bool:
-        return self._armed is not None and await self.recording.fired(self._armed)
-
-    async def supervise(self, script: Coroutine[Any, Any, None], *, stops: bool) -> None:
-        """Run `script` until it finishes or the node exits, and record any failure in the run's symptoms.
-
-        Also return early if the injected fault has left the node unable to serve. `stops` means that the fault freezes
-        the node, so this returns as soon as the fault is injected.
-        """
-        self._cluster.unexpected_exits.clear()
-        task = asyncio.ensure_future(script)
-        try:
-            while not (await asyncio.wait([task], timeout=WATCH_S))[0]:
-                if exited := self._bench.unexpected_exit():
-                    raise exited
-                if await self.fired() and (stops or await self._has_given_up()):
-                    return
-            task.result()
-        except (Refused, NodeExited, DeadlineExceeded, SetupFailed) as error:
-            self._record.symptoms.append(symptom_of(self._stage, error, self._bench.unexpected_exit()))
-        finally:
-            await cancellation.cancel_or_abandon([task])
+    async def is_over(self) -> bool:
+        if self.fault and await self.bench.victim():
+            return not self.fault.is_error or await self._has_given_up()
+        # An embedded store has finished its recovery when it answers, so there is no need to wait for the timeout.
+        if self._is_embedded and self.talk.failures and await self._has_given_up():
+            raise Refused(self.talk.last_error)
+        return False
 
     async def _has_given_up(self) -> bool:
         """Return whether the node has stopped working: for a while, all requests failed and it touched no file."""
-        progress = (await self.recording.position(), self.conversation.successes)
+        progress = (await self.recording.position(), self.talk.successes)
         if progress != self._progress:
-            self._progress, self._progress_at, self._failures = progress, time.monotonic(), self.conversation.failures
-        rejects = self.conversation.failures - self._failures >= REJECTIONS
+            self._progress, self._progress_at, self._failures = progress, time.monotonic(), self.talk.failures
+        rejects = self.talk.failures - self._failures >= REJECTIONS
         return rejects and time.monotonic() - self._progress_at > QUIET_SHARE * self.timeout
 
-    async def start(self, *, recovering: bool = False) -> None:
-        """Start the node and run the workload's setup.
-
-        A setup that the node acknowledged before a restart is not repeated, because repeating it could hide data loss.
-        """
-        await self._cluster.start(NODE, self.timeout)
-        self._stage = NO_SERVICE
-        if self._record.set_up_at is None:
-            await actions.set_up(self._cluster, self.conversation, self.timeout, recovering=recovering)
+    async def _start(self, *, recovering: bool = False) -> None:
+        await self.cluster.start(NODE, self.timeout)
+        self.stage = Harm.NO_SERVICE
+        if self._record.set_up_at is None:  # Repeating a setup that the node has acknowledged could hide a loss.
+            await self.set_up(recovering=recovering)
             self._record.set_up_at = await self.recording.position()
 
-    async def workload(self) -> None:
-        """Start the node, run the whole workload, and stop the node gracefully.
+    async def probe(self) -> None:
+        await self._start()
+        await self.detect_abilities()
 
-        The driver's maintenance operations, such as snapshots, each run twice between the requests. The workload ends
-        early if an I/O error is injected.
+    async def workload(self) -> None:
+        """Run the whole workload, with each maintenance operation twice, and stop the node gracefully.
+
+        Only a few requests follow an injected error, because more could repair the damage.
         """
-        await self.start()
-        await self.conversation.read_everything(self.timeout)
-        self._stage = NO_WRITES
-        share = self._subject.operations // 3
-        maintenance = [(MAINTENANCE + name, name, WRITES_AFTER) for name in self._cluster.driver.maintenance]
-        plan = [(STEADY, "", share), *maintenance] * 2 + [(STEADY, "", self._subject.operations - 2 * share)]
+        await self._start()
+        await self.talk.read_everything(self.timeout)
+        self.stage = Harm.NO_WRITES
+        share, rest = divmod(self.bench.subject.operations, 3)
+        maintenance = [(Phase.MAINTENANCE + name, name, WRITES_AFTER) for name in self.cluster.driver.maintenance]
+        plan = [(Phase.STEADY, "", share), *maintenance] * 2 + [(Phase.STEADY, "", share + rest)]
         for phase, operation, count in plan:
             await self.recording.set_phase(phase)
             if operation:
                 await self._maintain(operation)
-            for _ in range(count):
-                if await self.fired():
-                    await self._continue_after_error()
-                    return
-                await self.conversation.until(self._advance, self.timeout)
-            if operation:
-                await asyncio.sleep(SETTLE_S)
-        if await self.fired():
-            await self._continue_after_error()
-            return
-        await self.recording.set_phase(SHUTDOWN)
-        if exited := self._bench.unexpected_exit():
-            raise exited
+            while count and not await self.bench.victim():
+                await self.talk.until(self._advance, self.timeout)
+                count -= 1
+            await asyncio.sleep(SETTLE_S if operation and not count else 0)
+            if self.fault and await self.bench.victim():
+                self._record.responded_at = await self.recording.position()
+                for _ in range(0 if self.fault.sudden else WRITES_AFTER):
+                    await self.talk.advance()
+                return
+        await self.recording.set_phase(Phase.SHUTDOWN)
+        self.require_running()
         await self.shut_down()
 
     async def shut_down(self) -> None:
         with suppress(DeadlineExceeded):  # A node that ignores SIGTERM is killed, which is also a valid history.
-            await self._cluster.terminate(NODE, self.timeout)
+            await self.cluster.terminate(NODE, min(self.timeout, CLOSE_S) if self._is_embedded else self.timeout)
 
     async def _maintain(self, operation: str) -> None:
         self._record.maintenance.append((await self.recording.position(), len(self._record.steps), operation))
-        await actions.maintain(self._cluster, self.conversation, operation, NODE, self.timeout, excused=self.fired)
+        await self.maintain(operation, NODE)
 
     async def _advance(self) -> bool:
-        return await self.conversation.advance() or await self.fired()
-
-    async def _continue_after_error(self) -> None:
-        """Send a few more requests after an injected I/O error.
-
-        The rest of the workload is skipped, because it could repair the damage.
-        """
-        self._record.responded_at = await self.recording.position()
-        for _ in range(self.requests_after_error):
-            await self.conversation.advance()
+        return await self.talk.advance() or bool(await self.bench.victim())
 
     async def recovery(self) -> None:
         """Check that the restarted node serves requests, still has all acknowledged data, and accepts new writes."""
-        await self.start(recovering=True)
-        self._record.symptoms += await self.conversation.check(self.timeout)
-        self._stage = NO_WRITES
-        await self.recording.set_phase(RECOVERED)
-        await self.conversation.write(NEW_WRITES, self.timeout)
-        if self._record.symptoms and await self.fired():
-            # If the node skipped data that it could not read, a snapshot makes that loss permanent. So run the
-            # maintenance operations.
-            for operation in self._cluster.driver.maintenance:
-                await self._maintain(operation)
-                await asyncio.sleep(SETTLE_S)
+        await self._start(recovering=True)
+        self.symptoms += await self.talk.check(self.timeout)
+        self.stage = Harm.NO_WRITES
+        await self.recording.set_phase(Phase.RECOVERED)
+        await self.talk.write(NEW_WRITES, self.timeout)
+        # If the node skipped data that it could not read, a snapshot makes that loss permanent.
+        for operation in self.cluster.driver.maintenance if self.symptoms and await self.bench.victim() else ():
+            await self._maintain(operation)
+            await asyncio.sleep(SETTLE_S)
+
+
+_Script = Callable[[_Run], Coroutine[Any, Any, None]]
 
 
 def _sooner(run: Incarnation, fault: Injection, final: State) -> Iterator[tuple[Injection, State]]:
@@ -329,34 +233,30 @@ def _sooner(run: Incarnation, fault: Injection, final: State) -> Iterator[tuple[
         yield msgspec.structs.replace(killed, sudden=True), state
 
 
-def call_fault_of(fault: Injection) -> CallFault | None:
-    """Return what the supervisor must do to a running node, or None if the fault is applied to a finished recording."""
-    if fault.is_error:
-        action, point = "EIO" if fault.mode == SYNC_THEN_POWER else fault.mode, fault.at
-    elif (fault.is_live or fault.file) and fault.following is not None:
+def triggers_of(fault: Injection | None) -> list[CallFault]:
+    """Return what the supervisor must do to a running node. It is nothing if the fault is applied to a recording."""
+    if fault and fault.is_error:
+        action, point = fault.mode.removesuffix("+power"), fault.at
+    elif fault and (fault.is_live or fault.file) and fault.following is not None:
         action, point = "stop", fault.following
     else:
-        return None
-    return CallFault(action=action, label=point.label, phase=point.phase, nth=point.nth)
+        return []
+    return [CallFault(action, **point._asdict())]
 
 
-def state_after(run: Incarnation, fault: Injection, *, auto_da_alloc: bool) -> State | None:
-    """Return the node's files and client history after `fault`, computed from the recording `run`.
-
-    Return None if the run never reached the point at which the fault applies.
-    """
+def _state_after(run: Incarnation, fault: Injection, *, auto_da_alloc: bool) -> State | None:
+    """Return the node's files and client history after `fault`, or None if the run never reached its point."""
     end = len(run.operations)
-    if call_fault_of(fault) is not None and not run.fired:
+    if triggers_of(fault) and not run.fired:
         return None
-    if fault.mode == SYNC_THEN_POWER:
+    if fault.is_error and not fault.is_live:
         # In the persistence model, a later sync would save the data. So cut the power at the first acknowledgement
         # after the failed sync.
         failed = next(index for index in range(run.first, end) if run.operations[index].error)
-        answers = (step.answered for step in run.steps if step.completion.type is OpType.OK and step.answered > failed)
+        answers = (step.answered for step in run.steps if step.ok and step.answered > failed)
         return run.crash(next(answers, end), "power", auto_da_alloc=auto_da_alloc)
     if fault.is_live or fault.file:
-        state = run.crash(end, "kill")
-        return damage.corrupted(state, fault) if state and fault.file else state
+        return damage.corrupted(run.killed(), fault) if fault.file else run.killed()
     # Background threads can shift the count between runs, so the nearest occurrence is used.
     same = [
         (abs(point.nth - fault.at.nth), index) for index, point in run.points().items() if point[:2] == fault.at[:2]

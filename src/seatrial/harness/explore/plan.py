@@ -14,34 +14,22 @@ import msgspec
 
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.records import (
-    CATCH_UP,
     CHANGES,
-    COMMAND,
     CORRUPTIONS,
-    CUT,
-    FIRST_BOOT,
-    FLIP,
-    LAG,
-    MAINTENANCE,
     MODES,
     NOT_SITES,
     OUTAGES,
-    PHASES,
     RANK,
-    RECOVERED,
-    RECOVERY,
-    SHUTDOWN,
-    SYNC_THEN_POWER,
     Experiment,
     Incarnation,
     Injection,
     Outcome,
+    Phase,
     Point,
     Site,
     State,
 )
 from seatrial.harness.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of
-from seatrial.history import OpType
 
 DEPTH = 2  # The maximum number of faults in one experiment: one in the workload, and one in the recovery from it.
 # The latest occurrence of an operation that is failed. Later ones risk more data, but take longer to reach.
@@ -51,7 +39,12 @@ LARGE_OPERATIONS, LARGE_BYTES = 3000, 8 << 20
 # Skip the mode "posix" after this many failures. One missing directory fsync fails at every site, and each failure may
 # cost a timeout.
 POSIX_FAILURES_MAX = 5
-CORRUPTED_AT = ((FLIP, 50), (CUT, 50), (FLIP, 5), (FLIP, 95))  # Each mode, and how far into a file's data, in percent.
+CORRUPTED_AT = (
+    ("flip", 50),
+    ("cut", 50),
+    ("flip", 5),
+    ("flip", 95),
+)  # Each mode, and how far into a file's data, in percent.
 
 
 class Lane(Enum):
@@ -70,21 +63,16 @@ SHARES = {Lane.RECOVERY_ERRORS: 4, Lane.POWER: 2, Lane.NAME_KILLS: 2, Lane.OTHER
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """An experiment in the plan, and its outcome once it has run.
-
-    `cells` lists the parts of the coverage report that the experiment covers. Each is a pair of a place in the workload
-    and a kind of fault.
-    """
+    """An experiment in the plan, and its outcome once it has run."""
 
     experiment: Experiment
     position: int
-    cells: list[tuple[Site, str]] = field(default_factory=list)
+    cells: list[tuple[Site, str]] = field(default_factory=list)  # The sites and modes that it covers.
     key: str = ""  # A name that the same experiment also has in the plan for another recording.
     outcome: Outcome | None = None
     taken: bool = False
     skipped: bool = False
-    # If set, this entry is a placeholder. Calling `expand` queues the real crash experiment.
-    expand: Callable[[], None] | None = None
+    expand: Callable[[], None] | None = None  # For a placeholder, the function that queues the real experiment.
     number: int = 0  # The position in the order of completion, from 1.
     followers: Sequence[Entry] = ()  # The experiments that its outcome added to the plan.
 
@@ -101,11 +89,11 @@ class Plan:
 
     baseline: Entry
 
-    def __init__(self, modes: Collection[str], earlier: Mapping[str, bool] | None = None) -> None:
+    def __init__(self, modes: Collection[str], earlier: Mapping[str, bool]) -> None:
         self.entries: list[Entry] = []
         self.sites: dict[Site, None] = {}
         self.modes = [mode for mode in MODES if mode in modes]
-        self.earlier = earlier or {}
+        self.earlier = earlier
         self._queues: dict[tuple[Lane, str], list[tuple[int, int, Entry]]] = {}
         self._served: Counter[Lane] = Counter()
         self._tried: set[str] = set()
@@ -137,15 +125,15 @@ class Plan:
         return (1, turn, priority, arrival) if mode in self._tried else (0, priority, RANK[mode], -SHARES[lane])
 
     def complete(self, entry: Entry, outcome: Outcome) -> None:
-        """Store the outcome of an experiment.
-
-        If it passed, its logs and file operations are discarded, because thousands of experiments may pass.
-        """
+        """Store an outcome. One that passed loses its logs and operations, because thousands may pass."""
         entry.taken = True
         entry.number = self._completed = self._completed + 1
         self._posix_failures += entry.experiment.mode == "posix" and bool(outcome.symptoms)
-        summary = replace(outcome, state=None, start=None, sooner=(), recovery=None, logs=())
+        summary = replace(outcome, state=None, start=None, sooner=(), recovery=None, left=None, logs=())
         entry.outcome = outcome if outcome.symptoms or outcome.error else summary
+
+    def outcomes(self) -> list[tuple[Entry, Outcome]]:
+        return [(entry, entry.outcome) for entry in self.entries if entry.outcome is not None]
 
     def settled(self) -> dict[str, bool]:
         """Return the argument `earlier` for resuming. An experiment with unfinished followers must run again."""
@@ -155,8 +143,8 @@ class Plan:
 
         return dict(self.earlier) | {
             entry.key: outcome.reached and not outcome.symptoms and not outcome.error
-            for entry in self.entries
-            if (outcome := entry.outcome) and entry.key and is_done(entry)
+            for entry, outcome in self.outcomes()
+            if entry.key and is_done(entry)
         }
 
     def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
@@ -165,6 +153,7 @@ class Plan:
 
     def _push(self, entry: Entry, lane: Lane, priority: int) -> None:
         self.entries.append(entry)
+        self.sites.update((site, None) for site, _ in entry.cells)
         if self.earlier.get(entry.key):
             entry.outcome, entry.taken = Outcome(), True
         elif entry.key in self.earlier:
@@ -176,14 +165,9 @@ class Plan:
 
 
 class NodePlan(Plan):
-    """The queue of experiments for a single node.
+    """The queue of experiments for a single node. It grows, because faults are also injected into each recovery."""
 
-    The queue grows while it runs, because faults are also injected into the file operations of each recovery.
-    """
-
-    def __init__(
-        self, recorded: Incarnation, modes: Collection[str], earlier: Mapping[str, bool] | None = None
-    ) -> None:
+    def __init__(self, recorded: Incarnation, modes: Collection[str], earlier: Mapping[str, bool]) -> None:
         super().__init__(modes, earlier)
         self._recorded = recorded
         self._by_state: dict[tuple[object, ...], Entry] = {}
@@ -218,24 +202,23 @@ class NodePlan(Plan):
     def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
         """Yield a failed sync without its power failure, and the last fault alone or after a graceful shutdown."""
         last, points = trail[-1], _crash_points(self._recorded)
-        if last.mode == SYNC_THEN_POWER:
+        if last.mode == "EIO+power":
             yield (*trail[:-1], msgspec.structs.replace(last, mode="EIO"))
         if len(trail) == 1:
             return
-        same = [index for index, point in points.items() if point.label == last.at.label and point.phase != SHUTDOWN]
-        for index in reversed(same[-OCCURRENCES_MAX:] if last.at.phase == RECOVERED else ()):
+        same = [
+            index for index, point in points.items() if point.label == last.at.label and point.phase != Phase.SHUTDOWN
+        ]
+        for index in reversed(same[-OCCURRENCES_MAX:] if last.at.phase == Phase.RECOVERED else ()):
             if self._recorded.crash(index + 1, last.mode) is not None:
                 yield (_crash(self._recorded, last.mode, index, points),)
                 break
         yield self._shutdown, last
 
     def _baseline(self, recorded: Incarnation) -> Entry:
-        """Create the first experiment, which kills the node at the end of the workload.
-
-        It is used to calibrate the timeouts, because its recovery has the most data to read.
-        """
+        """Kill the node at the end of the workload, where its recovery has the most data to read."""
         points = _crash_points(recorded)
-        index = max((index for index, point in points.items() if point.phase != SHUTDOWN), default=max(points))
+        index = max((index for index, point in points.items() if point.phase != Phase.SHUTDOWN), default=max(points))
         state = recorded.crash(index + 1, "kill")
         assert state is not None
         experiment = Experiment(trail=(_crash(recorded, "kill", index, points),), state=state, records_reads=True)
@@ -272,17 +255,16 @@ class NodePlan(Plan):
                 site, last = place[0], candidates[-1]
                 entry = Entry(Experiment(trail=(*trail, Injection(mode, points[last]))), last, [(site, mode)])
                 entry.expand = partial(add_crash, mode, place, candidates)
-                lane, priority = _crash_order(mode, site, len(trail), has_data=site.phase != FIRST_BOOT)
+                lane, priority = _crash_order(mode, site, len(trail), has_data=site.phase != Phase.FIRST_BOOT)
                 self._push(entry, lane, -1 if place[2] and mode == "power" and not trail else priority)
             elif candidates:
                 add_crash(mode, place, candidates)
         start = None if parent is None else parent.state
         for index, which, fault in self._errors(run):
             site = site_of.get(index, Site(fault.at.phase, "", fault.at.label))
-            self.sites[site] = None
             experiment = Experiment(trail=(*trail, fault), state=start, pending=(fault,), inherited=inherited)
             # Fail each operation once before failing any of them in a second way or a second phase.
-            has_data = fault.at.phase != FIRST_BOOT and (start is None or _has_data(start))
+            has_data = fault.at.phase != Phase.FIRST_BOOT and (start is None or _has_data(start))
             way = (fault.at.label, start is None, "errno" if fault.mode.isupper() else fault.mode)
             is_new = has_data and way not in self._failed_labels
             self._failed_labels.update([way] if has_data else [])
@@ -313,8 +295,8 @@ class NodePlan(Plan):
 
     def _add_corruptions(self) -> None:
         """Queue the corruption of each kind of file, after a graceful shutdown and after a kill."""
-        stopped = self._recorded.crash(len(self._recorded.operations), "kill")
-        stops = ((self._shutdown, stopped), (self.baseline.experiment.trail[0], self.baseline.experiment.state))
+        (kill,), killed = self.baseline.experiment.trail, self.baseline.experiment.state
+        stops = ((self._shutdown, self._recorded.killed()), (kill, killed))
         for priority, ((mode, percent), (stop, state)) in enumerate(product(CORRUPTED_AT, stops)):
             for file in damage.kinds_of_file(state.operations) if state and mode in self.modes else ():
                 fault = msgspec.structs.replace(stop, mode=mode, file=file, percent=percent)
@@ -322,27 +304,31 @@ class NodePlan(Plan):
                 if damaged and (identity := damaged.identity()) not in self._by_state:
                     key = repr((mode, file, percent, stop.graceful))
                     entry = Entry(Experiment(trail=(fault,), state=damaged), 0, [(site, mode)], key)
-                    self._by_state[identity], self.sites[site] = entry, None
+                    self._by_state[identity] = entry
                     self._push(entry, Lane.OTHER, priority)
 
     def _errors(self, run: Incarnation) -> Iterator[tuple[int, int, Injection]]:
         """Yield each error to inject, after the operation's index and its number among the chosen occurrences."""
         occurrences: dict[tuple[str, str], list[tuple[int, Point]]] = {}
         for index, point in run.points().items():
-            if point.phase != RECOVERED and point[:2] not in self._failed and not run.operations[index].mapped:
+            if point.phase != Phase.RECOVERED and point[:2] not in self._failed and not run.operations[index].mapped:
                 occurrences.setdefault(point[:2], []).append((index, point))
         self._failed.update(occurrences)
         for (phase, _), found in occurrences.items():
-            ends = phase in (RECOVERY, COMMAND)
+            ends = phase in (Phase.RECOVERY, Phase.COMMAND)
             chosen = dict((found[0], found[-1]) if ends else [found[min(len(found) // 2, ERROR_NTH_MAX)]])
             for (which, (index, point)), mode in product(enumerate(chosen.items()), self.modes):
                 if run.operations[index].kind in MODES[mode].fails:
-                    graceful = mode != SYNC_THEN_POWER and phase not in (SHUTDOWN, COMMAND)
+                    graceful = mode != "EIO+power" and phase not in (Phase.SHUTDOWN, Phase.COMMAND)
                     yield index, which, Injection(mode, point, graceful=graceful)
 
 
 def _error_lane(fault: Injection) -> Lane:
-    return Lane.RECOVERY_ERRORS if fault.at.phase.startswith((RECOVERY, MAINTENANCE, COMMAND)) else Lane.OTHER
+    return (
+        Lane.RECOVERY_ERRORS
+        if fault.at.phase.startswith((Phase.RECOVERY, Phase.MAINTENANCE, Phase.COMMAND))
+        else Lane.OTHER
+    )
 
 
 def _crash_order(mode: str, site: Site, earlier_faults: int, *, has_data: bool) -> tuple[Lane, int]:
@@ -357,7 +343,7 @@ def _crash_order(mode: str, site: Site, earlier_faults: int, *, has_data: bool) 
 def unsynced_acknowledgement(run: Incarnation) -> str | None:
     """Return a file that the node wrote for a request that it acknowledged without any sync, or None."""
     for step in run.steps:
-        during = run.operations[step.sent : step.answered] if step.completion.type is OpType.OK else ()
+        during = run.operations[step.sent : step.answered] if step.ok else ()
         written = [one.path for one in during if one.kind == "write" and not one.external]
         if written and not any(one.kind in SYNCS for one in during):
             return written[0]
@@ -365,38 +351,33 @@ def unsynced_acknowledgement(run: Incarnation) -> str | None:
 
 
 class ClusterPlan(Plan):
-    """The queue of experiments for a cluster of several nodes.
+    """The queue of experiments for a cluster. A site is a file operation of a node in one role, during one phase.
 
-    Faults are injected at sites. Here a site is one file operation, performed by a node in one role (such as the
-    leader) during one phase of the workload.
-
-    Unlike on a single node, the preceding operation is not part of the site, because the order of operations varies
-    between runs. A site is still tested once for each different operation that preceded it in the recording. Each such
-    test uses the first occurrence of that pair.
+    The preceding operation is not part of the site, because the order of operations varies between runs. A site is
+    still tested at its first occurrence after each different operation.
     """
 
-    def __init__(
-        self, recordings: Sequence[Incarnation], modes: Collection[str], earlier: Mapping[str, bool] | None = None
-    ) -> None:
+    def __init__(self, recordings: Sequence[Incarnation], modes: Collection[str], earlier: Mapping[str, bool]) -> None:
         super().__init__([mode for mode in modes if mode != "posix"], earlier)
         found = [(run, index, point) for run in recordings for index, point in _first_occurrences(run).items()]
         large = any(map(_is_large, recordings))
-        found.sort(key=lambda one: (PHASES.index(one[2].phase.partition(", ")[0]), one[2].phase, one[1]))
+        found.sort(key=lambda one: (one[2].stage, one[2].phase, one[1]))
         # The time budget may end the run early, so queue first the operations that are not yet covered for a role.
         repeats: Counter[tuple[str, str, bool]] = Counter()
         for position, (run, index, point) in enumerate(found):
             (phase, role), kind = point.phase.split(", "), run.operations[index].kind
             for mode in self._modes_at(run, index, point, large=large):
                 site, is_error = Site(point.phase, "", point.label), bool(MODES[mode].fails)
-                self.sites[site] = None
-                fault = Injection(mode, point)
-                entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, mode)])
-                entry.key = repr((mode, point))
-                priority = repeats[role, point.label, is_error] + 2 * (is_error + 2 * (phase == FIRST_BOOT))
-                self._push(entry, Lane.OTHER, priority + (kind not in NAMES) + (phase not in (LAG, CATCH_UP)))
+                priority = repeats[role, point.label, is_error] + 2 * (is_error + 2 * (phase == Phase.FIRST_BOOT))
+                self._plan(
+                    Injection(mode, point),
+                    site,
+                    position,
+                    priority + (kind not in NAMES) + (phase not in (Phase.LAG, Phase.CATCH_UP)),
+                )
                 repeats[role, point.label, is_error] += 1
-        self._add_corruptions([one for one in found if one[2].phase.startswith(LAG)])
-        steady = next(point for _, _, point in found if not point.phase.startswith(FIRST_BOOT))
+        self._add_corruptions([one for one in found if one[2].phase.startswith(Phase.LAG)])
+        steady = next(point for _, _, point in found if not point.phase.startswith(Phase.FIRST_BOOT))
         self.baseline = Entry(Experiment(trail=(Injection("kill", steady),)), 0)
         self.entries.append(self.baseline)
 
@@ -407,16 +388,14 @@ class ClusterPlan(Plan):
             for (priority, (mode, percent)), file in product(enumerate(CORRUPTED_AT), files):
                 if mode in self.modes:
                     fault, site = Injection(mode, point, file=file, percent=percent), Site(point.phase, "", file)
-                    self.sites[site] = None
-                    experiment = Experiment(trail=(fault,), pending=(fault,))
-                    self._push(Entry(experiment, index, [(site, mode)], repr(fault)), Lane.OTHER, priority)
+                    self._plan(fault, site, index, priority)
+
+    def _plan(self, fault: Injection, site: Site, position: int, priority: int) -> None:
+        entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, fault.mode)], repr(fault))
+        self._push(entry, Lane.OTHER, priority)
 
     def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:
-        """Yield the kinds of fault to inject at the recorded file operation `index`.
-
-        A kind of crash is skipped if a milder one leaves the same files. That comparison is omitted if `large` is true,
-        because it is slow for a large recording.
-        """
+        """Yield the modes for an operation. Unless the recording is large, omit crashes that equal a milder one."""
         kind, seen = run.operations[index].kind, set()
         for mode in self.modes:
             if MODES[mode].fails:
@@ -471,29 +450,20 @@ def _crash(run: Incarnation, mode: str, index: int, points: Mapping[int, Point])
 
 
 def _context(run: Incarnation, index: int) -> tuple[str, bool]:
-    """Describe what the client was doing at the recorded file operation `index`.
-
-    Return the name of the last request sent, and whether it was acknowledged before the next file operation.
-    """
+    """Return the name of the last request before an operation, and whether it was acknowledged before the next."""
     step = next((step for step in reversed(run.steps) if step.sent <= index), None)
-    if step is None or run.operations[index].phase == RECOVERY:
+    if step is None or run.operations[index].phase == Phase.RECOVERY:
         return "", False
-    return step.request.f, step.completion.type is OpType.OK and step.answered <= index + 1
+    return step.request.f, step.ok and step.answered <= index + 1
 
 
 def _changes_names(site: Site) -> bool:
-    """Return whether this file operation or the one before it is a change other than a write, such as a rename.
-
-    Most bugs are found at such operations.
-    """
+    """Return whether this operation or the one before it is a change other than a write. Most bugs are there."""
     return any(label.split()[0] in CHANGES - {"write"} for label in (site.previous, site.label))
 
 
 def _may_apply(mode: str, operation: Operation) -> bool:
-    """Return False if this kind of crash is impossible after the operation, such as a torn write after a rename.
-
-    This is a quick test that avoids computing the files that the crash would leave.
-    """
+    """Return False if this kind of crash is impossible after the operation, without computing the files."""
     if mode == "torn":
         return operation.kind == "write" and len(pages_of(operation.offset, len(operation.data))) > 1
     return mode != "hole" or operation.kind == "write"
@@ -505,4 +475,4 @@ def _is_large(run: Incarnation) -> bool:
 
 
 def _has_data(state: State) -> bool:
-    return any(step.scripted and step.completion.type is OpType.OK for step in state.steps)
+    return any(step.scripted and step.ok for step in state.steps)

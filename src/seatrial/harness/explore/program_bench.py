@@ -7,28 +7,28 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.explore.bench import Bench, WorkloadFailed
-from seatrial.harness.explore.logs import complaint_in
-from seatrial.harness.explore.node_bench import NODE, call_fault_of, state_after
+from seatrial.harness.explore.bench import NODE, WorkloadFailed
+from seatrial.harness.explore.logs import last_words
+from seatrial.harness.explore.node_bench import NodeBench, triggers_of
 from seatrial.harness.explore.programs import ShellCommands
 from seatrial.harness.explore.records import (
-    CHECK_FAILS,
-    COMMAND,
     NOT_SITES,
     Experiment,
+    Harm,
     Incarnation,
     Injection,
     Outcome,
+    Phase,
     State,
     Step,
     Symptom,
 )
-from seatrial.harness.explore.subject import Subject
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
@@ -41,39 +41,28 @@ def status_in(state: State) -> int:
     return next((step.completion.value for step in state.steps if step.completion.value is not None), KILLED)
 
 
-class ProgramBench(Bench):
+class ProgramBench(NodeBench):
     """A reusable directory for experiments on an ordinary program."""
 
-    async def probe(self) -> Subject:
+    async def probe(self) -> None:
         await self._set_up()
-        if symptoms := (await self._check(KILLED, self.full_timeout))[0]:
+        for symptom in (await self._run_check(KILLED, self.full_timeout))[0]:
             raise WorkloadFailed(
                 "--check must also accept the directory that --setup leaves, because a crash may come before the "
-                f"command changes anything: {symptoms[0].details[0]}"
+                f"command changes anything: {symptom.details[0]}"
             )
-        return self.subject
 
     async def record(self) -> Sequence[Incarnation]:
-        run = await self._incarnate(None, reads=True)
-        recorded = self.accept([run])
-        if symptoms := (await self._check(0, self.full_timeout))[0]:
-            raise WorkloadFailed(f"without any fault, {symptoms[0].details[0]}")
+        recorded = self.accept([await self._inject(None, None, self.full_timeout)])
+        for symptom in (await self._run_check(0, self.full_timeout))[0]:
+            raise WorkloadFailed(f"without any fault, {symptom.details[0]}")
         return recorded
 
-    async def run(self, experiment: Experiment, timeout: float) -> Outcome:
-        state, logs = experiment.state, []
-        for fault in experiment.pending:
-            faulty = await self._incarnate(fault, reads=fault.at.label.split()[0] in NOT_SITES)
-            state = state_after(faulty, fault, auto_da_alloc=experiment.auto_da_alloc)
-            logs.append((f"the command with {fault.describe()}", faulty.log))
-        if state is None:
-            return Outcome(reached=False)
-        if not (experiment.pending and experiment.pending[-1].is_live):
-            self.lay_out(NODE, state)
+    async def _check(self, experiment: Experiment, state: State, outcome: Outcome, timeout: float) -> Outcome:
         began = time.monotonic()
-        symptoms, log = await self._check(status_in(state), timeout)
-        seconds = time.monotonic() - began
-        return Outcome(symptoms=symptoms, state=state, logs=[*logs, ("the check", log)], recovery_s=seconds)
+        symptoms, log = await self._run_check(status_in(state), timeout)
+        logs = [*outcome.logs, ("the check", log)]
+        return replace(outcome, symptoms=symptoms, logs=logs, recovery_s=time.monotonic() - began)
 
     @property
     def _commands(self) -> ShellCommands:
@@ -86,28 +75,21 @@ class ProgramBench(Bench):
         if status != 0:
             raise WorkloadFailed(_failure("--setup", status, log))
 
-    async def _check(self, status: int, timeout: float) -> tuple[list[Symptom], str]:
+    async def _run_check(self, status: int, timeout: float) -> tuple[list[Symptom], str]:
         self._commands.command_status = status
         result, log = await self._execute(self._commands.commands.check, timeout), self._take_log(NODE)
-        symptom = Symptom(CHECK_FAILS, (_failure("the check", result, log),), timed_out=result is None)
+        symptom = Symptom(Harm.CHECK_FAILS, (_failure("the check", result, log),), timed_out=result is None)
         return [] if result == 0 else [symptom], log
 
-    async def _incarnate(self, fault: Injection | None, *, reads: bool) -> Incarnation:
+    async def _inject(self, state: State | None, fault: Injection | None, timeout: float) -> Incarnation:
         """Run the setup and then the program, with an optional fault, and return the recording of the program."""
         await self._set_up()
-        run = Incarnation(configuration={}, set_up_at=0)
-        recording = await self.cluster.record_files(NODE, phase=COMMAND, reads=reads)
-        call_fault = None if fault is None else call_fault_of(fault)
-        armed = None if call_fault is None else await self.arm(recording, call_fault)
-
-        async def is_stopped() -> bool:
-            return armed is not None and fault is not None and not fault.is_error and await recording.fired(armed)
-
+        await self.begin(NODE, triggers_of(fault), phase=Phase.COMMAND, reads=not fault or fault.at.kind in NOT_SITES)
         try:
-            status = await self._execute(self._commands.commands.command, self.full_timeout, is_stopped)
-            run.fired = armed is not None and await recording.fired(armed)
+            stops = fault is not None and not fault.is_error
+            status = await self._execute(self._commands.commands.command, self.full_timeout, stops=stops)
         finally:
-            await self.finish(NODE, recording, run)
+            run = await self.finish(NODE, Incarnation(configuration={}, set_up_at=0))
         if status != 0 and not run.fired:
             raise WorkloadFailed(f"without any fault, {_failure('the command', status, run.log)}")
         end = max((index + 1 for index, one in enumerate(run.operations) if one.kind not in NOT_SITES), default=0)
@@ -115,16 +97,14 @@ class ProgramBench(Bench):
         run.steps.append(Step(Request("run", None), completion, 0, end))
         return run
 
-    async def _execute(
-        self, command: str, timeout: float, is_stopped: Callable[[], Awaitable[bool]] | None = None
-    ) -> int | None:
-        """Run a shell command and return its exit status, or None if it had to be killed."""
+    async def _execute(self, command: str, timeout: float, *, stops: bool = False) -> int | None:
+        """Run a shell command and return its exit status, or None if it was killed. `stops` if the fault freezes it."""
         self.cluster.unexpected_exits.clear()
         self._commands.current, deadline = command, time.monotonic() + timeout
         try:
             with suppress(NodeExited):
                 await self.cluster.start(NODE, timeout)
-            while self.cluster.running() and time.monotonic() < deadline and not (is_stopped and await is_stopped()):
+            while self.cluster.running() and time.monotonic() < deadline and not (stops and await self.victim()):
                 await asyncio.sleep(POLL_S)
         finally:
             self._commands.current = self._commands.commands.command
@@ -135,7 +115,5 @@ class ProgramBench(Bench):
 
 
 def _failure(name: str, status: int | None, log: str) -> str:
-    line = complaint_in(log) or log.strip().rpartition("\n")[2][:400]
-    return f"{name} {'did not finish in time' if status is None else f'exited with status {status}'}" + (
-        line and f": {line}"
-    )
+    ending = "did not finish in time" if status is None else f"exited with status {status}"
+    return f"{name} {ending}{last_words(log, ': ')}"

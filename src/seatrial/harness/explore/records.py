@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from typing import Final, NamedTuple
 
 import msgspec
@@ -12,40 +14,38 @@ from seatrial.harness.local.persistence import ATTRIBUTES, INSPECTIONS, NAMES, M
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
-FIRST_BOOT, STEADY, SHUTDOWN, RECOVERY, RECOVERED = (
-    "first boot",
-    "steady state",
-    "shutdown",
-    "recovery",
-    "after recovery",
-)
-LAG, RESTART, CATCH_UP, LEADER_CHANGE, REJOIN = "lag", "restart", "catch-up", "leader change", "rejoin"
-PHASES: Final = (FIRST_BOOT, STEADY, LAG, RESTART, CATCH_UP, LEADER_CHANGE, REJOIN)  # The phases of a cluster.
-NO_START, NO_SERVICE, NO_WRITES, NOT_HEALED = "does-not-start", "does-not-serve", "rejects-writes", "is-not-healed"
-OUTAGES: Final = (NO_START, NO_SERVICE, NO_WRITES, NOT_HEALED)
-DIVERGED = "replicas-differ"
-PARTIAL = "serves-incomplete-data"
-SYNC_THEN_POWER = "EIO+power"
-FLIP, CUT = CORRUPTIONS = ("flip", "cut")
-COMMAND: Final = "command"  # The only phase of an ordinary program.
-CHECK_FAILS: Final = "check-fails"
-SECOND_START: Final = "a second start, after new writes and a kill"  # The title of that log.
-MAINTENANCE: Final = "maintenance: "  # The start of the name of a phase.
+
+class Phase(StrEnum):
+    """A part of the workload. The phase of a cluster's node is followed by a comma and its role."""
+
+    FIRST_BOOT, STEADY = "first boot", "steady state"
+    LAG, RESTART, CATCH_UP, LEADER_CHANGE, REJOIN = "lag", "restart", "catch-up", "leader change", "rejoin"
+    MAINTENANCE = "maintenance: "  # It is followed by the name of the operation.
+    SHUTDOWN, RECOVERY, RECOVERED = "shutdown", "recovery", "after recovery"
+    COMMAND = "command"  # The only phase of an ordinary program.
+
+
+class Harm(StrEnum):
+    """The kinds of symptom, apart from the anomalies that the checkers of other workloads report."""
+
+    NO_START, NO_SERVICE, NO_WRITES, NOT_HEALED = "does-not-start", "does-not-serve", "rejects-writes", "is-not-healed"
+    LOST, RESURRECTED, CORRUPT = "lost-write", "resurrected", "corrupt-value"
+    DIVERGED, PARTIAL, CHECK_FAILS = "replicas-differ", "serves-incomplete-data", "check-fails"
+
+
+OUTAGES: Final = (Harm.NO_START, Harm.NO_SERVICE, Harm.NO_WRITES, Harm.NOT_HEALED)
+CORRUPTIONS: Final = ("flip", "cut")
 CHANGES: Final = NAMES | ATTRIBUTES | {"write", "truncate"}
-LOOKUPS: Final = ("stat", "fstat", "access")
 NOT_SITES: Final = INSPECTIONS | {"close"}
 
 
 class FaultMode(NamedTuple):
-    """A kind of crash or I/O error. Each is one column of the coverage report.
-
-    For an I/O error, `fails` lists the kinds of file operation that can fail with it. It is empty for a crash.
-    """
+    """A kind of crash or I/O error. Each is one column of the coverage report."""
 
     event: str
     certainty: str
     file_systems: str
-    fails: tuple[str, ...] = ()
+    fails: tuple[str, ...] = ()  # For an I/O error, the kinds of file operation that can fail with it.
 
 
 # The order is from the weakest fault to the strongest. A finding is reported under the first mode that shows it.
@@ -53,61 +53,61 @@ MODES: Final[Mapping[str, FaultMode]] = {
     "kill": FaultMode("a kill", "certain", "any"),
     "ENOSPC": FaultMode("ENOSPC", "certain", "any", ("write", "create", "mkdir", "rename", "link")),
     "EMFILE": FaultMode("EMFILE", "certain", "any", ("open", "create")),
-    "EIO": FaultMode("EIO", "certain", "any", ("read", *LOOKUPS, "write", "sync", "truncate", "unlink")),
+    "EIO": FaultMode(
+        "EIO", "certain", "any", ("read", "stat", "fstat", "access", "write", "sync", "truncate", "unlink")
+    ),
     "short": FaultMode("a short write", "certain", "any", ("write",)),
     "power": FaultMode("a power failure that drops unsynced data", "likely", "ext4, XFS"),
     "rollback": FaultMode("a power failure that also rolls back unsynced names", "likely", "ext4, XFS"),
     "torn": FaultMode("a power failure that tears the last write", "likely", "ext4, XFS"),
-    SYNC_THEN_POWER: FaultMode("a power failure after EIO", "likely", "ext4, XFS", ("sync",)),
+    "EIO+power": FaultMode("a power failure after EIO", "likely", "ext4, XFS", ("sync",)),
     "hole": FaultMode("a power failure that skips one unsynced page", "possible", "depends on the mount options"),
     "posix": FaultMode("a power failure under strict POSIX rules", "theoretical", "none with an ordered journal"),
-    FLIP: FaultMode("a flipped bit", "possible", "those without data checksums"),
-    CUT: FaultMode("a truncation", "possible", "any, after a repair of the file system"),
+    "flip": FaultMode("a flipped bit", "possible", "those without data checksums"),
+    "cut": FaultMode("a truncation", "possible", "any, after a repair of the file system"),
 }
 # The names that stand for several modes. Most stores make no promise about corruption, so `all` omits it.
 MODE_GROUPS: Final[Mapping[str, tuple[str, ...]]] = {
     "all": tuple(mode for mode in MODES if mode not in CORRUPTIONS),
     "power-failure": ("power", "rollback", "torn", "hole"),
     "disk-full": ("ENOSPC", "short"),
-    "disk-error": ("EIO", SYNC_THEN_POWER),
+    "disk-error": ("EIO", "EIO+power"),
     "corruption": CORRUPTIONS,
 }
 RANK: Final = {mode: rank for rank, mode in enumerate(MODES)}
 
 
 class Site(NamedTuple):
-    """A place in the workload at which faults are injected. Each is one row of the coverage report.
-
-    `label` names a file operation by its kind and path, `previous` names the operation before it, and `phase` is the
-    part of the workload in which they occur.
-    """
+    """A place in the workload at which faults are injected. Each is one row of the coverage report."""
 
     phase: str
-    previous: str
-    label: str
+    previous: str  # The label of the operation before it.
+    label: str  # The kind and the masked path of the file operation.
 
 
 class Point(NamedTuple):
-    """A reference to a file operation that is also valid in another run of the workload.
-
-    It means the `nth` operation with this `label` (its kind and path) during this `phase` of the workload.
-    """
+    """The `nth` file operation with a label during a phase. It is also valid in another run of the workload."""
 
     phase: str
     label: str
     nth: int
 
+    @property
+    def kind(self) -> str:
+        return self.label.partition(" ")[0]
+
+    @property
+    def stage(self) -> int:
+        """The position of a cluster's phase in the order of its run."""
+        return list(Phase).index(Phase(self.phase.partition(", ")[0]))
+
 
 class Injection(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A fault at one file operation: a crash right after the operation `at`, or an I/O error of that operation.
-
-    `following` is the next file operation. To reproduce a kill on a running node, the node is frozen when it attempts
-    that operation, and is then killed.
-    """
+    """A fault at one file operation: a crash right after the operation `at`, or an I/O error of that operation."""
 
     mode: str
     at: Point
-    following: Point | None = None
+    following: Point | None = None  # The next file operation, at which a live node is frozen and then killed.
     # Whether the node is shut down with SIGTERM: after an error, or at the end of the workload instead of a kill.
     graceful: bool = False
     sudden: bool = False  # Whether the node is killed as soon as it has responded to the request that met the error.
@@ -140,30 +140,27 @@ def strongest_mode(trail: Sequence[Injection]) -> str:
 
 
 class Step(NamedTuple):
-    """A client request and its outcome.
-
-    `sent` is the number of file operations that the node had performed when the request was sent. `answered` is that
-    number when the response arrived.
-    """
+    """A client request and its outcome."""
 
     request: Request
     completion: Completion
-    sent: int = 0
-    answered: int = 0
+    sent: int = 0  # The number of file operations that the node had performed when the request was sent.
+    answered: int = 0  # That number when the response arrived.
     scripted: bool = True  # False for a read that belongs to a check.
     client: int = 0  # The index of the workload's client.
     session: int = 0  # A number that changes when the client is replaced.
 
+    @property
+    def ok(self) -> bool:
+        return self.completion.type is OpType.OK
+
 
 class Symptom(NamedTuple):
-    """A problem found when a node was checked after a fault, such as a lost write or a failure to start.
-
-    `facts` identifies the affected client operations, so that problems from different experiments can be compared.
-    """
+    """A problem found when a node was checked after a fault, such as a lost write or a failure to start."""
 
     kind: str
     details: tuple[str, ...]
-    facts: frozenset[tuple[object, ...]] = frozenset()
+    facts: frozenset[tuple[object, ...]] = frozenset()  # The affected client operations, to compare experiments.
     timed_out: bool = False  # Whether a busy machine could explain the symptom.
 
 
@@ -178,14 +175,10 @@ class Launch(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """The state of a node after a crash.
+    """The state of a node after a crash."""
 
-    Replaying `operations` builds its data directory. `steps` holds the client requests up to the crash, which determine
-    the data that the node must still have.
-    """
-
-    operations: Sequence[Operation]
-    steps: Sequence[Step]
+    operations: Sequence[Operation]  # Replaying them builds the data directory.
+    steps: Sequence[Step]  # The requests up to the crash, which determine the data that the node must still have.
     set_up: bool
     configuration: Mapping[str, bytes]  # The files that the driver wrote, which may contain addresses and paths.
     unsynced_remain: bool  # True after a kill, which does not make anything durable.
@@ -200,14 +193,11 @@ class State:
 
 @dataclass(slots=True, kw_only=True)
 class Incarnation:
-    """The recording of a node from one start to its exit: its file operations, client requests and log.
-
-    `operations` can begin with those of earlier runs. This run's own operations begin at the index `first`.
-    """
+    """The recording of a node from one start to its exit: its file operations, client requests and log."""
 
     configuration: Mapping[str, bytes]
     operations: Sequence[Operation] = ()
-    first: int = 0
+    first: int = 0  # The index of this run's first operation. Those before it come from earlier runs.
     steps: list[Step] = field(default_factory=list)
     maintenance: list[tuple[int, int, str]] = field(default_factory=list)  # The position, number of steps and name.
     set_up_at: int | None = None
@@ -243,37 +233,35 @@ class Incarnation:
             maintenance=[(steps, name) for at, steps, name in self.maintenance if at <= position],
         )
 
-    def points(self) -> dict[int, Point]:
-        """Return the file operations at which a fault can be injected, keyed by their index in `operations`.
+    def killed(self) -> State:
+        """Return the state after a kill at the end of the recording."""
+        state = self.crash(len(self.operations), "kill")
+        assert state is not None
+        return state
 
-        These are the operations that the node itself performed in this run, during a named phase of the workload.
-        """
-        counts: dict[tuple[str, str], int] = {}
+    def points(self) -> dict[int, Point]:
+        """Return the operations that the node itself performed in this run during a named phase, by their index."""
+        counts: Counter[tuple[str, str]] = Counter()
         points = {}
         for index in range(self.first, len(self.operations)):
             if (operation := self.operations[index]).phase and not operation.external:
                 key = (operation.phase, operation.label)
-                counts[key] = counts.get(key, 0) + 1
+                counts[key] += 1
                 points[index] = Point(*key, counts[key])
         return points
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Experiment:
-    """One test: start a node from `state`, inject the faults in `pending`, and check that it recovers.
+    """One test: start a node from `state`, inject each fault in `pending` in one run, and check that it recovers."""
 
-    The node is restarted after each fault. A `state` of None means an empty directory. `trail` lists all faults since
-    the first boot, including those that produced `state`.
-    """
-
-    trail: tuple[Injection, ...]
-    state: State | None = None
+    trail: tuple[Injection, ...]  # All faults since the first boot, including those that produced `state`.
+    state: State | None = None  # None stands for an empty directory.
     pending: tuple[Injection, ...] = ()
     # The `Symptom.facts` that an earlier fault in `trail` already explains.
     inherited: frozenset[tuple[object, ...]] = frozenset()
     auto_da_alloc: bool = False
     records_reads: bool = False  # Whether the opens and reads of the recovery become sites for errors.
-    starts_twice: bool = False  # Whether a failed check is repeated after one more start.
 
     @property
     def mode(self) -> str:
@@ -295,7 +283,8 @@ class Outcome:
     start: State | None = None  # The state in which the run with the last fault began.
     # The states that an error would have left if the node had been killed sooner, each with the fault that leaves it.
     sooner: Sequence[tuple[Injection, State]] = ()
-    second_start: bool | None = None  # Whether the check passed after one more start.
+    left: State | None = None  # The state that the failed check of a single node left.
+    launch: Launch | None = None  # It is set if there are symptoms.
     node: int = 1  # The node into which the fault was injected.
     abstained: bool = False  # That node did not form a majority with the lagging nodes until the others returned.
     recovery: Incarnation | None = None
@@ -303,3 +292,10 @@ class Outcome:
     assertions: Mapping[str, Sequence[str]] | None = None  # The statistics of those in the system's own code.
     seconds: float = 0.0
     recovery_s: float = 0.0  # The part of `seconds` from the restart to the end of the check.
+
+    @property
+    def kinds(self) -> set[str]:
+        return {symptom.kind for symptom in self.symptoms}
+
+    def symptom(self, kind: str) -> Symptom:
+        return next(one for one in self.symptoms if one.kind == kind)

@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
 from seatrial.env import Rng
+from seatrial.harness.explore.records import Harm
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
 from seatrial.harness.workloads.detect_protocol import Dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
@@ -31,7 +32,6 @@ NEW_KEY_EVERY: Final = 5
 DELETE_EVERY: Final = 7
 CONCURRENT: Final = "concurrent"  # The name of the variant with several writers.
 WRITERS: Final = 4  # Fewer than HOT_KEYS, so that the writes that are in flight together have different keys.
-LOST, RESURRECTED, CORRUPT = "lost-write", "resurrected", "corrupt-value"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,10 +44,7 @@ class Abilities:
 
 
 class Registers:
-    """The register workload of an exploration. It implements `workloads.base.Workload`.
-
-    If `concurrent` is true, it has several clients, whose requests are to be sent at the same time.
-    """
+    """The register workload of an exploration. If it is `concurrent`, its clients send requests together."""
 
     name = "kv"
     rate = 0.0
@@ -58,14 +55,14 @@ class Registers:
         self.clients = WRITERS if concurrent else 1
         self._kind = kind
         self._abilities = abilities
-        self._rng = Rng(seed).child("sizes")
+        self._seed = seed
         self._keys: dict[str, None] = {"kv.0": None}
         self._count = 0
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         """Let the user's client create its schema, if it has one."""
         if self._kind is not None and self._kind.create_schema is not UserClient.create_schema:
-            session = Session(self._kind, endpoints, self._rng.child("schema"))
+            session = Session(self._kind, endpoints, Rng(self._seed).child("schema"))
             await prepared(session, partial(asyncio.sleep, 0), self.name, timeout=timeout, schema=True)
 
     def generator(self, rng: Rng) -> Generator:
@@ -101,26 +98,29 @@ class Registers:
         return (Durability(),)
 
     def pad(self, number: int) -> int:
-        """Return the value to write for `number`, padded with random digits if the store supports long values.
-
-        The number 0 gets the most padding, because it is used to test the store's size limit.
-        """
-        if not self._abilities.long_values:
-            return number
-        rng = self._rng.child(str(number))
-        digits = rng.choice(DIGITS) if number else DIGITS[0]
-        filler = str(int.from_bytes(rng.bytes(digits * 2 // 5)))
-        return int(f"1{number:06}{filler}")
+        """Return the value to write for `number`. It has random digits too if the store supports long values."""
+        return int(_padded(self._seed, number)) if self._abilities.long_values else number
 
     def unpad(self, value: Json) -> Json:
         """Return the number that a stored value stands for, or a description of a value that was never written."""
         if value is None:
             return None
-        text = str(value)
-        digits = text[1:7] if self._abilities.long_values else text[:7]
-        if digits.isascii() and digits.isdigit() and str(self.pad(int(digits))) == text:
+        text, long = str(value), self._abilities.long_values
+        digits = text[1:7] if long else text[:7]
+        if (
+            digits.isascii()
+            and digits.isdigit()
+            and text == (_padded(self._seed, int(digits)) if long else str(int(digits)))
+        ):
             return int(digits)
         return repr(text) if len(text) <= 24 else f"{text[:24]!r}... ({len(text)} characters)"
+
+
+@lru_cache(maxsize=1024)
+def _padded(seed: int, number: int) -> str:
+    rng = Rng(seed).child("sizes").child(str(number))
+    digits = rng.choice(DIGITS) if number else DIGITS[0]  # The number 0 tests the store's size limit.
+    return f"1{number:06}{int.from_bytes(rng.bytes(digits * 2 // 5))}"
 
 
 def _recorded(request: Request, result: Any) -> Any:
@@ -193,12 +193,15 @@ class Durability:
 
 def _anomaly(read: Op, last: Op | None, written: Sequence[Json], *, deleting: bool) -> Anomaly:
     if last is None or read.value not in (None, *written):
-        name, message = CORRUPT, f"{read.key} holds {read.value}, which was never written to it"
+        name, message = Harm.CORRUPT, f"{read.key} holds {read.value}, which was never written to it"
     elif last.f == "delete":
-        name, message = RESURRECTED, f"{read.key} was deleted, but holds the value of write {read.value} again"
+        name, message = Harm.RESURRECTED, f"{read.key} was deleted, but holds the value of write {read.value} again"
     elif deleting:  # The deletion may take effect or not, but it must not expose an older value.
-        name, message = RESURRECTED, f"{read.key} holds the overwritten value of write {read.value} after a deletion"
+        name, message = (
+            Harm.RESURRECTED,
+            f"{read.key} holds the overwritten value of write {read.value} after a deletion",
+        )
     else:
         found = "is missing" if read.value is None else f"holds the value of write {read.value}"
-        name, message = LOST, f"{read.key} {found}, although write {last.value} was acknowledged"
+        name, message = Harm.LOST, f"{read.key} {found}, although write {last.value} was acknowledged"
     return Anomaly(name=name, message=message, key=read.key, ops=() if last is None else (last.index,))

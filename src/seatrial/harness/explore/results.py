@@ -9,7 +9,7 @@ import shlex
 import shutil
 import statistics
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,17 +18,20 @@ import msgspec
 from seatrial.checkers import assertions
 from seatrial.checkers.base import Validity
 from seatrial.harness.explore import damage, provenance
-from seatrial.harness.explore.bug_report import format_report
+from seatrial.harness.explore.bug_report import format_report, shortened
+from seatrial.harness.explore.confirmation import Confirmation
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.logs import LINE_MAX, complaint_in
-from seatrial.harness.explore.plan import Entry, Plan
-from seatrial.harness.explore.records import MODES, NOT_SITES, SECOND_START, Injection, Outcome, Site, strongest_mode
-from seatrial.harness.explore.reproducer import write_script
+from seatrial.harness.explore.node_bench import SECOND_START
+from seatrial.harness.explore.plan import Plan
+from seatrial.harness.explore.records import MODES, NOT_SITES, Injection, Outcome, Site, strongest_mode
+from seatrial.harness.explore.reproducer import Script
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import Tree
 from seatrial.harness.report.html import render_exploration
 from seatrial.harness.rundir import write_whole
+from seatrial.inputs.wording import plural
 
 PASSED, NOT_REACHED, REMARK, UNKNOWN, FAILED = STATUSES = ("passed", "not reached", "remark", "unknown", "failed")
 OPERATIONS_SHOWN: Final = 8
@@ -56,17 +59,24 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
     confirmed = _distinct(result)
     remarks = [one for one in result.findings if one.first.is_remark]
     findings = [_write_finding(result, one, root / "findings" / str(n)) for n, one in enumerate(confirmed, 1)]
-    problems = Counter(entry.outcome.error for entry in result.plan.entries if entry.outcome and entry.outcome.error)
-    unconfirmed = (one for one in result.findings if not result.confirmation(one) and one not in remarks)
-    problems.update(f"no time to confirm: {one.describe()}" for one in unconfirmed)
+    outcomes = [outcome for _, outcome in result.plan.outcomes()]
+    problems = dict.fromkeys(one.error for one in outcomes if one.error)
+    for late in (one.first for one in result.findings if not result.confirmation(one) and one not in remarks):
+        problems[f"no time to confirm: {describe(late.symptom.kind, late.entry.experiment.trail)}"] = None
     coverage = coverage_of(result.plan, confirmed, remarks)
-    problems.update(gaps_in(coverage))
     recording = result.assertions
+    undecided = [recording.reason] if recording and recording.validity is Validity.UNKNOWN else []
+    problems |= dict.fromkeys((*gaps_in(coverage), *undecided))
     faultless = [{"name": one.name, "message": one.message} for one in (recording.anomalies if recording else ())]
-    problems.update([recording.reason] if recording and recording.validity is Validity.UNKNOWN else [])
     validity = "INVALID" if findings or faultless else "UNKNOWN" if problems else "VALID"
     reason = "; ".join(list(problems)[:3])
-    anomalies = [{"name": one["symptom"], "message": one["description"]} for one in findings]
+    # These entries have the layout of a trial's verdict, so that the JUnit writer gives each finding a test case.
+    checkers = [{"checker": "assertions", "validity": validity, "anomalies": faultless}] if faultless else []
+    for n, one in enumerate(findings, 1):
+        anomalies = [{"name": one["symptom"], "message": one["description"]}]
+        checkers.append(
+            {"checker": f"finding {n}", "validity": validity, "anomalies": anomalies, "replay": one["replay"]}
+        )
     verdict: dict[str, Any] = {
         "validity": validity,
         "reason": reason,
@@ -85,21 +95,11 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
         "problems": list(problems),
         "notes": result.notes,
         "coverage": coverage,
-        # These entries have the layout of a trial's verdict, so that the JUnit writer gives each finding a test case.
-        "checkers": [
-            {"checker": f"finding {n}", "validity": "INVALID", "anomalies": [anomaly], "replay": finding["replay"]}
-            for n, (finding, anomaly) in enumerate(zip(findings, anomalies, strict=True), 1)
-        ]
-        or [{"checker": "explore", "validity": validity, "anomalies": [], "reason": reason}],
+        "checkers": checkers or [{"checker": "explore", "validity": validity, "anomalies": [], "reason": reason}],
     }
     verdict["summary"] = "".join(f"Without any fault, {one['message']}. " for one in faultless) + summarize(verdict)
-    if faultless:
-        verdict["checkers"] = [
-            *verdict["checkers"],
-            {"checker": "assertions", "validity": validity, "anomalies": faultless},
-        ]
-    outcomes = (entry.outcome.assertions for entry in result.plan.entries if entry.outcome)
-    if merged := assertions.merged(filter(None, (recording.stats if recording else None, *outcomes))):
+    asserted = (recording.stats if recording else None, *(one.assertions for one in outcomes))
+    if merged := assertions.merged(filter(None, asserted)):
         verdict |= {"assertions": merged, "summary": f"{verdict['summary']} Assertions: {assertions.describe(merged)}."}
     write_whole(root / "verdict.json", json.dumps(verdict, indent=1))
     write_whole(root / "report.html", render_exploration(verdict))
@@ -136,12 +136,11 @@ def _trace(result: Exploration) -> Iterator[str]:
 
 
 def _write_finding(result: Exploration, finding: Finding, directory: Path) -> dict[str, Any]:
-    first, confirmation = finding.first, result.confirmation(finding)
-    outcome = first.entry.outcome if confirmation is None else confirmation.outcome
-    assert outcome is not None
+    first = finding.first
+    found = result.confirmation(finding) or Confirmation(trail=first.entry.experiment.trail, outcome=first.outcome)
+    trail, outcome, symptom = found.trail, found.outcome, found.outcome.symptom(first.symptom.kind)
     assert outcome.state is not None
-    symptom = next(one for one in outcome.symptoms if one.kind == first.symptom.kind)
-    trail = first.entry.experiment.trail if confirmation is None else confirmation.trail
+    assert outcome.launch is not None
     mode, description = MODES[strongest_mode(trail)], describe(symptom.kind, trail)
     Tree(outcome.state.operations).lay_out(directory / "data")
     write_whole(directory / "node.log", "".join(f"--- {title}\n{log}" for title, log in outcome.logs))
@@ -150,12 +149,12 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
         trail=trail,
         symptom=symptom.kind,
         description=description,
-        replays=confirmation is not None and confirmation.replays,
+        replays=found.replays,
         origin=hashlib.sha256(msgspec.json.encode(result.subject.with_absolute_paths())).hexdigest()[:16],
     )
     write_whole(directory / RECIPE, msgspec.json.format(msgspec.json.encode(recipe)).decode())
     provenance.remember((directory / RECIPE).read_bytes(), directory, result.subject)
-    launch = result.launches[outcome.node] if confirmation is None else confirmation.launch
+    dropped = {one.file: one.describe() for one in damage.dropped(outcome.state)}
     others = dict.fromkeys(one.fault.describe() for one in finding.failures)
     data = str(directory.absolute() / "data")
     described = {
@@ -164,32 +163,29 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
         "mode": trail[-1].mode,
         "site": trail[-1].at._asdict(),
         "phases": list(dict.fromkeys([trail[-1].at.phase, *(one.fault.at.phase for one in finding.failures)])),
-        "second_start": outcome.second_start,
-        "damaged": _damaged(outcome, trail[-1], confirmation.culprit if confirmation else None),
+        "second_start": found.second_start,
+        "damaged": _damaged(outcome, trail[-1], found.culprit),
         "certainty": mode.certainty,
-        "file_systems": mode.file_systems if confirmation is None else confirmation.file_systems,
-        "confirmed": None if confirmation is None else confirmation.how,
+        "file_systems": found.file_systems or mode.file_systems,
+        "confirmed": found.how,
         "details": list(symptom.details),
         "log_line": _cause(outcome, trail[-1], result.routine),
         "last_log_line": complaint_in(outcome.logs[-1][1], result.routine),
         "version": result.version,
         "script": None,
         "last_operations": _last_operations(outcome),
-        "not_on_disk": list({one.file: one.describe() for one in damage.dropped(outcome.state)}.values())[
-            -OPERATIONS_SHOWN:
-        ],
+        "not_on_disk": list(dropped.values())[-OPERATIONS_SHOWN:],
         "experiments": len(finding.failures),
         "first_experiment": min(one.entry.number for one in finding.failures),
         "also_after": [text for text in others if text != trail[-1].describe()],
         "node": outcome.node,
-        "command": shlex.join(word.replace("$DATA", data) for word in launch.argv),
+        "command": shlex.join(word.replace("$DATA", data) for word in outcome.launch.argv),
         "directory": str(directory),
         "replay": shlex.join(["seatrial", "explore", "--replay", str(directory)]),
     }
-    if confirmation is not None:
+    if found.how is not None:
         if result.subject.nodes == 1:
-            subjects = (result.subject, recipe.subject)
-            described["script"] = write_script(directory, *subjects, confirmation, result.recorded[0], described)
+            described["script"] = Script(result, found, recipe.subject).write(directory, described)
         write_whole(directory / "REPORT.md", format_report(result.subject, trail, outcome, described))
     write_whole(directory / "finding.txt", "\n".join(format_finding(described, limit=None)) + "\n")
     return described
@@ -240,20 +236,16 @@ def _last_operations(outcome: Outcome) -> list[str]:
 def format_finding(finding: Mapping[str, Any], *, limit: int | None) -> list[str]:
     """Return a finding as lines of text. With a limit, the lists are shortened for a terminal."""
     details, others = finding["details"], finding["also_after"]
-
-    def cut(items: Sequence[str]) -> list[str]:
-        return [*items[:limit], *([f"and {len(items) - limit} more"] if limit and len(items) > limit else [])]
-
     sections = {
-        "observed": cut(details),
+        "observed": shortened(details, limit),
         "second start": {True: ["succeeds"], False: ["fails too"], None: []}[finding["second_start"]],
         "node log": [finding["log_line"]] if finding["log_line"] not in details[0] else [],
         "operations": finding["last_operations"][0 if limit is None or MODES[finding["mode"]].fails else -limit :],
-        "damaged": cut(finding["damaged"]),
+        "damaged": shortened(finding["damaged"], limit),
         "phases": [", ".join(finding["phases"])] if len(finding["phases"]) > 1 else [],
         "certainty": [f"{finding['certainty']}; file systems: {finding['file_systems']}"],
         "confirmed": [finding["confirmed"]] if finding["confirmed"] else [],
-        "also after": others if limit is None or not others else [_count(len(others), "other fault")],
+        "also after": others if limit is None or not others else [plural(len(others), "other fault")],
         "start by hand": [finding["command"]] if limit is None else [],
         "bug report": [f"{finding['directory']}/REPORT.md"] if finding["confirmed"] else [],
         "replay": [finding["replay"]],
@@ -262,27 +254,23 @@ def format_finding(finding: Mapping[str, Any], *, limit: int | None) -> list[str
     return [finding["description"], *lines]
 
 
-def _status(entry: Entry, failed: Collection[Entry], remarked: Collection[Entry]) -> str:
-    outcome = entry.outcome
+def _status(outcome: Outcome | None) -> str:
     if outcome is None or not outcome.reached:
         return NOT_REACHED
-    if entry in failed:
-        return FAILED
-    if entry in remarked:
-        return REMARK
     return UNKNOWN if outcome.error or outcome.symptoms else PASSED
 
 
 def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[Finding]) -> dict[str, Any]:
     """Return the sites and modes that received a fault, and those that did not."""
     entries = plan.entries
-    failed, remarked = ({one.entry for group in groups for one in group.failures} for groups in (findings, remarks))
+    verdicts = ((REMARK, remarks), (FAILED, findings))
+    judged = {one.entry: status for status, groups in verdicts for group in groups for one in group.failures}
     rows: dict[Site, dict[str, str]] = {site: {} for site in plan.sites}
     for entry in entries:
-        status = _status(entry, failed, remarked)
+        status = judged.get(entry) or _status(entry.outcome)
         for site, mode in entry.cells:
             rows[site][mode] = max(status, rows[site].get(mode, PASSED), key=STATUSES.index)
-    outcomes = [(entry, entry.outcome) for entry in entries if entry.outcome is not None]
+    outcomes = plan.outcomes()
     crashes = [one.seconds for entry, one in outcomes if not (entry.experiment.pending or one.symptoms or one.error)]
     phases = list(dict.fromkeys(site.phase for site in rows))
     injected = [entry for entry, one in outcomes if one.reached and not one.error]
@@ -306,22 +294,18 @@ def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[F
     }
 
 
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
-
-
 def summarize(verdict: Mapping[str, Any]) -> str:
     """Return the findings and the extent of an exploration in a few sentences."""
     coverage, count = verdict["coverage"], len(verdict["findings"])
-    found = _count(count, "finding") if count else "No findings"
-    sites = f"{coverage['sites_reached']} of {_count(coverage['sites'], 'site')}"
-    text = f"{found} in {_count(coverage['experiments'], 'experiment')} at {sites} ({verdict['seconds']:.0f} s)."
+    found = plural(count, "finding") if count else "No findings"
+    sites = f"{coverage['sites_reached']} of {plural(coverage['sites'], 'site')}"
+    text = f"{found} in {plural(coverage['experiments'], 'experiment')} at {sites} ({verdict['seconds']:.0f} s)."
     for title, key in (("Modes", "tried"), ("Not tried", "untried"), ("Not applicable", "inapplicable")):
         text += f" {title}: {', '.join(coverage[key])}." if coverage[key] else ""
     if left := coverage["left"]:
         text += f" The budget ended with {sum(left.values())} experiments left; --resume continues."
     if coverage["not_triggered"]:
-        text += f" In {_count(coverage['not_triggered'], 'experiment')}, the node did not repeat the operation."
+        text += f" In {plural(coverage['not_triggered'], 'experiment')}, the node did not repeat the operation."
     if verdict["problems"]:
         text += f" The result is incomplete: {verdict['reason']}"
     return text
