@@ -140,10 +140,12 @@ def is_within(module, package):
     return f"{module}.".startswith(f"{package}.")
 
 
+@functools.cache
 def layer_of(module):
     return max((key for key in MAY_IMPORT if is_within(module, key)), key=len, default=None)
 
 
+@functools.cache
 def may_import(module, target):
     layer = layer_of(module)
     shared = {"marks"} if layer in PURE else set() if layer in SHARED else SHARED
