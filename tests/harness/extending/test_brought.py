@@ -90,7 +90,7 @@ def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
         (("--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:Mistyped"), "brought.py:.*no_such_thing"),
         (
             ("--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:FailsToUndo"),
-            "could not be undone: .*brought.py:.*no_such_thing",
+            "because a fault was left active; .*could not be undone: .*brought.py:.*no_such_thing",
         ),
         (("--workload", "kv", "--checker", f"{BROUGHT}:broken_checker"), "KeyError: 'x'"),
     ],

@@ -228,7 +228,7 @@ def _nemesis(
     return run_plan(
         plan,
         cluster,
-        partial(_record_fault, collected, sinks),
+        partial(_record_fault, collected, sinks, stop),
         now_ns=collected.recorder.now_ns,
         rng=Rng(trial.seed).child("faults"),
         stop=stop,
@@ -243,12 +243,14 @@ def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:
     collected.recovery.add(op)
 
 
-def _record_fault(collected: Collected, sinks: Sinks, event: FaultEvent) -> None:
+def _record_fault(collected: Collected, sinks: Sinks, enough: asyncio.Event, event: FaultEvent) -> None:
     collected.faults.append(event)
     sinks.faults(event)
     collected.shape.on_fault(event)
     if event.type == "heal":
         collected.recovery.since_ns = event.time_ns
+        if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.
+            _give_up(enough, collected, "a fault was left active")
     if event.type == "inject":
         collected.active[event.id] = event.description
         collected.recovery.first_fault_ns = collected.recovery.first_fault_ns or event.time_ns
