@@ -164,7 +164,7 @@ def test_offsets_in_a_transaction_count_when_it_commits(app: Bench, has_bug: boo
 
 @both
 def test_without_a_journal_commits_are_sampled_and_the_verdict_says_so(app: Bench, has_bug: bool) -> None:
-    sampled = Applications(app.cluster.records, None)
+    sampled = Applications(app.cluster, app.cluster.records, None)
     servers = app.cluster.bootstrap_servers
 
     async def sample() -> None:

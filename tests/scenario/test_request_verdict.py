@@ -12,7 +12,8 @@ from seatrial.api import Failed
 from seatrial.env import RealClock
 from seatrial.history import FaultEvent, OpType
 from seatrial.scenario.errors import CheckFailed
-from seatrial.scenario.request_feed import RequestFeed, Requests, Sent
+from seatrial.scenario.feed import Feed
+from seatrial.scenario.request_feed import RequestFeed, Sent
 from seatrial.scenario.request_verdict import judge_requests
 from seatrial.scenario.run_records import HistoryHandle, Records
 
@@ -56,9 +57,8 @@ def test_a_test_that_proves_nothing_is_unknown(verdict, reason):
 
 def outcomes_of(**arguments):
     async def feed():
-        feed = RequestFeed(Records(RealClock()))
-        await feed.begin(Requests(rate=1000, **arguments))
-        await feed.wait()
+        feed = RequestFeed(Records(RealClock()).now_ns)
+        await (await feed.sending(Feed(rate=1000, **arguments)))
         return "".join("+-?"[[*OUTCOMES.values()].index(feed.sent[number].outcome)] for number in sorted(feed.sent))
 
     return asyncio.run(feed())
@@ -70,7 +70,7 @@ def test_a_function_rejects_a_request_only_by_saying_so():
             raise (Failed if number == 3 else OSError)("no")
         return None if number == 1 else False
 
-    assert outcomes_of(target=pay, count=4) == "+--?"
+    assert outcomes_of(topic=pay, count=4) == "+--?"
 
 
 @pytest.mark.slow
@@ -84,7 +84,7 @@ def test_an_http_status_decides_the_outcome():
     with ThreadingHTTPServer(("127.0.0.1", 0), Statuses) as server:
         Thread(target=server.serve_forever, args=[0.01]).start()
         try:
-            arguments = {"target": f"http://127.0.0.1:{server.server_port}", "method": "PUT", "value": "[{n}]"}
+            arguments = {"topic": f"http://127.0.0.1:{server.server_port}", "method": "PUT", "value": "[{n}]"}
             assert outcomes_of(**arguments, count=4) == "+-??"
             assert outcomes_of(**arguments, count=4, rejected=[503]) == "+??-"
         finally:

@@ -1,4 +1,4 @@
-"""Observes a Kafka application until it has finished, and returns the verdict of `checkers.kafka.application`.
+"""Feeds an application, observes it until it has finished, and returns the verdict on it.
 
 Invariant: each observation reads the committed offsets before the outputs. So if a committed input has no output, the
 output was really missing when the input was committed.
@@ -22,14 +22,18 @@ from seatrial.checkers.kafka.application import (
     judge_application,
     stood_still,
 )
+from seatrial.harness.cluster.cluster import Cluster
 from seatrial.history import Json
+from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.wording import plural
 from seatrial.scenario.application_shape import Shape, as_id, as_value, extract, extractor
 from seatrial.scenario.commit_watcher import CommitWatch
 from seatrial.scenario.errors import NotSupported
+from seatrial.scenario.feed import Feed, producing, takes_requests
 from seatrial.scenario.journal import Journal
 from seatrial.scenario.request_feed import RequestFeed
+from seatrial.scenario.request_verdict import check_requests
 from seatrial.scenario.run_records import Records
 from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
 from seatrial.scenario.waiting import WaitTimeout
@@ -39,17 +43,40 @@ EXTRA_OUTPUTS_MAX = 100  # Outputs beyond this many per input no longer count as
 
 
 class Applications:
-    """Checks the Kafka applications that run against one cluster.
+    """Feeds and checks the applications that run against one cluster.
 
     `journal` is the file in which the brokers log every append and offset commit (`--test-journal`). It is None if they
     write no such file.
     """
 
-    def __init__(self, records: Records, journal: Path | None) -> None:
+    def __init__(self, cluster: Cluster, records: Records, journal: Path | None) -> None:
         self.watch = CommitWatch()
-        self.requests = RequestFeed(records)
-        self._records = records
-        self._journal = journal
+        self.requests = RequestFeed(records.now_ns)
+        self._cluster, self._records, self._journal = cluster, records, journal
+        self._feeds: dict[asyncio.Task[None], bool] = {}  # whether each sends requests
+
+    async def feed(self, servers: str, feed: Feed) -> asyncio.Task[None]:
+        """Start sending in the background. Raises ValueError, or ClusterError if the target is not ready."""
+        if not (of_requests := takes_requests(feed.topic)):
+            self.begin(servers)
+        elif any(requests and not task.done() for task, requests in self._feeds.items()):
+            raise ValueError("requests are still being sent; one application can have only one feed at a time")
+        task = asyncio.create_task(await (self.requests.sending(feed) if of_requests else producing(servers, feed)))
+        self._feeds[task] = of_requests
+        return task
+
+    async def finish(self, *feeds: asyncio.Task[None]) -> None:
+        """Wait for all responses to these feeds, or to all. Raises ClusterError if a record was not acknowledged."""
+        for task in feeds or [*self._feeds]:
+            if self._feeds.get(task):
+                self.requests.end()
+            try:
+                await task
+            finally:
+                self._feeds.pop(task, None)
+
+    async def cancel(self, *feeds: asyncio.Task[None]) -> None:
+        await cancel_and_wait([task for task in feeds or [*self._feeds] if self._feeds.pop(task, None) is not None])
 
     def begin(self, servers: str) -> None:
         """Start polling the consumer groups' committed offsets, unless the brokers log every commit to a file."""
@@ -57,15 +84,19 @@ class Applications:
         if self._journal is None:
             self.watch.begin(servers)
 
-    async def verdict(self, servers: str, shape: Shape) -> Verdict:
-        """Wait for a Kafka application to process its input, and then check its outputs and offset commits.
+    async def verdict(self, servers: str, shape: Shape, kinds: Sequence[str] = ()) -> Verdict:
+        """Wait for an application to process its input, and then check its outputs and offset commits.
 
-        `shape` describes the application. The wait also ends after `shape.settle_s` seconds without progress.
+        The wait also ends after `shape.settle_s` seconds without progress. A verdict on requests requires that the
+        faults in `kinds` took effect.
 
         Raises:
             ValueError: A topic or the group does not exist, or a record has no id.
             Unavailable: The cluster did not respond.
         """
+        if shape.of_requests:
+            await self.finish()
+            return await check_requests(self._cluster, self.requests, self._records.faults, shape, kinds)
         _require_kafka(servers)
         journal = None if self._journal is None else Journal(self._journal, shape.group, shape.inputs + shape.outputs)
         observer = _Observer(servers, shape, journal, self.watch)

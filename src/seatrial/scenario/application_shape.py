@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 
 from seatrial.history import Json
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.scenario.feed import takes_requests
 
 # Functions of a record are passed aiokafka's ConsumerRecord, whose key, value and header values are bytes.
 Identify: TypeAlias = Callable[[Any], Any]
@@ -18,7 +19,7 @@ Results: TypeAlias = Callable[[], Any] | Mapping[Any, Any] | Collection[Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shape:
-    """A description of a Kafka application: its topics, its consumer group and the outputs that it should produce.
+    """A description of an application: its topics, its consumer group and the outputs that it should produce.
 
     The fields are the arguments of `ScenarioCluster.check_application`. Raises ValueError if they are invalid.
     """
@@ -35,15 +36,27 @@ class Shape:
     final_value: str | Identify = "value"
     exactly_once: bool = False
     settle_s: float = 10.0
+    of_requests: bool = False  # whether the inputs are the requests of a feed
+
+    @classmethod
+    def of(cls, input: Any, output: Any, exactly_once: bool | None, **fields: Any) -> Shape:
+        of_requests = input is None or takes_requests(input)
+        fields |= {"of_requests": of_requests, "exactly_once": of_requests if exactly_once is None else exactly_once}
+        return cls(inputs=() if of_requests else as_topics(input), outputs=as_topics(output), **fields)
 
     def __post_init__(self) -> None:
-        if not self.inputs:
+        if self.of_requests:
+            if self.outputs or (self.group, self.expect, self.final) != (None, None, None):
+                raise ValueError("`output`, `group`, `expect` and `final` require input topics")
+            if self.results is None or isinstance(self.results, Mapping):
+                raise ValueError("`results` must be a SQL query, a function or a list, with each effect's request")
+        elif not self.inputs:
             raise ValueError("name at least one input topic")
         if bool(self.outputs) == (self.results is not None):
             raise ValueError("give either the output topics, or `results` with the ids that reached the sink")
         if self.final is not None and self.expect is not None:
             raise ValueError("`final` and `expect` cannot be combined: check them in two calls")
-        if isinstance(self.expect, str | bytes) or isinstance(self.results, str | bytes):
+        if isinstance(self.expect, str | bytes) or (isinstance(self.results, str | bytes) and self.inputs):
             raise ValueError("`expect` and `results` take a list of ids, not a single string")
         if not 0 <= self.settle_s <= 86_400:
             raise ValueError(f"settle_s must be between 0 and 86400, not {self.settle_s}")

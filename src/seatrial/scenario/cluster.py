@@ -37,13 +37,11 @@ from seatrial.scenario.application_shape import Expect, Identify, Results, Shape
 from seatrial.scenario.checking import demand_valid, judge
 from seatrial.scenario.environment import EnvironmentOps
 from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.feed import Part, Sending, numbered
+from seatrial.scenario.feed import Feed, Part
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.request_feed import Requests, is_url
-from seatrial.scenario.request_verdict import check_requests
 from seatrial.scenario.run_records import HistoryHandle
 from seatrial.scenario.topic_reader import records_in
 from seatrial.scenario.traffic import Traffic
@@ -80,7 +78,7 @@ class ScenarioCluster(RecordedCluster):
         self.history = HistoryHandle(self.records)
         self.kv = KeyValue(self, self.system, self.rng.child("kv"))
         self.members = Members(self)
-        self.applications = Applications(self.records, journal)
+        self.applications = Applications(inner, self.records, journal)
         self.commits = self.applications.watch
         self.variables: Mapping[str, str] = {}
         self._logs: dict[str, Log] = {}
@@ -243,28 +241,13 @@ class ScenarioCluster(RecordedCluster):
             method: The HTTP method. `value` is the body, and `{n}` in the URL is the request's number.
             rejected: The HTTP statuses that promise that a request had no effect. The default is 4xx, except 408.
         """
-        if not isinstance(topic, str) or is_url(topic):
-            if key is not None or keys is not None:
-                raise ValueError("`key` and `keys` apply only to a Kafka topic")
-            requests = self.applications.requests
-            await requests.begin(Requests(topic, count, rate, value, headers or {}, first, method, rejected))
-            try:
-                yield
-                await requests.wait()
-            finally:
-                await requests.cancel()
-            return
-        self.applications.begin(self.bootstrap_servers)
-        if count is None:
-            raise ValueError(f"feeding the topic {topic} requires `count`")
-        records = numbered(count=count, first=first, value=value, key=key, keys=keys, headers=headers or {})
-        sending = Sending(self.bootstrap_servers)
-        await sending.begin(topic, records, rate)
+        feed = Feed(topic, count, rate, value, key, keys, headers or {}, first, method, rejected)
+        sending = await self.applications.feed(self.bootstrap_servers, feed)
         try:
             yield
-            await sending.wait()
+            await self.applications.finish(sending)
         finally:
-            sending.cancel()
+            await self.applications.cancel(sending)
 
     async def wait_for_records(self, topic: str, more: int = 1, timeout: float = 6 * TIMEOUT_S) -> None:
         """Wait until new records are in a topic, which shows that the application is working.
@@ -342,13 +325,10 @@ class ScenarioCluster(RecordedCluster):
             ValueError: A topic or the group does not exist, or a record has no id.
         """
         __tracebackhide__ = True
-        if source is None or callable(source) or is_url(source):
-            if (output, group, expect, final) != (None, None, None, None):
-                raise ValueError("`output`, `group`, `expect` and `final` require input topics")
-            return self._demanded(await self.request_verdict(results, exactly_once, settle_s))
-        shape = Shape(
-            inputs=as_topics(source),
-            outputs=as_topics(output),
+        shape = Shape.of(
+            source,
+            output,
+            exactly_once,
             group=group,
             id=id,
             output_id=output_id,
@@ -357,26 +337,12 @@ class ScenarioCluster(RecordedCluster):
             final=final,
             final_key=final_key,
             final_value=final_value,
-            exactly_once=bool(exactly_once),
             settle_s=settle_s,
         )
-        return self._demanded(await self.applications.verdict(self.bootstrap_servers, shape))
-
-    def _demanded(self, verdict: Verdict) -> Verdict:
-        __tracebackhide__ = True
+        verdict = await self.applications.verdict(self.bootstrap_servers, shape)
         self.records.verdicts += [verdict]
         demand_valid([verdict])
         return verdict
-
-    async def request_verdict(
-        self, results: Results | str | None, exactly_once: bool | None, settle_s: float, kinds: Sequence[str] = ()
-    ) -> Verdict:
-        """Return the verdict of `check_application` on requests. `kinds` names faults that must have taken effect."""
-        feed, faults, once = self.applications.requests, self.records.faults, exactly_once is not False
-        await feed.wait()
-        return await check_requests(
-            self._inner, feed, faults, results, exactly_once=once, settle_s=settle_s, kinds=kinds
-        )
 
     async def run_plan(self, plan: FaultPlan, stop: asyncio.Event, spares: Sequence[PlannedFault] = ()) -> None:
         """Inject and record the faults of a plan, which starts now. Setting `stop` ends it early.
@@ -566,7 +532,7 @@ class ScenarioCluster(RecordedCluster):
     async def close(self) -> None:
         """Close the test's clients."""
         await self.commits.end()
-        await self.applications.requests.cancel()
+        await self.applications.cancel()
         await self.kv.close()
         await self.members.close()
         for log in self._logs.values():

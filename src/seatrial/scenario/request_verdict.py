@@ -18,9 +18,10 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.history import FaultEvent, Json, OpType
 from seatrial.inputs.wording import plural
-from seatrial.scenario.application_shape import Results, as_id
+from seatrial.scenario.application_shape import Shape, as_id
 from seatrial.scenario.primary import primary_of
 from seatrial.scenario.request_feed import RequestFeed, Sent
+from seatrial.scenario.waiting import retry
 
 SHOWN_MAX: Final = 3  # anomalies of each name
 OUTAGES: Final = frozenset({"kill", "terminate", "pause"})  # These have taken effect as soon as they begin.
@@ -29,14 +30,7 @@ QUERY_TIMEOUT_S: Final = 60.0
 
 
 async def check_requests(
-    cluster: Cluster,
-    feed: RequestFeed,
-    faults: Sequence[FaultEvent],
-    results: Results | str | None,
-    *,
-    exactly_once: bool,
-    settle_s: float,
-    kinds: Sequence[str] = (),
+    cluster: Cluster, feed: RequestFeed, faults: Sequence[FaultEvent], shape: Shape, kinds: Sequence[str]
 ) -> Verdict:
     """Read the effects and return the verdict. While some are missing, read again until `settle_s` pass without change.
 
@@ -45,18 +39,16 @@ async def check_requests(
     """
     if not feed.sent:
         raise ValueError("no request was sent; call `feed` with the application's URL or a function first")
-    if results is None or isinstance(results, Mapping):
-        raise ValueError("`results` must be a SQL query, a function or a list, with one request number for each effect")
-    feed.is_checked = True
+    feed.is_checked, results = True, shape.results
     now = asyncio.get_running_loop().time
     deadline, missing = 0.0, len(feed.sent) + 1
     while True:
         effects = Counter(map(as_id, await _effects(cluster, results)))
         before, missing = missing, sum(s.outcome is OpType.OK and str(n) not in effects for n, s in feed.sent.items())
         if missing < before:
-            deadline = now() + settle_s
+            deadline = now() + shape.settle_s
         if not missing or now() >= deadline or not (callable(results) or isinstance(results, str)):
-            return judge_requests(feed.sent, effects, faults, exactly_once=exactly_once, kinds=kinds)
+            return judge_requests(feed.sent, effects, faults, exactly_once=shape.exactly_once, kinds=kinds)
         await asyncio.sleep(PAUSE_S)
 
 
@@ -77,20 +69,19 @@ async def _select(cluster: Cluster, sql: str) -> Sequence[Any]:
     if not cluster.driver.implements("select"):
         raise ValueError(f"{cluster.driver.name} cannot run SQL; pass a function or a list as `results`")
     assert isinstance(cluster, ProcessCluster), "only real processes run SQL"
-    last, places = "there is no primary", {place.id: place for place in cluster.places}
-    try:
-        async with asyncio.timeout(QUERY_TIMEOUT_S):
-            while True:
-                if (node := await primary_of(cluster)) is not None:
-                    try:
-                        return await cluster.driver.select(places[node], sql)
-                    except ValueError:
-                        raise
-                    except Exception as error:
-                        last = f"node {node}: {error}"
-                await asyncio.sleep(PAUSE_S)
-    except TimeoutError:
-        raise ClusterError(f"the query of `results` got no response within {QUERY_TIMEOUT_S:g} s; {last}") from None
+
+    async def attempt() -> Sequence[Any]:
+        if (node := await primary_of(cluster)) is None:
+            raise ClusterError("there is no primary for the query of `results`")
+        place = next(place for place in cluster.places if place.id == node)
+        try:
+            return await asyncio.wait_for(cluster.driver.select(place, sql), QUERY_TIMEOUT_S)
+        except ValueError:
+            raise
+        except Exception as error:
+            raise ClusterError(f"the query of `results` got no response from node {node}: {error!r}") from error
+
+    return await retry(attempt, ClusterError, QUERY_TIMEOUT_S, pause=PAUSE_S)
 
 
 def judge_requests(

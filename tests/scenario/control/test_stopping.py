@@ -19,6 +19,6 @@ async def test_a_waiting_request_gets_an_error_when_the_cluster_stops(cluster: S
     async with httpx.AsyncClient(transport=httpx.ASGITransport(control.app), base_url="http://127.0.0.1") as client:
         waiting = asyncio.ensure_future(client.post("/drain", json={"input": "orders", "group": "shop"}))
         await asyncio.sleep(0.5)
-        control.stop()
+        await control.stop()
         response = await waiting
     assert (response.status_code, "was stopped" in response.json()["error"]) == (409, True)

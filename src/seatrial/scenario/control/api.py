@@ -44,11 +44,10 @@ from seatrial.history import to_json
 from seatrial.inputs import plugins
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.application_shape import Shape, as_topics
+from seatrial.scenario.application_shape import Shape
 from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.feed import Records, Sending
-from seatrial.scenario.request_feed import Requests
+from seatrial.scenario.feed import FeedRequest
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 
@@ -115,7 +114,6 @@ class ControlApi:
         self._token = token
         self.faults = ActiveFaults(cluster)
         self.planned: PlannedFaults | None = None  # the faults of `--faults`
-        self.sending = Sending(cluster.bootstrap_servers)
         self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
         self._waits: set[asyncio.Timeout] = set()  # one for each request that waits for an application
@@ -164,11 +162,11 @@ class ControlApi:
 
         return interruptible
 
-    def stop(self) -> None:
-        """Stop producing records, and fail the `/drain` and `/verdict` requests that are still waiting."""
+    async def stop(self) -> None:
+        """Stop the feeds, and fail the `/drain` and `/verdict` requests that are still waiting."""
         while self._waits:
             self._waits.pop().reschedule(0)
-        self.sending.cancel()
+        await self._cluster.applications.cancel()
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
         """Query every node, and return a (JSON description, Raft group statuses) pair for each.
@@ -276,21 +274,10 @@ class ControlApi:
         return refused(404, f"fault {number} is not active") if ended is None else JSONResponse(ended.to_json())
 
     async def records(self, request: Request) -> Response:
-        body = parse_struct_json(await request.body(), Records)
-        if bool(body.topic) == bool(body.url):
-            raise ValueError("give either a `topic`, or the `url` of an application")
+        body = parse_struct_json(await request.body(), FeedRequest)
         if body.url:
-            if (body.key, body.keys, body.values) != (None, None, None):
-                raise ValueError("`key`, `keys` and `values` apply only to a Kafka topic")
-            requests = Requests(
-                body.url, body.count, body.rate, body.value, body.headers, body.first, body.method, body.rejected
-            )
             _require_local(request, "`url`")
-            await self._cluster.applications.requests.begin(requests)
-            return JSONResponse({}, 202)
-        records = body.build()
-        self._cluster.applications.begin(self._cluster.bootstrap_servers)
-        await self.sending.begin(body.topic, records, body.rate)
+        await self._cluster.applications.feed(self._cluster.bootstrap_servers, body.feed())
         return JSONResponse({}, 202)
 
     async def drain(self, request: Request) -> Response:
@@ -299,29 +286,22 @@ class ControlApi:
         It first waits until all records requested by `POST /records` have been sent.
         """
         body = parse_struct_json(await request.body(), DrainRequest)
-        await self.sending.wait()
+        await self._cluster.applications.finish()
         await self._cluster.wait_for_commits(body.input, body.group, body.timeout_s)
         return JSONResponse({})
 
     async def verdict(self, request: Request) -> Response:
         """Handle `POST /verdict`. It first waits until everything that `POST /records` requested has been sent."""
-        body = parse_struct_json(await request.body(), VerdictRequest)
-        if body.input is None:
-            if (body.output, body.group, body.expect, body.final) != (None, None, None, None):
-                raise ValueError("`output`, `group`, `expect` and `final` require the field `input`")
-            if isinstance(body.results, str):
-                _require_local(request, "a SQL query")
-            names = {"input": "requests", "output": "results"}
-        else:
-            fields = msgspec.structs.asdict(body) | {"exactly_once": bool(body.exactly_once)}
-            shape = Shape(inputs=as_topics(fields.pop("input")), outputs=as_topics(fields.pop("output")), **fields)
-            names = {"input": ", ".join(shape.inputs), "output": ", ".join(shape.outputs) or "results"}
-        await self.sending.wait()
+        shape = Shape.of(**msgspec.structs.asdict(parse_struct_json(await request.body(), VerdictRequest)))
+        if isinstance(shape.results, str):
+            _require_local(request, "a SQL query")
+        applications = self._cluster.applications
+        if applications.requests.endless_since_ns is None:
+            await applications.finish()
         async with self._without_planned_faults() as kinds:
-            if body.input is None:
-                found = await self._cluster.request_verdict(body.results, body.exactly_once, body.settle_s, kinds)
-            else:
-                found = await self._cluster.applications.verdict(self._cluster.bootstrap_servers, shape)
+            await applications.finish()
+            found = await applications.verdict(self._cluster.bootstrap_servers, shape, kinds)
+        names = {"input": ", ".join(shape.inputs) or "requests", "output": ", ".join(shape.outputs) or "results"}
         stats = dict(found.stats)
         described = {
             "validity": found.validity.name,
@@ -341,11 +321,8 @@ class ControlApi:
         if self.planned is None:
             yield ()
             return
-        requests = self._cluster.applications.requests
-        if requests.endless_since_ns is None:
-            await requests.wait()
-        else:
-            await self.planned.until_each_took_effect(requests.endless_since_ns)
+        if (since_ns := self._cluster.applications.requests.endless_since_ns) is not None:
+            await self.planned.until_each_took_effect(since_ns)
         try:
             await self.planned.stop()
             yield self.planned.kinds

@@ -150,7 +150,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
             status = await _stop_command(command)
             crashes = [str(error) for error in cluster.crashes()]
             rates.cancel()
-            control.stop()
+            await control.stop()
             if planned:
                 await planned.stop(for_good=True)
                 print(printable("\n".join(planned.describe())), file=sys.stderr, flush=True)
