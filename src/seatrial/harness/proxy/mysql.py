@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable
 from typing import Final
 
 from seatrial.harness.proxy.sql_session import READ_ONLY, Exchange, SqlSession, kinds_of
@@ -42,10 +41,8 @@ def _integer(data: bytes, start: int) -> tuple[int, int]:
 class MysqlSession(SqlSession):
     """A connection to MySQL or MariaDB. A request has the sequence number 0, and its response starts at 1."""
 
-    def __init__(
-        self, to_server: Callable[[bytes], None], to_client: Callable[[bytes], None], close: Callable[[str], None]
-    ) -> None:
-        super().__init__(to_server, to_client, close)
+    def __post_init__(self) -> None:
+        super().__post_init__()
         self._capabilities: int | None = None
         self._statements: dict[bytes, tuple[str, ...]] = {}
         self._pending: deque[Exchange] = deque()
@@ -54,14 +51,11 @@ class MysqlSession(SqlSession):
         self._client_wraps = self._server_wraps = False  # whether a sequence number may start over within a message
         self._ends_due = 0  # the EOF packets that remain in the result set of a commit
 
-    def request_size(self, data: bytearray) -> int:
+    def size_of(self, data: bytearray, *, is_request: bool) -> int:
         size = int.from_bytes(data[:3], "little")
         if size == PAYLOAD_MAX:
             raise ValueError("the message spans several packets")
         return size + 4
-
-    def response_size(self, data: bytearray) -> int:
-        return self.request_size(data)
 
     def request(self, message: bytes) -> None:
         sequence, payload = message[3], message[4:]

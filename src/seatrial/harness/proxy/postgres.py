@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable
 from typing import Final
 
 from seatrial.harness.proxy.sql_session import COMMIT, Exchange, SqlSession, kinds_of
@@ -32,21 +31,11 @@ def _message(kind: bytes, body: bytes) -> bytes:
     return kind + (len(body) + 4).to_bytes(4, "big") + body
 
 
-def _typed_size(data: bytearray) -> int:
-    if len(data) < 5:
-        return 5
-    if (size := int.from_bytes(data[1:5], "big")) < 4:
-        raise ValueError("not a message of PostgreSQL")
-    return size + 1
-
-
 class PostgresSession(SqlSession):
     """A connection to PostgreSQL. An exchange ends with the server's ReadyForQuery."""
 
-    def __init__(
-        self, to_server: Callable[[bytes], None], to_client: Callable[[bytes], None], close: Callable[[str], None]
-    ) -> None:
-        super().__init__(to_server, to_client, close)
+    def __post_init__(self) -> None:
+        super().__post_init__()
         self._started = self._negotiating = False
         self._statements: dict[bytes, tuple[str, ...]] = {}
         self._portals: dict[bytes, tuple[str, ...]] = {}
@@ -56,16 +45,16 @@ class PostgresSession(SqlSession):
         self._applied = self._failed = False  # the outcome so far of the oldest pending exchange
         self._errors_due = False
 
-    def request_size(self, data: bytearray) -> int:
-        if self._started:
-            return _typed_size(data)
-        size = int.from_bytes(data[:4], "big") if len(data) >= 4 else 8
-        if not 8 <= size <= STARTUP_BYTES_MAX:
-            raise ValueError("not a startup message")
-        return size
-
-    def response_size(self, data: bytearray) -> int:
-        return 1 if self._negotiating else _typed_size(data)
+    def size_of(self, data: bytearray, *, is_request: bool) -> int:
+        if self._negotiating and not is_request:
+            return 1
+        start = int(self._started or not is_request)  # The startup messages have no type.
+        if len(data) < start + 4:
+            return start + 4
+        size = int.from_bytes(data[start : start + 4], "big")
+        if not (size >= 4 if start else 8 <= size <= STARTUP_BYTES_MAX):
+            raise ValueError("not a message of PostgreSQL")
+        return start + size
 
     def request(self, message: bytes) -> None:
         kind, body = message[:1], message[5:]

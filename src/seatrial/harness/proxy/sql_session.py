@@ -8,6 +8,7 @@ Invariant: without an active toxic, or if the connection cannot be read, the byt
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -40,6 +41,13 @@ def _blank(match: re.Match[bytes]) -> bytes:
     return b" " if match[0][:1] in b"-/#" else b"_"
 
 
+def _drain(send: Callable[[bytes], None], *buffers: bytearray) -> None:
+    if data := b"".join(buffers):
+        for buffer in buffers:
+            buffer.clear()
+        send(data)
+
+
 @dataclass(slots=True)
 class Exchange:
     """A request that awaits its response.
@@ -56,84 +64,68 @@ class Exchange:
     prepares: tuple[str, ...] | None = None  # the kinds of the statement that the request prepares
 
 
-class SqlSession:
+@dataclass(eq=False)
+class SqlSession(ABC):
     """One connection to a database. `toxics` holds the toxics that currently apply to it."""
 
-    def __init__(
-        self, to_server: Callable[[bytes], None], to_client: Callable[[bytes], None], close: Callable[[str], None]
-    ) -> None:
+    send_to_server: Callable[[bytes], None]
+    send_to_client: Callable[[bytes], None]
+    close: Callable[[str], None]
+
+    def __post_init__(self) -> None:
         self.toxics: Sequence[Toxic] = ()
-        self.readable = True
-        self.autocommit = True
-        self.in_transaction = False
-        self.has_written = False
-        self._send = to_server, to_client
-        self._close = close
-        self._input = bytearray(), bytearray()
+        self.readable = self.autocommit = True
+        self.in_transaction = self.has_written = False
+        self._requests, self._responses = bytearray(), bytearray()  # the bytes that are not yet handled
         self.to_server, self.to_client, self.held = bytearray(), bytearray(), bytearray()
         self._closed_by = ""
         self._reported: set[Toxic] = set()
 
-    def request_size(self, data: bytearray) -> int:
+    @abstractmethod
+    def size_of(self, data: bytearray, *, is_request: bool) -> int:
         """Return the size of the first message, or any size above `len(data)` if that is still unknown."""
-        raise NotImplementedError
 
-    def response_size(self, data: bytearray) -> int:
-        raise NotImplementedError
-
+    @abstractmethod
     def request(self, message: bytes) -> None:
         """Handle a message from the client, by adding it or its replacement to `to_server`."""
-        raise NotImplementedError
 
+    @abstractmethod
     def response(self, message: bytes) -> None:
         """Handle a message from the server, by adding it or its replacement to `to_client` or `held`."""
-        raise NotImplementedError
 
     def from_client(self, data: bytes) -> None:
-        self._read(self._input[0], data, self.request_size, self.request)
+        self._read(data, is_request=True)
         for toxic in () if self.readable else self.toxics:
             if toxic.type_name in (DROP_RESPONSE, DROP_REQUEST, REQUEST_ERROR) and toxic not in self._reported:
                 self._reported.add(toxic)
                 toxic.counters.connections_unreadable += 1
 
     def from_server(self, data: bytes) -> None:
-        self._read(self._input[1], data, self.response_size, self.response)
+        self._read(data, is_request=False)
 
-    def _read(
-        self, buffer: bytearray, data: bytes, size_of: Callable[[bytearray], int], handle: Callable[[bytes], None]
-    ) -> None:
-        was_open = not self._closed_by
+    def _read(self, data: bytes, *, is_request: bool) -> None:
+        if self._closed_by:
+            return
+        buffer, handle = (self._requests, self.request) if is_request else (self._responses, self.response)
         buffer += data
         try:
-            while self.readable and not self._closed_by and buffer and (size := size_of(buffer)) <= len(buffer):
+            while self.readable and buffer and (size := self.size_of(buffer, is_request=is_request)) <= len(buffer):
                 handle(bytes(buffer[:size]))
-                del buffer[:size]
+                del buffer[: None if self._closed_by else size]
         except (ValueError, IndexError):  # The message is encrypted or malformed. It is still in the buffer.
             self.readable = False
-        if was_open:
-            self._flush(everything=not self.readable)
-            if self._closed_by:
-                self._close(self._closed_by)
+        self._flush(all_requests=not self.readable, all_responses=not self.readable)
 
     def ended(self, *, by_client: bool) -> None:
         """Forward the rest of a direction whose source has closed it."""
         if not self._closed_by:
-            if not by_client:
-                self.release()
-            (self.to_server if by_client else self.to_client).extend(self._input[not by_client])
-            self._input[not by_client].clear()
-            self._flush(everything=False)
+            self._flush(all_requests=by_client, all_responses=not by_client)
 
-    def _flush(self, *, everything: bool) -> None:
-        if everything:
-            self.release()
-        for send, output, unread in zip(self._send, (self.to_server, self.to_client), self._input, strict=True):
-            if everything:
-                output += unread
-                unread.clear()
-            if data := bytes(output):
-                output.clear()
-                send(data)
+    def _flush(self, *, all_requests: bool, all_responses: bool) -> None:
+        _drain(self.send_to_server, self.to_server, *([self._requests] if all_requests else ()))
+        _drain(self.send_to_client, self.to_client, *([self.held, self._responses] if all_responses else ()))
+        if self._closed_by:
+            self.close(self._closed_by)
 
     def hold(self, message: bytes) -> None:
         """Withhold a part of a commit's response until its outcome is known, if a toxic may drop the response."""
@@ -181,10 +173,8 @@ class SqlSession:
         return exchange
 
     def _armed(self, type_name: str) -> Toxic | None:
-        for toxic in self.toxics:
-            if toxic.type_name == type_name and toxic.strikes < toxic.attributes["count"]:
-                return toxic
-        return None
+        named = (toxic for toxic in self.toxics if toxic.type_name == type_name)
+        return next((toxic for toxic in named if toxic.strikes < toxic.attributes["count"]), None)
 
     def _strike(self, toxic: Toxic, *, close: bool) -> None:
         toxic.strikes += 1
