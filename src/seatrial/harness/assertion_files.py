@@ -90,16 +90,15 @@ def _excuses(file: Path) -> dict[str, tuple[str, ...]]:
 
 def _assertions(file: Path, node: int | None, excuses: Mapping[str, tuple[str, ...]]) -> Iterator[Assertion]:
     source = file.parents[1].name
-    with file.open("rb") as lines:
-        for number, line in enumerate(iter(lambda: lines.readline(LINE_BYTES_MAX), b""), 1):
-            if not (text := line.decode("utf-8-sig", "replace").strip()):
-                continue
+    with file.open(encoding="utf-8-sig", errors="replace") as lines:
+        for number, line in enumerate(iter(lambda: lines.readline(LINE_BYTES_MAX), ""), 1):
             try:
-                fields = json.loads(text).get("antithesis_assert")
+                fields = json.loads(line.strip() or "{}").get("antithesis_assert")
                 record = None if fields is None else msgspec.convert(fields, _Record)
             except (ValueError, AttributeError, RecursionError) as error:
-                # A last line without its end is still being written, or was cut by a kill.
-                if line.endswith(b"\n") or len(line) == LINE_BYTES_MAX:
+                # An incomplete last record is still being written, or was cut by a kill.
+                is_cut = isinstance(error, json.JSONDecodeError) and error.msg != "Extra data"
+                if not is_cut or line.endswith("\n") or len(line) == LINE_BYTES_MAX:
                     yield Assertion(name=f"{file}:{number}: {error}", outcome="unreadable", node=node, source=source)
                 continue
             if record is not None and (outcome := _outcome(record)):

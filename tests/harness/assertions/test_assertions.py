@@ -50,6 +50,7 @@ def verdict_of(directory, *outputs, excuses=None, faults=()):
         (line("reachability", hit=False, must_hit=False), None),
         ("\ufeff" + line("always", condition=False).replace("\n", "\r\n\r\n"), "failed"),
         (line("always", condition=False).strip(), "failed"),
+        ((line("always") + line("always", condition=False)).replace("\n", "\r"), "failed"),
         ('{"antithesis_sdk": {}}\n' + line("always") + '{"antithesis_ass', "held"),
     ],
 )
@@ -66,6 +67,10 @@ def test_each_kind_of_assertion_is_judged(output, result, tmp_path):
 def test_unreadable_output_is_unknown_and_hides_no_failure(damaged, tmp_path):
     assert verdict_of(tmp_path / "a", damaged + line("always")).validity is Validity.UNKNOWN
     assert verdict_of(tmp_path / "b", damaged + line("always", condition=False)).validity is Validity.INVALID
+
+
+def test_records_without_line_breaks_are_not_mistaken_for_a_cut_one(tmp_path):
+    assert verdict_of(tmp_path, 2 * line("always", condition=False).strip()).validity is Validity.UNKNOWN
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,9 @@ from seatrial.harness.containers.layers import BadImage, RootFileSystem
 from seatrial.harness.containers.paths import Mounts
 
 
-def unpack(directory, *layers, **limits):
+def unpack(directory, *layers):
     """Apply layers whose entries are "NAME", "NAME/", "NAME -> TARGET" or, for a hard link, "NAME => TARGET"."""
-    files = RootFileSystem(directory / "root", **limits)
+    files = RootFileSystem(directory / "root")
     for entries in layers:
         with tarfile.open(directory / "layer", "w:gz") as archive:
             for text in entries:
@@ -67,10 +67,11 @@ def test_nothing_outside_the_image_changes(entries, tmp_path):
     assert outside.stat().st_mode & 0o777 == 0o755
 
 
-@pytest.mark.parametrize("limit", [{"bytes_max": 8}, {"entries_max": 2}])
-def test_the_limits_apply_to_all_layers_together(limit, tmp_path):
+@pytest.mark.parametrize(("name", "limit"), [("BYTES_MAX", 8), ("ENTRIES_MAX", 2)])
+def test_the_limits_apply_to_all_layers_together(name, limit, tmp_path, monkeypatch):
+    monkeypatch.setattr(f"seatrial.harness.containers.layers.{name}", limit)
     with pytest.raises(BadImage, match="exceed the limit"):
-        unpack(tmp_path, ["a", "b"], ["c"], **limit)
+        unpack(tmp_path, ["a", "b"], ["c"])
     assert not (tmp_path / "root/c").exists()
 
 

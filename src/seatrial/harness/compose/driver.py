@@ -7,29 +7,36 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
-from collections.abc import Mapping, Sequence
-from dataclasses import fields
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Annotated, Any, Final
 from urllib.parse import quote
+
+import msgspec
 
 from seatrial.harness.cluster.driver import Container, Driver, NoAnswer, NotReady, accepts
 from seatrial.harness.compose import project
 from seatrial.harness.compose.project import Mount
-from seatrial.harness.compose.template import Runner, TemplateNode
 from seatrial.harness.containers import images
 from seatrial.harness.containers.container import incarnation_of, join_command, volume_of
 from seatrial.harness.node import Node
 from seatrial.harness.systems.installer import announce
 from seatrial.harness.systems.toml_driver import output_of
 from seatrial.inputs.durations import seconds
-from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.structs import parse_struct
 
-OPTIONS: Final = ("replicas", "images", "template", "http", "kafka", "failover_time", "start_timeout")
 UNUSED_PORT: Final = 64999  # The harness requires a port `peer`, but faults reach every port of a network namespace.
-START_S: Final = 120.0
 CHECK_PAUSE_S: Final = 0.25
+
+
+class Options(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    replicas: str = ""
+    images: str = ""
+    template: str = ""
+    http: Annotated[int, msgspec.Meta(ge=0, le=65535)] = 0
+    kafka: Annotated[int, msgspec.Meta(ge=0, le=65535)] = 0
+    failover_time: str | float = 0
+    start_timeout: str | float = 120
 
 
 class ComposeDriver(Driver):
@@ -39,30 +46,26 @@ class ComposeDriver(Driver):
 
     def __init__(self, file: Path, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(None, options)
-        for name in (name for name in self.options if name not in OPTIONS):
-            raise ValueError(f"{file}: {unknown_name_message('option', name, OPTIONS)}")
+        self.settings = settings = parse_struct(self.options, Options)
         self._here = file.resolve().parent
         self.name = self._here.name or file.stem
         self.services = project.load(file)
-        self.replicas = project.choose_replicas(self.services, str(self.options.get("replicas", "")))
+        self.replicas = project.choose_replicas(self.services, settings.replicas)
         self.needed_first = project.needed_first(self.services, self.replicas)
         self.node_count = len(self.replicas)
         self.container = Container(image=self.image_of(self.replicas[0]))
-        self.start_timeout = seconds(str(self.options.get("start_timeout", START_S)))
-        self.failover_time = seconds(str(self.options.get("failover_time", 0))) or None
-        named: dict[str, int] = {
-            name: _port(name, value) for name, value in self.options.items() if name in ("http", "kafka")
-        }
+        self.start_timeout = seconds(str(settings.start_timeout))
+        self.failover_time = seconds(str(settings.failover_time)) or None
+        named = {name: port for name, port in (("http", settings.http), ("kafka", settings.kafka)) if port}
         numbers = {port for name in self.replicas for port in self.services[name].tcp_ports()} - {*named.values()}
         # The harness listens on the same ports on the host, where only root may use the low ones.
         named |= {str(port): port for port in sorted(numbers) if port >= 1024 or os.geteuid() == 0}
         self.ports, self.client_ports = {"peer": UNUSED_PORT, **named}, tuple(named)
         self.default_workloads = ("log",) if "kafka" in named else ("kv",) if "http" in named else ("template",)
-        self.runner: Runner | None = None  # It is set while the project runs.
         self._hooked: set[tuple[Path, str]] = set()
 
     def image_of(self, name: str) -> str:
-        return images.source_of(f"{self.options.get('images', '')}{self.services[name].image}", self._here)
+        return images.source_of(self.settings.images + self.services[name].image, self._here)
 
     def prepare_host(self) -> None:
         nodes = ", ".join(f"{name} (node {node})" for node, name in enumerate(self.replicas, 1))
@@ -107,64 +110,41 @@ class ComposeDriver(Driver):
             return False
         if not source.is_dir() or (source.resolve().is_relative_to(self._here) and any(source.iterdir())):
             return True
-        return all(
-            one.read_only for each in self.services.values() for one in each.volumes if one.source == mount.source
-        )
+        return not self._writers(mount, self.services)
+
+    def _writers(self, mount: Mount, among: Iterable[str]) -> list[tuple[str, str]]:
+        mounts = ((name, one) for name in among for one in self.services[name].volumes)
+        return [(name, one.target) for name, one in mounts if one.source == mount.source and not one.read_only]
 
     def _owner(self, mount: Mount) -> tuple[str, str] | None:
         """Return the only replica that writes to a volume, with its mount point. That node's disk faults affect it."""
-        writers = [
-            (name, one.target)
-            for name in self.replicas
-            for one in self.services[name].volumes
-            if one.source == mount.source and not one.read_only
-        ]
+        writers = self._writers(mount, self.replicas)
         return writers[0] if len({name for name, _ in writers}) == 1 else None
 
     def start(self, node: Node) -> Sequence[object]:
         return self.services[self.replicas[node.id - 1]].command or ()
 
     def environment(self, node: Node) -> Mapping[str, str]:
-        return self.environment_for(self.replicas[node.id - 1])
-
-    def environment_for(self, name: str) -> dict[str, str]:
-        return {key: value for key, value in self.services[name].environment.items() if value is not None}
-
-    def client_view(self, node: Node) -> Node:
-        view = super().client_view(node)
-        return TemplateNode(**{field.name: getattr(view, field.name) for field in fields(Node)}, runner=self.runner)
+        return self.services[self.replicas[node.id - 1]].variables()
 
     async def ready(self, node: Node) -> None:
-        name = self.replicas[node.id - 1]
-        await self.started(name, node.directory)
-        if self.services[name].health_command():
-            await self.healthy(name, node.directory)
-            return
-        ports = self.services[name].tcp_ports() or [
-            self.ports[port] for port in ("http", "kafka") if port in self.ports
-        ]
+        service = self.services[name := self.replicas[node.id - 1]]
+        await self.check(name, node.directory, health=True)
+        ports = [] if service.health_command() else service.tcp_ports() or [self.settings.http, self.settings.kafka]
         for address in [address for port in ports for address in node.ports.values() if address.port == port][:1]:
             await accepts(address)
 
-    async def started(self, name: str, directory: Path) -> None:
-        """Check that a service's container exists, and run its `post_start` commands once. Raises NoAnswer."""
+    async def check(self, name: str, directory: Path, *, health: bool) -> None:
+        """Run a service's `post_start` commands once for each start, and then its health check. Raises NoAnswer."""
         if (incarnation := incarnation_of(directory)) is None:
             raise NoAnswer("the container has not started")
         if (directory, incarnation) not in self._hooked:
             for hook in self.services[name].post_start:
                 await output_of(join_command(directory, hook["command"]), {})
             self._hooked.add((directory, incarnation))
-
-    async def healthy(self, name: str, directory: Path) -> None:
-        """Run a service's health check. Raises NotReady."""
-        try:
-            await output_of(join_command(directory, self.services[name].health_command()), {})
-        except NoAnswer as error:
-            await asyncio.sleep(CHECK_PAUSE_S)  # The caller retries at once, and each check starts a process.
-            raise NotReady(f"the health check of {name} failed: {str(error).partition(' ')[2]}") from error
-
-
-def _port(name: str, value: object) -> int:
-    if not (re.fullmatch(r"\d{1,5}", str(value)) and 0 < int(str(value)) < 65536):
-        raise ValueError(f"{name}={value} is not valid; give the number of a port in the container")
-    return int(str(value))
+        if health and (command := self.services[name].health_command()):
+            try:
+                await output_of(join_command(directory, command), {})
+            except NoAnswer as error:
+                await asyncio.sleep(CHECK_PAUSE_S)  # The caller retries at once, and each check starts a process.
+                raise NotReady(f"the health check of {name} failed: {str(error).partition(' ')[2]}") from error

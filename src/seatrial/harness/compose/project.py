@@ -65,12 +65,14 @@ class Service(msgspec.Struct, frozen=True):
         aliases = [alias for network in self.networks.values() for alias in (network or {}).get("aliases", ())]
         return tuple(filter(None, (self.hostname, self.container_name, *aliases)))
 
+    def variables(self) -> dict[str, str]:
+        return {name: value for name, value in self.environment.items() if value is not None}
+
     def tcp_ports(self) -> list[int]:
         """Return the ports in the container that are published, or else those that are exposed."""
         published = [int(port["target"]) for port in self.ports if port.get("protocol", "tcp") == "tcp"]
-        return published or [
-            int(found[1]) for port in self.expose if (found := re.fullmatch(r"(\d+)(/tcp)?", str(port)))
-        ]
+        exposed = [str(port).removesuffix("/tcp") for port in self.expose]
+        return published or [int(port) for port in exposed if port.isdecimal()]
 
     def health_command(self) -> tuple[str, ...]:
         kind, *words = self.healthcheck.get("test") or ["NONE"]
@@ -98,16 +100,12 @@ def load(file: Path) -> dict[str, Service]:
         if (command := parser()) is None:
             raise ValueError(INSTALL)
         argv = [*command, "--file", str(file), "--project-name", "seatrial", "config", "--format", "json"]
-        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PARSE_S)
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise ValueError(f"{file} cannot be parsed: {error}") from error
-    if done.returncode:
-        raise ValueError(f"{file}: {done.stderr.strip()[-1000:]}")
-    try:
-        return parse(
-            json.loads(done.stdout.replace("$$", "$"))
-        )  # The output is a Compose file again, with its escapes.
-    except ValueError as error:
+        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", timeout=PARSE_S)
+        if done.returncode:
+            raise ValueError(done.stderr.strip()[-1000:])
+        # The output is a Compose file again, with its escapes.
+        return parse(json.loads(done.stdout.replace("$$", "$")))
+    except (OSError, subprocess.TimeoutExpired, ValueError) as error:
         raise ValueError(f"{file}: {error}") from error
 
 
@@ -173,7 +171,5 @@ def needed_first(services: Mapping[str, Service], replicas: list[str]) -> set[st
         if name in needed:
             needed |= graph[name]
             if name not in replicas and (between := graph[name].intersection(replicas)):
-                raise ValueError(
-                    f"the replicas start together, so {name} cannot start between {min(between)} and another"
-                )
+                raise ValueError(f"{name} cannot start between {min(between)} and another replica, which start at once")
     return needed.difference(replicas)

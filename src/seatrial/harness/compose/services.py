@@ -8,9 +8,10 @@ Invariant: a service may exit with status 0. Any other exit leaves the run witho
 from __future__ import annotations
 
 import asyncio
-import os
+import shutil
 import signal
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -22,7 +23,7 @@ from seatrial.harness.cluster.errors import ClusterError, Unavailable
 from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.compose.driver import ComposeDriver
 from seatrial.harness.compose.project import COMPLETED, HEALTHY
-from seatrial.harness.compose.template import Command, Result
+from seatrial.harness.compose.template import Command, projects
 from seatrial.harness.containers import enter, images
 from seatrial.harness.containers.container import create_command, join_command
 from seatrial.harness.local.cluster import ProcessCluster
@@ -30,7 +31,8 @@ from seatrial.harness.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.local.process import NodeProcess, Processes
 from seatrial.harness.node import Address, Node
-from seatrial.harness.workloads.base import Unsupported
+from seatrial.harness.workloads.base import Completion, Unsupported
+from seatrial.history import OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -40,33 +42,27 @@ POLL_S: Final = 0.05
 
 
 class Services:
-    """The other services of one running project. It implements `template.Runner`."""
+    """The other services of one running project."""
 
     def __init__(self, cluster: ProcessCluster, driver: ComposeDriver, lease: AddressLease) -> None:
         others = [name for name in driver.services if name not in driver.replicas]
         if len(others) > SERVICES_MAX:
-            raise Unavailable(
-                f"the project has {len(others)} services that are not replicas; the limit is {SERVICES_MAX}"
-            )
+            raise Unavailable(f"{len(others)} services are not replicas; the limit is {SERVICES_MAX}")
         self._cluster, self._driver, self._timeout = cluster, driver, driver.start_timeout or 0
-        self._places = {
-            name: Node(
-                id=slot,
-                directory=cluster.run.root / "services" / name / "data",
-                ports={"peer": Address.of(lease.address(slot, driver.ports["peer"]))},
-            )
-            for slot, name in enumerate(others, FIRST_SLOT)
-        }
-        for name, place in self._places.items():
-            cluster.service_names |= dict.fromkeys((name, *driver.services[name].names()), place.address().host)
+        self._places: dict[str, Node] = {}
+        for slot, name in enumerate(others, FIRST_SLOT):
+            address, home = Address.of(lease.address(slot, driver.ports["peer"])), cluster.run.root / "services" / name
+            self._places[name] = Node(id=slot, directory=home / "data", ports={"peer": address})
+            cluster.service_names |= dict.fromkeys((name, *driver.services[name].names()), address.host)
         self._running: dict[str, NodeTree] = {}
         self._booted = False
         self._processes = Processes(self._ended)
+        self._spawn = partial(spawn_tree, self._processes, inherited=())
         self.rng = Rng(cluster.spec.seed).child("template")
-        driver.runner = self
+        projects[cluster.places[0].directory] = self
 
     async def close(self) -> None:
-        self._driver.runner = None
+        del projects[self._cluster.places[0].directory]
         await self._processes.close()
 
     def _ended(self, process: NodeProcess) -> None:
@@ -106,18 +102,15 @@ class Services:
     async def _check(self, name: str, condition: str) -> None:
         """Raise NoAnswer unless a service meets a condition of `depends_on`."""
         if name in self._driver.replicas:
-            if not self._booted and (
-                condition == HEALTHY or self._driver.replicas.index(name) + 1 not in self._cluster.running()
-            ):
-                raise NoAnswer("it is not healthy" if condition == HEALTHY else "it has not started")
+            is_running = self._driver.replicas.index(name) + 1 in self._cluster.running()
+            if not (self._booted or (is_running and condition != HEALTHY)):
+                raise NoAnswer("it is not healthy" if is_running else "it has not started")
         elif name not in self._running:
             raise NoAnswer("it has not started")
         elif condition == COMPLETED and self._running[name].exit_status != 0:
             raise NoAnswer(f"it has not completed; its log ends with: {self._running[name].log_tail()}")
         elif self._running[name].exit_status != 0:
-            await self._driver.started(name, self._places[name].directory)
-            if condition == HEALTHY and self._driver.services[name].health_command():
-                await self._driver.healthy(name, self._places[name].directory)
+            await self._driver.check(name, self._places[name].directory, health=condition == HEALTHY)
 
     async def _until(self, what: str, check: Callable[[], Awaitable[None]]) -> None:
         last = "no answer"
@@ -137,72 +130,67 @@ class Services:
         cluster, driver, place = self._cluster, self._driver, self._places[name]
         logs, hosts = place.directory.parent, cluster.host_names()
         output = cluster.new_assertion_file(logs)
-        environment = {**driver.environment_for(name), assertion_files.VARIABLE: str(output)}
+        environment = {**driver.services[name].variables(), assertion_files.VARIABLE: str(output)}
         try:
             container, command = driver.container_for(name, cluster.run.root), driver.services[name].command or ()
             argv = create_command(container, command, environment, place.directory, hosts=hosts, shared=[output.parent])
         except (OSError, ValueError) as error:
             raise Unavailable(f"the service {name} cannot be started: {error}") from error
         assert cluster.network is not None
-        self._running[name] = self._spawn(f"the service {name}", argv, {}, logs, cluster.network.namespace(place.id))
+        who, network = f"the service {name}", cluster.network.namespace(place.id)
+        self._running[name] = self._spawn(who, argv, environment=clean_environment({}), logs=logs, namespace=network)
         await self._until(name, partial(self._check, name, ""))
-
-    def _spawn(
-        self, name: str, argv: Sequence[str], added: Mapping[str, str], logs: Path, network: Sequence[int]
-    ) -> NodeTree:
-        environment = clean_environment(added)
-        return spawn_tree(
-            self._processes, name, argv, environment=environment, logs=logs, inherited=(), namespace=network
-        )
 
     # -- the test template
 
     def commands(self) -> list[Command]:
-        found: dict[str, list[Command]] = {}
+        """Return the commands of one template. Raises Unsupported if there is none."""
         # A fault may kill a replica's container, so its commands are used only if no other service has any.
-        for names in (self._places, self._driver.replicas):
-            for name in () if found else names:
-                image = images.fetch(self._driver.image_of(name))
-                for template in _listed(image.file(TEMPLATES)):
-                    for path in (
-                        f"{TEMPLATES}/{template}/{one}" for one in _listed(image.file(f"{TEMPLATES}/{template}"))
-                    ):
-                        if image.file(path).is_file() and os.access(image.file(path), os.X_OK):
-                            found.setdefault(template, []).append(Command(name, path))
+        found = self._templates(self._places) or self._templates(self._driver.replicas)
         if not found:
-            raise Unsupported(
-                f"no image has a test template in {TEMPLATES}; give --client, or use `seatrial up -- COMMAND`"
-            )
-        chosen = str(self._driver.options.get("template") or self.rng.choice(sorted(found)))
+            raise Unsupported(f"no image has a template in {TEMPLATES}; use --client, or `seatrial up -- COMMAND`")
+        chosen = self._driver.settings.template or self.rng.choice(sorted(found))
         if chosen not in found:
             raise Unsupported(unknown_name_message("test template", chosen, found))
         return found[chosen]
 
+    def _templates(self, services: Iterable[str]) -> dict[str, list[Command]]:
+        found = defaultdict(list)
+        for service in services:
+            image = images.fetch(self._driver.image_of(service))
+            for template in _listed(image.file(TEMPLATES)):
+                for name in _listed(image.file(f"{TEMPLATES}/{template}")):
+                    if shutil.which(image.file(path := f"{TEMPLATES}/{template}/{name}")):
+                        found[template].append(Command(service, path))
+        return found
+
     async def wait_for_setup(self) -> None:
         async def check() -> None:
-            files = [file for file in self._cluster.assertion_files if file.exists()]
+            files = filter(Path.exists, self._cluster.assertion_files)
             if not any(b'"antithesis_setup"' in file.read_bytes() for file in files):
                 raise NoAnswer(f"no service has written `antithesis_setup` to ${assertion_files.VARIABLE}")
 
         await self._cluster.unless_exited(self._until("the test template", check))
 
-    async def run(self, command: Command) -> Result:
-        replicas = self._driver.replicas
-        is_node = command.service in replicas
-        place = self._cluster.places[replicas.index(command.service)] if is_node else self._places[command.service]
+    async def run(self, command: Command) -> Completion:
+        """Run a command in its container. Cancellation kills it."""
+        place = self._places.get(command.service) or self._cluster.places[self._driver.replicas.index(command.service)]
         owner = place.directory.parent
         output = self._cluster.new_assertion_file(owner)
         argv, logs = join_command(place.directory, [command.path]), owner / "commands" / command.name
-        process = self._spawn(command.name, argv, {assertion_files.VARIABLE: str(output)}, logs, ())
+        environment = clean_environment({assertion_files.VARIABLE: str(output)})
+        process = self._spawn(command.name, argv, environment=environment, logs=logs, namespace=())
         try:
             status = await process.wait()
         finally:
             if process.alive:
                 process.end(signal.SIGKILL)
-        if not output.stat().st_size:
-            output.unlink()
+        assertion_files.discard_if_empty(output)
         tail = process.log_tail()
-        return Result(None if status == enter.NOT_STARTED and "the container" in tail else status, tail)
+        if status == enter.NOT_STARTED and "the container" in tail:
+            return Completion(type=OpType.FAIL, error=tail)
+        output_end = {"output": tail.rpartition("\n")[2][:200]} if status else {}
+        return Completion(type=OpType.OK, value=[{"command": command.name, "status": status, **output_end}])
 
 
 def _listed(directory: Path) -> list[str]:

@@ -61,9 +61,8 @@ def create_command(
     for path in (state / "changes", state / "work", state / "root", directory / VOLUMES):
         path.mkdir(parents=True, exist_ok=True)
     (state / "running").unlink(missing_ok=True)
-    mounts = _mounts(container, image, directory) | {
-        image.resolve(str(one)): (one, False) for one in (directory, *shared)
-    }
+    mounts = _mounts(container, image, directory)
+    mounts |= {image.resolve(str(one)): (one, False) for one in (directory, *shared)}
     # Only the writable mounts can be part of a data directory.
     writable = {target: str(source.resolve()) for target, (source, read_only) in mounts.items() if not read_only}
     (directory.parent / MOUNTS).write_text(json.dumps(writable))
@@ -85,7 +84,7 @@ def create_command(
         "mounts": [(target, str(source.resolve()), flag) for target, (source, flag) in sorted(mounts.items())],
     }
     (state / SPEC).write_text(json.dumps(spec))
-    return [sys.executable, "-I", "-S", enter.__file__, str(state / SPEC)]
+    return join_command(directory, ())
 
 
 def join_command(directory: Path, command: Sequence[str]) -> list[str]:

@@ -26,6 +26,7 @@ from seatrial.harness.systems.package_managers import run_to_end
 ARCHIVES: Final = ("docker-archive:", "oci-archive:", "oci:", "dir:")  # The transports that start with a path.
 TRANSPORTS: Final = ("docker://", "docker-daemon:", "containers-storage:", *ARCHIVES)
 LOOPBACK: Final = re.compile(r"docker://(localhost|127(\.\d{1,3}){3})(:\d+)?/")
+REMOTE: Final = re.compile(r"(?P<name>docker://.*?)(:[\w.-]+)?(@(?P<digest>sha256:[0-9a-f]{64}))?")
 RESOLVE_S, PULL_S = 120, 3600
 
 
@@ -82,22 +83,16 @@ def _directory(digest: str) -> Path:
 @cache
 def fetch(source: str) -> Image:
     """Return an image, after pulling it unless the cache has it. This may take minutes. Raises BadImage."""
-    pinned = re.search(r"@(sha256:[0-9a-f]{64})$", source) if source.startswith("docker://") else None
     # Like Docker, accept plain HTTP only from a registry on this host.
     verify = ["tls-verify=false"] if LOOPBACK.match(source) else []
-    if pinned:
-        digest = pinned[1]
-    else:
+    remote = REMOTE.fullmatch(source)
+    if not (digest := remote and remote["digest"]):
         manifest = _skopeo(source, RESOLVE_S, "inspect", "--raw", *(f"--{one}" for one in verify), source)
         digest = f"sha256:{hashlib.sha256(manifest.encode()).hexdigest()}"
     directory = _directory(digest)
     if not directory.exists():
         announce(f"fetching the image {source}")
-        exact = (
-            re.sub(r"(:[\w.-]+)?(@sha256:\w+)?$", "", source) + f"@{digest}"
-            if source.startswith("docker://")
-            else source
-        )
+        exact = f"{remote['name']}@{digest}" if remote else source
         directory.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix="partial-", dir=directory.parent) as temporary:
             blobs, unpacked = Path(temporary, "blobs"), Path(temporary, "image")

@@ -39,11 +39,11 @@ class _Entry(tarfile.TarInfo):
 class RootFileSystem:
     """The files of an image. `owners` has the user and group in the image of each directory that is not root's."""
 
-    def __init__(self, root: Path, bytes_max: int = BYTES_MAX, entries_max: int = ENTRIES_MAX) -> None:
+    def __init__(self, root: Path) -> None:
         root.mkdir(parents=True)
         self.root = root.resolve()
         self.owners: dict[str, tuple[int, int]] = {}
-        self._limits, self._bytes, self._entries = (bytes_max, entries_max), 0, 0
+        self._bytes = self._entries = 0
         self._added: set[str] = set()  # What the current layer contains, including the parents.
 
     def apply(self, layer: Path) -> None:
@@ -52,20 +52,18 @@ class RootFileSystem:
         try:
             with layer.open("rb") as file:
                 if file.read(len(ZSTD)) == ZSTD:
-                    raise BadImage("zstd layers are not supported; use `skopeo copy --dest-compress-format gzip`")
+                    raise ValueError("zstd is not supported; use `skopeo copy --dest-compress-format gzip`")
             with tarfile.open(layer, tarinfo=_Entry) as archive:
                 for entry in archive:
                     self._count(entry)
                     self._add(archive, entry)
-        except BadImage:
-            raise
         except (tarfile.TarError, OSError, EOFError, ValueError, OverflowError, zlib.error) as error:
             raise BadImage(f"the layer {layer.name[:12]} cannot be unpacked: {error}") from error
 
     def _count(self, entry: tarfile.TarInfo) -> None:
         self._bytes, self._entries = self._bytes + max(0, entry.size), self._entries + 1
-        if self._bytes > self._limits[0] or self._entries > self._limits[1]:
-            raise BadImage(f"the layers exceed the limit of {self._limits[0]:,} bytes or {self._limits[1]:,} files")
+        if self._bytes > BYTES_MAX or self._entries > ENTRIES_MAX:
+            raise BadImage(f"the layers exceed the limit of {BYTES_MAX:,} bytes or {ENTRIES_MAX:,} files")
 
     def _name(self, name: str) -> str:
         if ".." in name.split("/"):

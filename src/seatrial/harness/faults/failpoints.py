@@ -43,20 +43,15 @@ class Failpoint(Fault):
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
-        return {
-            "action": rng.choice(("panic", "sleep")),
-            "nth": rng.choice((1, 1, 3)),
-            "delay_ms": rng.choice((20, 200)),
-        }
+        action, nth = rng.choice(("panic", "sleep")), rng.choice((1, 1, 3))
+        return {"action": action, "nth": nth, "delay_ms": rng.choice((20, 200))}
 
     def unavailable(self, cluster: Cluster) -> str | None:
         if reason := super().unavailable(cluster):
             return reason
         system = _settings(cluster)
         if not (self.point or system.points or (system.library == "gofail" and system.port)):
-            return (
-                f"{system.library} cannot list the failpoints here: name them in `points`, or set the fault's `point`"
-            )
+            return f"{system.library} cannot list the failpoints: name them in `points`, or set the fault's `point`"
         if system.library == "pingcap" and self.action == "return" and (self.nth > 1 or not self.logged_text()):
             return "pingcap/failpoint cannot count or skip returns: omit `nth`, and set `log` or a string `value`"
         return None
@@ -68,6 +63,7 @@ class Failpoint(Fault):
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(counted=Counter(hits=0))
         async with aclosing(cluster.open_http()) as http, AsyncExitStack() as stack:
+            http.timeout = httpx.Timeout(REQUEST_S + self.delay_ms / 1e3)
             targets = [_Target(self, cluster, node, http, effect) for node in nodes]
             point = self.point or await targets[0].choose(rng)
             effect.description = f"{self.action} at the failpoint {point} on {node_names(nodes)}"
@@ -103,9 +99,7 @@ class _Target:
         address = self._cluster.addresses(self._node).address(self._system.port)
         url = f"http://{address}/{self._system.path.strip('/')}".rstrip("/") + f"/{quote(name)}"
         try:
-            response = await self._http.request(
-                method, url, content=body, timeout=REQUEST_S + self._fault.delay_ms / 1e3
-            )
+            response = await self._http.request(method, url, content=body)
         except httpx.HTTPError as error:
             raise NoTarget(f"no response from {url}: {str(error) or type(error).__name__}") from error
         if not response.is_success:
@@ -193,12 +187,7 @@ class _Target:
             cluster.excuse_exits(node, self._exits)
 
     def _new_log(self) -> str:
-        parts = []
-        for path in self._cluster.log_files(self._node):
-            with path.open("rb") as file:
-                file.seek(self._log_starts.get(path, 0))
-                parts.append(file.read().decode(errors="replace"))
-        return "".join(parts)
+        return b"".join(path.read_bytes()[start:] for path, start in self._log_starts.items()).decode(errors="replace")
 
 
 def _marker(event: str, point: str) -> str:
