@@ -15,7 +15,6 @@ from seatrial.checkers.txn.ops import identity, shown
 from seatrial.checkers.weak_registers import QUIET_NS_MIN
 from seatrial.history import History, Op, OpType
 
-COUNT_MESSAGES: Final = "count-messages"
 COMMIT: Final = "offset-commit"
 
 
@@ -59,25 +58,20 @@ class AfterQuiet:
 
 
 class Broadcasts:
-    """Every node finally has every acknowledged message. The statistics are those that Maelstrom reports."""
+    """Every node finally has every acknowledged message. The statistics give the time until it has."""
 
     name = BROADCAST
 
     def check(self, evidence: Evidence) -> Verdict:
-        history = evidence.history.select(lambda op: op.f != COUNT_MESSAGES)
-        verdict = AfterQuiet(SetFull(name=BROADCAST, add=BROADCAST)).check(replace(evidence, history=history))
-        stats, notes = dict(verdict.stats), []
-        for _, counted in _acknowledged(evidence.history, COUNT_MESSAGES)[-1:]:
-            operations = sum(op.type is OpType.INVOKE for op in history) or 1
-            stats["messages_per_operation"] = round(counted.value / operations, 2)
-            notes.append(f"{stats['messages_per_operation']:g} messages per operation")
-        if verdict.stats.get("stable") and not verdict.anomalies and (latencies := _stable_latencies_ms(history)):
-            stats |= {"stable_ms_median": round(median(latencies)), "stable_ms_max": round(max(latencies))}
-            notes.append(f"stable after {median(latencies):,.0f} ms (median), {max(latencies):,.0f} ms at most")
-        return replace(verdict, stats={**stats, "notes": [", ".join(notes)] if notes else []})
+        verdict = AfterQuiet(SetFull(name=BROADCAST, add=BROADCAST)).check(evidence)
+        if verdict.anomalies or not verdict.stats.get("stable") or not (times := _stable_ms(evidence.history)):
+            return verdict
+        stats = {"stable_ms_median": round(median(times)), "stable_ms_max": round(max(times))}
+        note = f"stable after {median(times):,.0f} ms (median), {max(times):,.0f} ms at most"
+        return replace(verdict, stats={**verdict.stats, **stats, "notes": [note]})
 
 
-def _stable_latencies_ms(history: History) -> list[float]:
+def _stable_ms(history: History) -> list[float]:
     """Return for each message the time from its acknowledgement to the start of the last read that misses it."""
     sent = sorted((ended.time_ns, begun.value) for begun, ended in _acknowledged(history, BROADCAST))
     latencies = [0.0] * len(sent)

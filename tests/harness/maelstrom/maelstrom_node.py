@@ -88,12 +88,13 @@ def step(state, type, **request):
 
 
 def shared(request):
+    store = bug if bug.endswith("-kv") else "lin-kv"
     with serial:
         while bug != "local":
-            old = call("lin-kv", type="read", key="state").get("value", {})
+            old = call(store, type="read", key="state").get("value", {})
             reply = step(new := dict(old), **request)
             change = {"key": "state", "from": old, "to": new, "create_if_not_exists": True}
-            if new == old or call("lin-kv", type="cas", **change)["type"] == "cas_ok":
+            if new == old or call(store, type="cas", **change)["type"] == "cas_ok":
                 return reply
         return step(local, **request)
 
@@ -110,6 +111,8 @@ def handle(body):
         case "echo":
             print("hello", flush=True) if bug == "chatters" else None
             return {"echo": body["echo"][: -1 if bug else None]}
+        case "generate" if bug == "lin-tso":
+            return {"id": call("lin-tso", type="ts")["ts"]}
         case "generate":
             return {"id": next(ids) if bug else [me, os.getpid(), next(ids)]}
         case "broadcast" | "add":

@@ -1,5 +1,6 @@
 """Maelstrom node programs: for each workload a correct node is VALID, and one with a planted bug is INVALID."""
 
+import subprocess
 import sys
 from pathlib import Path
 
@@ -32,6 +33,7 @@ BUGS = [
     pytest.param("kafka", "commits-ahead", "uncommitted-offset", marks=NIGHTLY),
     pytest.param("kafka", "local", "lost-write", marks=NIGHTLY),
     pytest.param("lin-kv", "local", "nonlinearizable", marks=NIGHTLY),
+    pytest.param("lin-kv", "lww-kv", "nonlinearizable", marks=NIGHTLY),
     pytest.param("txn-list-append", "local", "incompatible-order", marks=NIGHTLY),
     pytest.param("txn-rw-register", "local", "G", marks=FULL),
 ]
@@ -64,6 +66,19 @@ def test_a_correct_node_passes_and_a_planted_bug_is_found(workload, bug, anomaly
     with pytest.raises(CheckFailed) as failed:
         run(workload, bug)
     assert any(one.name.startswith(anomaly) for verdict in failed.value.verdicts for one in verdict.anomalies)
+
+
+@pytest.mark.nightly
+def test_ids_from_the_timestamp_oracle_are_unique():
+    run("unique-ids", "lin-tso")
+
+
+@pytest.mark.full
+def test_a_run_reports_its_messages_per_operation(tmp_path):
+    system = f"maelstrom:{sys.executable} -IS {NODE} unique-ids lin-tso"
+    options = ["--system", system, "--workload", "unique-ids", "--nodes", "1", "--duration", "1s", "--out", tmp_path]
+    done = subprocess.run([sys.executable, "-m", "seatrial", "run", *options], capture_output=True, text=True)
+    assert "2 messages per operation" in done.stdout, done.stdout + done.stderr
 
 
 @pytest.mark.nightly
@@ -176,14 +191,10 @@ def history_of(*operations):
 def test_the_figures_of_a_broadcast():
     sent = [(0, "broadcast", 1, "ok", 1), (10, "broadcast", 2, "ok", 2), (20, "broadcast", 3, "ok", 3)]
     stale = [(100, "read", None, "ok", [3]), (400, "read", None, "ok", [2, 3])]
-    final = [(2000, "read", None, "ok", [1, 2, 3]), (2000, "count-messages", None, "ok", 15)]
+    final = [(2000, "read", None, "ok", [1, 2, 3])]
     verdict = Broadcasts().check(history_of(*sent, *stale, *final))
     assert verdict.validity is Validity.VALID
-    assert [verdict.stats[name] for name in ("messages_per_operation", "stable_ms_median", "stable_ms_max")] == [
-        2.5,
-        90,
-        400,
-    ]
+    assert (verdict.stats["stable_ms_median"], verdict.stats["stable_ms_max"]) == (90, 400)
     assert Broadcasts().check(history_of(*sent, (30, "read", None, "ok", [1, 2, 3]))).validity is Validity.UNKNOWN
 
 

@@ -65,14 +65,15 @@ class LinkControl(Protocol):
 
 
 class RoutedDriver(Driver):
-    """The driver of a system whose messages the harness carries itself, so that it needs no proxies."""
+    """The driver of a system whose messages the harness carries itself, so that it needs no proxies.
+
+    `messages` counts those of its last cluster: between two "nodes", and "other" ones that involve no client.
+    """
+
+    messages: Mapping[str, int] = {}
 
     def routing(self, nodes: Sequence[Node], seed: int) -> AbstractAsyncContextManager[LinkControl]:
         """Return a context manager that carries the messages of these nodes during its block."""
-        raise NotImplementedError
-
-    def has_traffic(self, node: Node) -> bool:
-        """Return whether any node of this node's cluster has sent a message to another."""
         raise NotImplementedError
 
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import re
+import os
 import shutil
+import string
 import zlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 from seatrial.env import Rng
 from seatrial.harness import program
@@ -29,16 +30,26 @@ _routers: dict[Path, Router] = {}
 
 def key_number(key: str) -> int:
     """Return an integer for a key such as "kv.12", because typed programs accept no other keys."""
-    digits = re.search(r"\d*$", key)
-    assert digits is not None
-    return zlib.crc32(key[: digits.start()].encode()) % 2000 * 1_000_000 + int(digits[0] or 0)
+    stem = key.rstrip(string.digits)
+    return zlib.crc32(stem.encode()) % 2000 * 1_000_000 + int(key[len(stem) :] or 0)
+
+
+def _method(request: str, argument: str = "", result: str = "") -> Any:
+    """Return a client's method that sends its value in the field `argument`, and returns the field `result`."""
+
+    async def perform(self: MessageClient, _: str, value: Any = None) -> Any:
+        reply = await self.ask(request, {argument: value} if argument else {}, *filter(None, [result]))
+        return reply.get(result)
+
+    return perform
 
 
 class _Node(MessageClient):
     """Registers, transactions, echoes and IDs."""
 
-    reads = frozenset({"read", "final-read", "echo", "generate", "poll", "assign", "count-messages"})
+    reads = frozenset({"read", "final-read", "echo", "generate", "poll", "assign"})
     timeout = 4.0
+    echo, generate = _method("echo", "echo", "echo"), _method("generate", result="id")
 
     async def open(self) -> None:
         self._router = _routers[self.node.directory]
@@ -61,35 +72,16 @@ class _Node(MessageClient):
         except (TypeError, ValueError, KeyError):
             return done  # The workload reports this answer.
 
-    async def echo(self, _: str, payload: str) -> Any:
-        return (await self.ask("echo", {"echo": payload}, "echo"))["echo"]
-
-    async def generate(self, _: str) -> Any:
-        return (await self.ask("generate", {}, "id"))["id"]
-
 
 class _Set(_Node):
-    field: ClassVar[str] = "element"
-
-    async def add(self, _: str, value: int) -> None:
-        await self.ask("add", {self.field: value})
-
-    async def read(self, key: Any) -> Any:
-        return (await self.ask("read", {}, "value"))["value"]
+    add, read = _method("add", "element"), _method("read", result="value")
 
 
 class _Broadcast(_Node):
+    broadcast, read = _method("broadcast", "message"), _method("read", result="messages")
+
     async def create_schema(self) -> None:
         await self._router.send_topology()
-
-    async def broadcast(self, _: str, message: int) -> None:
-        await self.ask("broadcast", {"message": message})
-
-    async def read(self, key: Any) -> Any:
-        return (await self.ask("read", {}, "messages"))["messages"]
-
-    async def count_messages(self, _: str) -> int:
-        return self._router.server_messages
 
 
 class _Log(_Node):
@@ -132,7 +124,7 @@ class MaelstromDriver(RoutedDriver):
     failover_time = 3.0
     clients = {  # noqa: RUF012
         **dict.fromkeys(("kv", "txn", "txn-list-append", "txn-rw-register", "echo", "unique-ids"), _Node),
-        **dict.fromkeys(("g-counter", "pn-counter"), _Set.configured(field="delta")),
+        **dict.fromkeys(("g-counter", "pn-counter"), _Set.configured(add=_method("add", "delta"))),
         "g-set": _Set,
         "broadcast": _Broadcast,
         "kafka": _Log,
@@ -166,6 +158,7 @@ class MaelstromDriver(RoutedDriver):
     @contextlib.asynccontextmanager
     async def routing(self, nodes: Sequence[Node], seed: int) -> AsyncIterator[LinkControl]:
         router = Router(nodes, Rng(seed).child("maelstrom"), latency_s=self._latency_s, topology=self._topology)
+        self.messages = router.messages
         _routers.update((node.directory, router) for node in nodes)
         try:
             yield router
@@ -174,19 +167,9 @@ class MaelstromDriver(RoutedDriver):
                 del _routers[node.directory]
             router.close()
 
-    def has_traffic(self, node: Node) -> bool:
-        return _routers[node.directory].has_traffic
-
     def start(self, node: Node) -> Sequence[object]:
-        return [
-            "sh",
-            "-c",
-            _LAUNCH,
-            "sh",
-            *pipe_paths(node),
-            node.directory,
-            *program.fill_command(self._command, node),
-        ]
+        command = program.fill_command(self._command, node)
+        return ["sh", "-c", _LAUNCH, "sh", *pipe_paths(node), node.directory, *command]
 
     async def ready(self, node: Node) -> None:
         router = _routers[node.directory]
@@ -195,7 +178,4 @@ class MaelstromDriver(RoutedDriver):
 
 
 def _is_path(word: str) -> bool:
-    try:
-        return Path(word).is_file() or ("/" in word and Path(word).exists())
-    except OSError:  # The word is too long for a name.
-        return False
+    return os.path.isfile(word) or ("/" in word and os.path.exists(word))  # noqa: PTH110, PTH113  # It may be too long.

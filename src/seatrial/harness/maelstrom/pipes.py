@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -26,8 +27,7 @@ class Pipes:
     """
 
     def __init__(self, node: Node, on_line: Callable[[bytes], None], on_end: Callable[[], None]) -> None:
-        self._on_line = on_line
-        self._on_end = on_end
+        self._on_line, self._on_end, self._is_open = on_line, on_end, True
         self._paths = pipe_paths(node)
         self._loop = asyncio.get_running_loop()
         self._unsent, self._unfinished = bytearray(), bytearray()
@@ -41,28 +41,25 @@ class Pipes:
         self._loop.add_reader(self._stdout, self._read)
 
     def write(self, line: bytes) -> None:
-        """Queue a line for the node. It is dropped if the node has left too much unread."""
-        was_idle = not self._unsent
-        if len(self._unsent) < LINE_BYTES_MAX:
+        """Queue a line for the node. It is dropped if the node has ended, or has left too much unread."""
+        if self._is_open and len(self._unsent) < LINE_BYTES_MAX:
             self._unsent += line
-        if was_idle:
             self._flush()
 
     def close(self) -> None:
+        self._is_open = False
         self._loop.remove_reader(self._stdout)
         self._loop.remove_writer(self._stdin)
         for descriptor, path in zip((self._stdin, self._stdout), self._paths, strict=True):
             os.close(descriptor)
             path.unlink(missing_ok=True)
 
-    def _flush(self, is_watched: bool = False) -> None:
-        try:  # noqa: SIM105
+    def _flush(self) -> None:
+        with suppress(BlockingIOError):
             del self._unsent[: os.write(self._stdin, self._unsent)]
-        except BlockingIOError:
-            pass
-        if self._unsent and not is_watched:
-            self._loop.add_writer(self._stdin, self._flush, True)
-        elif is_watched and not self._unsent:
+        if self._unsent:
+            self._loop.add_writer(self._stdin, self._flush)
+        else:
             self._loop.remove_writer(self._stdin)
 
     def _read(self) -> None:
@@ -77,6 +74,5 @@ class Pipes:
         if b"\n" in data or len(self._unfinished) > LINE_BYTES_MAX:
             lines = self._unfinished.split(b"\n")
             self._unfinished = lines.pop() if len(lines) > 1 else bytearray()
-            for line in lines:
-                if line.strip():
-                    self._on_line(bytes(line))
+            for line in filter(bytearray.strip, lines):
+                self._on_line(bytes(line))

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import itertools
 import math
+from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -54,7 +55,7 @@ class Router:
     Attributes:
         ready: The nodes that are up and have answered their first requests.
         failure: How a node broke the protocol, if one did. No verdict is possible then.
-        server_messages: The number of messages between nodes, or between nodes and services.
+        messages: See `RoutedDriver`.
     """
 
     has_clients = False
@@ -63,14 +64,14 @@ class Router:
         self.cuts = Cuts()
         self.ready: set[int] = set()
         self.failure: str | None = None
-        self.server_messages = 0
+        self.messages = Counter[str]()
         self.client_numbers = itertools.count(1)
         self._nodes = {node.id: node for node in nodes}
         self._ids = {name_of(node): node for node in self._nodes}
         self._rng = rng.child("links")
         self._latency_s = latency_s
         self._topology = topology_of(topology, list(self._nodes))
-        self._uses_topology = self.has_traffic = False
+        self._uses_topology = False
         self._services = services(rng)
         self._message_ids = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[Body]] = {}
@@ -85,9 +86,7 @@ class Router:
 
     def close(self) -> None:
         self.ready.clear()
-        self._early.clear()
-        while self._pipes:
-            node, pipes = self._pipes.popitem()
+        for node, pipes in self._pipes.items():
             self._greetings[node].cancel()
             pipes.close()
 
@@ -162,18 +161,14 @@ class Router:
             return None
         service = self._services.get(target)
         reply = service(name_of(node), body) if service else error(NO_SUCH_NODE, f"there is no node {target}")
-        self.server_messages += 2
+        self.messages["other"] += 2
         reply["in_reply_to"] = body.get("msg_id")
-        answer, pipes = program.encode(target, name_of(node), reply), self._pipes[node]
-        if not self._latency_s:
-            return pipes.write(answer)
-        later = asyncio.get_running_loop().call_later
-        later(2 * self._latency_s, lambda: pipes.write(answer) if self._pipes.get(node) is pipes else None)
+        answer = program.encode(target, name_of(node), reply)
+        asyncio.get_running_loop().call_later(2 * self._latency_s, self._pipes[node].write, answer)
         return None
 
     def _send(self, link: Link, line: bytes) -> None:
-        self.server_messages += 1
-        self.has_traffic |= link[0] != link[1]
+        self.messages["nodes" if link[0] != link[1] else "other"] += 1
         loop, delay_s = asyncio.get_running_loop(), self._latency_s
         for fault, links, settings in self._faults:
             if link not in links:
@@ -216,7 +211,7 @@ class Router:
         finally:
             self.cuts.remove(severed)
             self._faults = [active for active in self._faults if active[0] is not fault]
-            if not self.has_traffic:
+            if not self.messages["nodes"]:
                 fault.evidence[NO_TRAFFIC] = 1
 
     async def clean(self) -> None:

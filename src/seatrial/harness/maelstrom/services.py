@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -27,9 +27,9 @@ def services(rng: Rng) -> Mapping[str, Service]:
         return {"type": "ts_ok", "ts": next(timestamps)} if request["type"] == "ts" else _unsupported(request)
 
     return {
-        "lin-kv": _VersionedStore(rng.child("lin-kv"), states=1),
-        "seq-kv": _VersionedStore(rng.child("seq-kv"), states=STALE_STATES),
-        "lww-kv": _LastWriteWins(rng.child("lww-kv")),
+        "lin-kv": _versioned_store(rng.child("lin-kv"), states=1),
+        "seq-kv": _versioned_store(rng.child("seq-kv"), states=STALE_STATES),
+        "lww-kv": _last_write_wins(rng.child("lww-kv")),
         "lin-tso": oracle,
     }
 
@@ -64,46 +64,41 @@ def _apply(value: Any, request: Body) -> tuple[Any, Body]:
     return request["to"], {"type": "cas_ok"}
 
 
-class _VersionedStore:
-    """A store that may serve a request from any of its last `states` states, if it changes nothing there.
+def _versioned_store(rng: Rng, states: int) -> Service:
+    """Return a store that may serve a request from any of its last `states` states, if it changes nothing there.
 
     No caller sees an earlier state after a later one. With one state, the store is linearizable.
     """
+    latest, seen = 0, Counter[str]()  # by caller
+    history: dict[str | None, deque[tuple[int, Any]]] = defaultdict(lambda: deque([(0, _ABSENT)], states))
 
-    def __init__(self, rng: Rng, *, states: int) -> None:
-        self._rng = rng
-        self._states = states
-        self._latest = 0
-        self._seen: dict[str, int] = {}  # by caller
-        self._versions: dict[str | None, deque[tuple[int, Any]]] = defaultdict(lambda: deque([(0, _ABSENT)], states))
-
-    def __call__(self, caller: str, request: Body) -> Body:
-        versions = self._versions[_canonical(request.get("key"))]
-        at = self._rng.integer(max(self._seen.get(caller, 0), self._latest - self._states + 1), self._latest)
-        old = next(value for version, value in reversed(versions) if version <= at)
+    def serve(caller: str, request: Body) -> Body:
+        nonlocal latest
+        versions = history[_canonical(request.get("key"))]
+        seen[caller] = rng.integer(max(seen[caller], latest - states + 1), latest)
+        old = next(value for version, value in reversed(versions) if version <= seen[caller])
         new, reply = _apply(old, request)
         if new is not old and _canonical(new) != _canonical(old):
             new, reply = _apply(versions[-1][1], request)
-            at = self._latest = self._latest + 1
-            versions.append((at, new))
-        self._seen[caller] = at
+            seen[caller] = latest = latest + 1
+            versions.append((latest, new))
         return reply
 
+    return serve
 
-class _LastWriteWins:
-    """Independent replicas. Before a random one serves a request, it takes a newer value from one other replica."""
 
-    def __init__(self, rng: Rng) -> None:
-        self._rng = rng
-        self._writes = 0
-        self._copies: dict[str | None, list[tuple[int, Any]]] = defaultdict(lambda: [(0, _ABSENT)] * LWW_REPLICAS)
+def _last_write_wins(rng: Rng) -> Service:
+    """Return independent replicas. Before a random one serves a request, it takes a newer value from one other."""
+    writes = itertools.count(1)
+    replicas: dict[str | None, list[tuple[int, Any]]] = defaultdict(lambda: [(0, _ABSENT)] * LWW_REPLICAS)
 
-    def __call__(self, caller: str, request: Body) -> Body:
-        copies = self._copies[_canonical(request.get("key"))]
-        here, other = self._rng.sample(range(LWW_REPLICAS), 2)
+    def serve(_: str, request: Body) -> Body:
+        copies = replicas[_canonical(request.get("key"))]
+        here, other = rng.sample(range(LWW_REPLICAS), 2)
         copies[here] = max(copies[here], copies[other], key=lambda copy: copy[0])
         new, reply = _apply(copies[here][1], request)
         if reply["type"] in ("write_ok", "cas_ok"):
-            self._writes += 1
-            copies[here] = self._writes, new
+            copies[here] = next(writes), new
         return reply
+
+    return serve

@@ -114,6 +114,7 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
     longest_outage_s: float | None = None
     longest_read_outage_s: float | None = None
     longest_write_outage_s: float | None = None
+    messages_per_operation: float | None = None
     reactions: tuple[Reaction, ...] = ()
 
     def describe(self) -> str:

@@ -136,6 +136,8 @@ def _faults(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         reactions = f"caused an election or client errors: {summary.reached.describe_reactions()}"
         parts.append(Paragraph(" ", reactions, keep=1, rank=9))
         parts.append(Paragraph("reached", summary.reached.describe(), keep=2))
+    if (messages := summary.reached.messages_per_operation) is not None:
+        parts.append(Paragraph("traffic", f"{messages:g} messages per operation"))
     if summary.tunables:
         tunables = ", ".join(f"{name}={value}" for name, value in summary.tunables.items())
         parts.append(Paragraph("tunables", tunables, keep=1, rank=10))

@@ -208,7 +208,7 @@ async def carry_out(
 
 def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[str]:
     """Yield a sentence for each kind of network fault that ended before the nodes sent their first message."""
-    if isinstance(cluster.driver, RoutedDriver) and cluster.driver.has_traffic(cluster.addresses(cluster.nodes[0])):
+    if isinstance(cluster.driver, RoutedDriver) and cluster.driver.messages.get("nodes"):
         early = {event.fault for event in faults if NO_TRAFFIC in (event.evidence or {})}
         for kind in sorted(early - {event.fault for event in faults if event.bit}):
             yield f"the nodes sent no message during any {kind}, but did later: use a longer --duration"

@@ -16,6 +16,7 @@ import msgspec
 
 from seatrial import __version__
 from seatrial.checkers.base import Evidence, Validity, Verdict, merge
+from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
@@ -121,6 +122,8 @@ def with_system(
     verdict |= {"program": driver.program_path} if driver.program_path else {}
     if pattern := driver.log_events.get("snapshot-installed"):
         verdict["reached"]["snapshots_installed"] = count_log_lines(run, evidence.nodes, pattern)
+    if isinstance(driver, RoutedDriver) and (operations := verdict["stats"]["operations"]):
+        verdict["reached"]["messages_per_operation"] = round(sum(driver.messages.values()) / operations, 2)
     return verdict | {"versions": versions, "documented": _documented(driver, verdicts, evidence)}
 
 

@@ -8,13 +8,14 @@ from collections.abc import Generator, Sequence
 from typing import Any, ClassVar, Final
 
 from seatrial.checkers.eventual import BROADCAST, EventualCounter, SetFull
-from seatrial.checkers.gossip import COMMIT, COUNT_MESSAGES, AfterQuiet, Broadcasts, Echoes, LogWithCommits
+from seatrial.checkers.gossip import COMMIT, AfterQuiet, Broadcasts, Echoes, LogWithCommits
+from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.ops import READ, TRANSACTION, identity
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import AGREEMENT_S, Completion, Request
-from seatrial.harness.workloads.list_append import OPERATIONS_MAX, Txn
+from seatrial.harness.workloads.list_append import Txn
 from seatrial.harness.workloads.user_client import Client
-from seatrial.harness.workloads.user_workload import EveryNodeWorkload, integer
+from seatrial.harness.workloads.user_workload import EveryNodeWorkload, Workload, integer
 from seatrial.history import Json, OpType
 
 Requests = Generator[Request, Completion, None]
@@ -75,15 +76,9 @@ class GrowingSet(EveryNodeWorkload):
 
 
 class Broadcast(GrowingSet):
-    """Its client has `broadcast(key, message)`, `read(key)` and `count_messages(key)`, which counts those of nodes."""
+    """Its client has `broadcast(key, message)` and `read(key)`."""
 
-    name, methods, checkers = BROADCAST, (BROADCAST, "read", "count_messages"), (Broadcasts(),)
-
-    def final(self) -> Sequence[Request]:
-        return [*super().final(), Request(COUNT_MESSAGES, "messages", node=1)]
-
-    def has_converged(self, key: str, values: Sequence[Json], waited_s: float) -> bool:
-        return key == "messages" or super().has_converged(key, values, waited_s)
+    name, methods, checkers = BROADCAST, (BROADCAST, "read"), (Broadcasts(),)
 
 
 class GrowingCounter(GrowingSet):
@@ -108,35 +103,18 @@ class Counter(GrowingCounter):
     name, least = "pn-counter", -5
 
 
-class _RotatingKeys(EveryNodeWorkload):
-    """A workload that writes unique values to a few keys at a time."""
-
-    def __init__(self) -> None:
-        self._values = itertools.count(1)
-        self._active = list(range(ACTIVE_KEYS))
-        self._writes: dict[int, int] = defaultdict(int)
-
-    def _write(self, rng: Rng) -> tuple[int, int]:
-        """Return the key and the value of the next write."""
-        key = rng.choice(self._active)
-        self._writes[key] += 1
-        if self._writes[key] == WRITES_PER_KEY:
-            self._active[self._active.index(key)] = max(self._active) + 1
-        return key, next(self._values)
+class ListTransactions(Txn, EveryNodeWorkload):
+    name, client, rate = "txn-list-append", Client, EveryNodeWorkload.rate
 
 
-class RegisterTransactions(_RotatingKeys):
+class RegisterTransactions(ListTransactions):
     """Its client has `txn(operations)`, whose steps read ("r") and write ("w") registers."""
 
-    name, methods, checkers = "txn-rw-register", (TRANSACTION,), ("rw-register",)
+    name, checkers, final = "txn-rw-register", (by_model("rw-register"),), Workload.final
 
-    def requests(self, rng: Rng) -> Requests:
-        while True:
-            yield Request(TRANSACTION, value=[self._step(rng) for _ in range(rng.integer(1, OPERATIONS_MAX))])
-
-    def _step(self, rng: Rng) -> Json:
-        key, value = self._write(rng) if rng.chance(0.5) else (rng.choice(self._active), None)
-        return [READ if value is None else "w", f"register.{key}", value]
+    def _operation(self, rng: Rng) -> Json:
+        f, key, value = super()._operation(rng)
+        return [f if f == READ else "w", key, value]
 
     def answer(self, request: Request, answer: Any) -> Any:
         if [(f, key) for f, key, _ in answer] != [(f, key) for f, key, _ in request.value]:
@@ -145,11 +123,7 @@ class RegisterTransactions(_RotatingKeys):
         return [[f, key, read[n] if f == READ else value] for n, (f, key, value) in enumerate(request.value)]
 
 
-class ListTransactions(Txn, EveryNodeWorkload):
-    name, client, rate = "txn-list-append", Client, EveryNodeWorkload.rate
-
-
-class Log(_RotatingKeys):
+class Log(EveryNodeWorkload):
     """Its client has the methods of `stream`, `poll(key, offset)`, `offset_commit(key, offset)` and `assign(key)`.
 
     `assign` returns the committed offset, from which the client then polls.
@@ -159,17 +133,20 @@ class Log(_RotatingKeys):
     methods = ("append", "poll", "offset_commit", "assign", "final_read")
 
     def __init__(self) -> None:
-        super().__init__()
+        self._values = itertools.count(1)
+        self._active = list(range(ACTIVE_KEYS))
         self._acknowledged: dict[str, set[int]] = defaultdict(set)
 
     def requests(self, rng: Rng) -> Requests:
         positions: dict[str, int] = {}
         while True:
-            key = str(rng.choice(self._active))
-            if rng.chance(0.5):
-                number, value = self._write(rng)
-                if (yield Request("append", str(number), value)).type is OpType.OK:
-                    self._acknowledged[str(number)].add(value)
+            key = str(number := rng.choice(self._active))
+            if len(self._acknowledged.get(key, ())) >= WRITES_PER_KEY:
+                self._active[self._active.index(number)] = max(self._active) + 1
+            elif rng.chance(0.5):
+                acknowledged, value = self._acknowledged[key], next(self._values)
+                if (yield Request("append", key, value)).type is OpType.OK:
+                    acknowledged.add(value)
             elif key not in positions or rng.chance(0.1):
                 positions.pop(key, None)
                 if (assigned := (yield Request("assign", key))).type is OpType.OK:
@@ -179,7 +156,7 @@ class Log(_RotatingKeys):
                 yield Request(COMMIT, key, polled.value[-1][0])
 
     def final(self) -> Sequence[Request]:
-        return [Request("final-read", str(key)) for key in self._writes]
+        return [Request("final-read", key) for key in self._acknowledged]
 
     def answer(self, request: Request, answer: Any) -> Any:
         if request.f in ("poll", "final-read"):
