@@ -10,13 +10,16 @@ from seatrial import scenario
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.gossip import Broadcasts, TotalAvailability
 from seatrial.env import Rng
+from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.maelstrom.router import topology_of
 from seatrial.harness.maelstrom.services import STALE_STATES, services
+from seatrial.harness.node import Node
 from seatrial.harness.program import ProgramFailed
 from seatrial.harness.systems.registry import by_name
 from seatrial.harness.trial.earned import Claims, excused_kinds
 from seatrial.harness.trial.phases import _missed_traffic
 from seatrial.harness.workloads import runner
+from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.history import History, Op, OpType
 from seatrial.inputs import cancellation
 from seatrial.scenario import CheckFailed
@@ -116,6 +119,17 @@ def test_traffic_after_the_last_partition_withdraws_the_excuse():
             return list(_missed_traffic(cluster, cluster.records.faults))
 
     assert "no message during any partition, but did later" in cancellation.run(body())[0]
+
+
+def test_a_client_returns_to_its_node_after_an_error():
+    choice = NodeChoice([Node(id=1), Node(id=2)], Rng(1), start=0)
+    choice.move_on()
+    assert [choice.pick(None).id for _ in range(3)] == [2, 1, 1]
+
+
+def test_up_refuses_nodes_that_no_client_can_reach():
+    with pytest.raises(Unavailable, match="no address for a client"):
+        run("echo", well_known=True)
 
 
 def test_a_node_that_logs_to_stdout_gets_no_verdict():

@@ -122,6 +122,8 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
     if isinstance(driver, RoutedDriver):
         if spec.environment == "netns":
             raise Unavailable(f"the nodes of {driver.name} send no packets; use --env local")
+        if spec.well_known:
+            raise Unavailable(f"the nodes of {driver.name} have no address for a client; use `seatrial run` or pytest")
         cluster.attach_router(await stack.enter_async_context(driver.routing(cluster.places, spec.seed)))
         return
     if spec.environment == "netns":

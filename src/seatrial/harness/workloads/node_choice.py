@@ -13,7 +13,10 @@ from seatrial.harness.workloads.base import Endpoint
 
 
 class NodeChoice:
-    """A client's current node. The first is random, or has the index `start`. Raises ValueError if there is none."""
+    """A client's current node, which is random at first. Raises ValueError if there is none.
+
+    A client that has the index `start` leaves that node for only one request at a time, so that no node stays idle.
+    """
 
     def __init__(self, endpoints: Sequence[Endpoint], rng: Rng, start: int | None = None) -> None:
         if not endpoints:
@@ -21,10 +24,12 @@ class NodeChoice:
         self._endpoints = {e.node: e for e in endpoints}
         self._rng = rng
         self._current = (rng.choice(list(endpoints)) if start is None else endpoints[start % len(endpoints)]).node
+        self._home = None if start is None else self._current
 
     def pick(self, pinned: int | None) -> Endpoint:
         """Return the endpoint of the node with the id `pinned`, or of the client's current node if `pinned` is None."""
-        return self._endpoints[self._current if pinned is None else pinned]
+        node, self._current = self._current, self._home or self._current
+        return self._endpoints[node if pinned is None else pinned]
 
     def move_on(self) -> None:
         """Switch to another node if there is one."""
