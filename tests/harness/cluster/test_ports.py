@@ -2,21 +2,10 @@
 
 from __future__ import annotations
 
-import errno
 import socket
 import threading
-from collections.abc import Iterator
 
-import pytest
-
-from seatrial.harness.cluster.ports import HeldPorts, LoopbackNetwork, claim_for_clients, lease_addresses, split_address
-
-
-@pytest.fixture
-def held() -> Iterator[HeldPorts]:
-    ports = HeldPorts()
-    yield ports
-    ports.close()
+from seatrial.harness.cluster.ports import claim_for_clients, lease_addresses, split_address
 
 
 def listen(address: str, *, reuse: bool) -> socket.socket:
@@ -44,32 +33,10 @@ def test_two_leases_never_share_an_address() -> None:
 def test_a_leased_network_keeps_slots_and_ports_readable() -> None:
     lease = lease_addresses()
     try:
-        if not isinstance(lease, LoopbackNetwork):
-            pytest.skip("this machine has 127.0.0.1 alone")
         assert lease.address(2, 9092) == f"{lease.prefix}.2:9092"
         listen(lease.address(2, 9092), reuse=False).close()
     finally:
         lease.close()
-
-
-def test_a_held_port_stays_the_same_and_a_server_can_still_take_it(held: HeldPorts) -> None:
-    address = held.address(1, 7000)
-    assert held.address(1, 7000) == address
-    assert held.address(2, 7000) != address
-    listen(address, reuse=True).close()
-
-
-def test_a_held_port_is_given_to_nobody_who_does_not_know_of_it(held: HeldPorts) -> None:
-    address = held.address(1, 7000)
-    with pytest.raises(OSError) as refused:
-        listen(address, reuse=False)
-    assert refused.value.errno == errno.EADDRINUSE
-    anonymous = [socket.create_server(("127.0.0.1", 0)) for _ in range(50)]
-    try:
-        assert split_address(address)[1] not in {server.getsockname()[1] for server in anonymous}
-    finally:
-        for server in anonymous:
-            server.close()
 
 
 def test_well_known_ports_of_two_clusters_differ_before_anything_listens_on_them() -> None:

@@ -16,7 +16,7 @@ from seatrial.harness.cluster.connectivity import Cuts, connected_majority
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import statuses_of
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.ports import LoopbackNetwork
+from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import disagreement, shard_leaders
 from seatrial.harness.faults.base import choose_nodes, injected
@@ -38,9 +38,7 @@ def describe(directory, text, command=DUMMY, name="store"):
 
 def lay_out(directory, text, command=DUMMY, nodes=3):
     driver = by_name(describe(directory, text, command), None, {})
-    return driver, node_places(
-        ClusterSpec(nodes=nodes), driver, RunDirectory(directory), LoopbackNetwork(None, "127.1.1")
-    )
+    return driver, node_places(ClusterSpec(nodes=nodes), driver, RunDirectory(directory), AddressLease(None, "127.1.1"))
 
 
 def test_a_peer_is_listed_with_all_of_its_ports(tmp_path):

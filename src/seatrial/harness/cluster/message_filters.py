@@ -50,19 +50,23 @@ class NodeFilters:
     def __init__(self, http: httpx.AsyncClient, urls: Mapping[int, str], requests: Sequence[Mapping[str, Any]]) -> None:
         self.fault = FilterFault()
         self._http = http
-        self._urls = urls
+        self.urls = urls
         self._requests = requests
         self._attached: dict[int, list[int]] = {}  # by node: the filter IDs in its current incarnation
 
-    async def attach(self) -> None:
-        """Attach the filters to every node. Raises ClusterError."""
-        for node in self._urls:
-            await self._attach_to(node)
-
-    async def _attach_to(self, node: int) -> None:
+    async def attach(self, node: int) -> None:
+        """Attach the filters to a node. Raises ClusterError."""
         numbers = self._attached.setdefault(node, [])
         for request in self._requests:
-            numbers.append(await _attach(self._http, node, self._urls[node], request))
+            try:
+                response = await self._http.post(f"{self.urls[node]}{PATH}", json=dict(request), timeout=CHANGE_S)
+            except httpx.HTTPError as error:
+                raise ClusterError(f"could not attach a message filter to node {node}: {error!r}") from error
+            if response.status_code == 404:
+                raise ClusterError(f"node {node} has no message filters: it was started without --test-hooks")
+            if response.status_code != 201:
+                raise ClusterError(f"node {node} rejected the message filter {dict(request)}: {response.text}")
+            numbers.append(response.json()["id"])
 
     async def ending(self, node: int) -> None:
         """Read a node's counters before it is killed, because they are lost with the process."""
@@ -70,7 +74,7 @@ class NodeFilters:
         if not numbers:
             return
         try:
-            response = await self._http.get(f"{self._urls[node]}{PATH}", timeout=COUNTERS_S)
+            response = await self._http.get(f"{self.urls[node]}{PATH}", timeout=COUNTERS_S)
             told = {one["id"]: one["counters"] for one in response.json()["filters"]}
             for number in numbers:
                 self.fault.count(node, told[number])
@@ -79,12 +83,12 @@ class NodeFilters:
 
     async def started(self, node: int) -> None:
         """Attach the filters again to a restarted node."""
-        if node not in self._urls:
+        if node not in self.urls:
             return
         if self._attached.pop(node, None):
             self.fault.lost.append(f"node {node}: its process exited before its filter counters were read")
         try:
-            await self._attach_to(node)
+            await self.attach(node)
         except ClusterError as error:
             self.fault.lost.append(f"node {node}, after its restart: {error}")
 
@@ -92,18 +96,15 @@ class NodeFilters:
         """Detach all filters and add their counters to `fault`."""
         for node, numbers in self._attached.items():
             for number in numbers:
-                await self._detach_from(node, number)
-
-    async def _detach_from(self, node: int, number: int) -> None:
-        fault = self.fault
-        try:
-            response = await self._http.delete(f"{self._urls[node]}{PATH}/{number}", timeout=CHANGE_S)
-            if response.status_code == 200:
-                fault.count(node, response.json()["counters"])
-            else:
-                fault.lost.append(f"node {node}: HTTP status {response.status_code}")
-        except httpx.HTTPError as error:
-            fault.lost.append(f"node {node}: {error or type(error).__name__}")
+                try:
+                    response = await self._http.delete(f"{self.urls[node]}{PATH}/{number}", timeout=CHANGE_S)
+                except httpx.HTTPError as error:
+                    self.fault.lost.append(f"node {node}: {error or type(error).__name__}")
+                    continue
+                if response.status_code == 200:
+                    self.fault.count(node, response.json()["counters"])
+                else:
+                    self.fault.lost.append(f"node {node}: HTTP status {response.status_code}")
 
 
 @asynccontextmanager
@@ -115,23 +116,9 @@ async def filtered(filters: NodeFilters, under_way: list[NodeFilters]) -> AsyncI
     """
     under_way.append(filters)
     try:
-        await filters.attach()
+        for node in filters.urls:
+            await filters.attach(node)
         yield filters.fault
     finally:
         under_way.remove(filters)
         await run_shielded(filters.detach())
-
-
-async def _attach(http: httpx.AsyncClient, node: int, url: str, request: Mapping[str, Any]) -> int:
-    try:
-        response = await http.post(f"{url}{PATH}", json=dict(request), timeout=CHANGE_S)
-    except httpx.HTTPError as error:
-        raise ClusterError(
-            f"could not attach a message filter to node {node}: {error or type(error).__name__}"
-        ) from error
-    if response.status_code == 404:
-        raise ClusterError(f"node {node} has no message filters: it was started without --test-hooks")
-    if response.status_code != 201:
-        raise ClusterError(f"node {node} rejected the message filter {dict(request)}: {response.text}")
-    number: int = response.json()["id"]
-    return number

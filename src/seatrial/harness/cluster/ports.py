@@ -3,9 +3,6 @@
 On Linux, all of 127.0.0.0/8 can be bound. A cluster leases one /24 of it, and every node has its own address with the
 usual ports. The lease is a listening socket inside the /24, so the kernel ends it however this process exits.
 
-If only 127.0.0.1 exists, as on macOS, each port is held by a bound socket with SO_REUSEADDR that never listens. A
-server that sets SO_REUSEADDR too, as servers usually do, can still bind it.
-
 Invariant: an allocated address stays the same and stays reserved until `close`.
 """
 
@@ -16,7 +13,6 @@ import socket
 import time
 from collections.abc import Mapping
 from itertools import pairwise, repeat
-from typing import Protocol
 
 from seatrial.env import Rng, fresh_seed
 from seatrial.harness.cluster.errors import Unavailable
@@ -31,16 +27,7 @@ ATTEMPTS_MAX = 200
 TRIES, TRY_EVERY_S = 10, 0.1  # attempts to reclaim the previous addresses
 
 
-class AddressLease(Protocol):
-    """A set of addresses that are reserved until `close`."""
-
-    def address(self, slot: int, port: int) -> str:
-        """Return the stable "host:port" for a slot (1 to 253) and a port."""
-
-    def close(self) -> None: ...
-
-
-class LoopbackNetwork:
+class AddressLease:
     """A /24 network within 127.0.0.0/8 that is reserved for one cluster.
 
     `address(n, port)` returns the host address that ends in `.n`, with the port unchanged.
@@ -58,48 +45,17 @@ class LoopbackNetwork:
         self._lease.close()
 
 
-class HeldPorts:
-    """Ephemeral ports of 127.0.0.1, each held by a bound socket that never listens."""
-
-    def __init__(self) -> None:
-        self._sockets: dict[tuple[int, int], socket.socket] = {}
-
-    def address(self, slot: int, port: int) -> str:
-        held = self._sockets.get((slot, port))
-        if held is None:
-            held = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            held.bind(("127.0.0.1", 0))
-            self._sockets[slot, port] = held
-        return f"127.0.0.1:{held.getsockname()[1]}"
-
-    def close(self) -> None:
-        for held in self._sockets.values():
-            held.close()
-        self._sockets.clear()
-
-
 def lease_addresses() -> AddressLease:
-    """Lease a /24 if the system supports that, or else hold ports of 127.0.0.1.
-
-    Raises Unavailable if 200 networks in a row are taken.
-    """
+    """Lease a /24. Raises Unavailable if 200 networks in a row are taken."""
     # The network must not depend on the trial's seed, because two runs of one seed may be active at once.
     rng = Rng(fresh_seed())
     for _ in range(ATTEMPTS_MAX):
         prefix = f"127.{rng.integer(64, 127)}.{rng.integer(0, 255)}"
-        lease = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         try:
-            lease.bind((f"{prefix}.{LEASE_SLOT}", LEASE_PORT))
-            lease.listen(1)
+            return AddressLease(socket.create_server((f"{prefix}.{LEASE_SLOT}", LEASE_PORT)), prefix)
         except OSError as error:
-            lease.close()
-            if error.errno == errno.EADDRINUSE:
-                continue
-            if error.errno == errno.EADDRNOTAVAIL:
-                return HeldPorts()
-            raise
-        return LoopbackNetwork(lease, prefix)
+            if error.errno != errno.EADDRINUSE:
+                raise Unavailable(f"cannot listen on the loopback network {prefix}.0/24: {error.strerror}") from error
     raise Unavailable(f"{ATTEMPTS_MAX} consecutive loopback networks are in use by other clusters; stop some of them")
 
 
@@ -112,7 +68,7 @@ class ClientAddresses:
     """Reserves ports of 127.0.0.1 for each node's clients, so that no other cluster takes them until `close`.
 
     The reservation is a socket bound to the same port on another loopback address, `CLAIMS`. The port on 127.0.0.1
-    itself stays free for the proxy to listen on. This works only on Linux.
+    itself stays free for the proxy to listen on.
     """
 
     def __init__(self, by_node: dict[int, dict[str, str]], added: int) -> None:
@@ -128,17 +84,14 @@ class ClientAddresses:
         return False
 
     def _take(self, address: str) -> bool:
-        claim = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-        self._claims.append(claim)
         try:
-            claim.bind((CLAIMS, split_address(address)[1]))
-            claim.listen(1)
-        except OverflowError:
+            self._claims.append(socket.create_server((CLAIMS, split_address(address)[1])))
+            with socket.socket() as tried:
+                tried.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                tried.bind(split_address(address))
+        except (OSError, OverflowError):
             return False
-        except OSError as error:
-            if error.errno != errno.EADDRNOTAVAIL:
-                return False
-        return _is_free(address)
+        return True
 
     def close(self) -> None:
         for claim in self._claims:
@@ -168,14 +121,3 @@ def claim_for_clients(ports: Mapping[str, int], nodes: int, *, before: int | Non
         if added == before:
             time.sleep(TRY_EVERY_S)
     raise Unavailable(f"no free client ports on 127.0.0.1 at or above {', '.join(map(str, numbers))}")
-
-
-def _is_free(address: str) -> bool:
-    host, port = split_address(address)
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as tried:
-        tried.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            tried.bind((host, port))
-        except (OSError, OverflowError):
-            return False
-    return True

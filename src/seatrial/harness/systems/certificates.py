@@ -5,60 +5,42 @@ An existing authority is reused, so that clients still trust a cluster that is r
 
 from __future__ import annotations
 
-import importlib.util
 import ipaddress
 import os
 from collections.abc import Collection
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 VALID: Final = timedelta(days=365)
-LACKING: Final = "generating certificates requires the package cryptography: pip install cryptography"
-
-
-def why_none() -> str | None:
-    """Return why certificates cannot be created on this host, or None."""
-    return None if importlib.util.find_spec("cryptography") is not None else LACKING
-
-
-def authority_file(directory: Path) -> Path:
-    """Return the path of the CA certificate that clients should trust."""
-    return directory / "ca.crt"
 
 
 def certificate_for(directory: Path, name: str, hosts: Collection[str]) -> tuple[Path, Path]:
     """Create a certificate and key signed by the directory's CA, and return their paths. A missing CA is created."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives import serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-
     directory.mkdir(parents=True, exist_ok=True)
-    ca_key_file, ca_file = directory / "ca.key", authority_file(directory)
+    ca_key_file, ca_file = directory / "ca.key", directory / "ca.crt"
     if not (ca_key_file.exists() and ca_file.exists()):
-        key = ec.generate_private_key(ec.SECP256R1())
-        _write_key(ca_key_file, key)
+        key = _new_key(ca_key_file)
         ca_file.write_bytes(_signed(key, "seatrial throw-away authority", None, key, ()))
-    ca_key = serialization.load_pem_private_key(ca_key_file.read_bytes(), None)
+    ca_key = load_pem_private_key(ca_key_file.read_bytes(), None)
     assert isinstance(ca_key, ec.EllipticCurvePrivateKey), "we made it"
     authority = x509.load_pem_x509_certificate(ca_file.read_bytes())
-    key = ec.generate_private_key(ec.SECP256R1())
     certificate, key_file = directory / f"{name}.crt", directory / f"{name}.key"
-    _write_key(key_file, key)
-    certificate.write_bytes(_signed(key, name, authority, ca_key, hosts))
+    certificate.write_bytes(_signed(_new_key(key_file), name, authority, ca_key, hosts))
     return certificate, key_file
 
 
-def _write_key(path: Path, key: ec.EllipticCurvePrivateKey) -> None:
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
+def _new_key(path: Path) -> ec.EllipticCurvePrivateKey:
+    key = ec.generate_private_key(ec.SECP256R1())
     path.unlink(missing_ok=True)
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    return key
 
 
 def _signed(
@@ -69,10 +51,6 @@ def _signed(
     hosts: Collection[str],
 ) -> bytes:
     """Return a certificate in PEM format. It is a self-signed CA certificate if `authority` is None."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes
-    from cryptography.hazmat.primitives.serialization import Encoding
-
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
     now = datetime.now(UTC)
     builder = (
@@ -95,8 +73,6 @@ def _signed(
 
 
 def _usage(*, signs: bool) -> x509.KeyUsage:
-    from cryptography import x509
-
     return x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
@@ -111,8 +87,6 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
 
 
 def _general_name(host: str) -> x509.GeneralName:
-    from cryptography import x509
-
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

@@ -5,6 +5,7 @@ The server is treated like any other binary: it is started from a command line a
 
 from __future__ import annotations
 
+import importlib.util
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -13,7 +14,6 @@ from typing import Any
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status
 from seatrial.harness.cluster.driver_calls import fetch, fetch_json
 from seatrial.harness.node import Node
-from seatrial.harness.systems import certificates
 from seatrial.harness.systems.own_server_auth import OwnClients, is_on
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -92,7 +92,9 @@ class OwnDriver(Driver):
         self.test_hooks = is_on(self.options.get("test_hooks", False))
 
     def unavailable(self) -> str | None:
-        return certificates.why_none() if self._clients.makes_certificates else None
+        if self._clients.makes_certificates and importlib.util.find_spec("cryptography") is None:
+            return "generating certificates requires the package cryptography: pip install cryptography"
+        return None
 
     def prepare_host(self) -> None:
         self._clients.read_users()
@@ -169,15 +171,11 @@ def status_of(group: Mapping[str, Any]) -> Status:
 
 
 def _flags(options: Mapping[str, Any]) -> list[str]:
-    for name in options:
-        if name not in FLAGS:
-            raise ValueError(
-                unknown_name_message(
-                    "option of the own system", name, sorted((*FLAGS, "tls", "http_token", "http_token_file"))
-                )
-            )
     flags: list[str] = []
     for name, value in sorted(options.items()):
+        if name not in FLAGS:
+            known = sorted((*FLAGS, "tls", "http_token", "http_token_file"))
+            raise ValueError(unknown_name_message("option of the own system", name, known))
         text = ",".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
         flags += [f"--{name.replace('_', '-')}", text.lower() if isinstance(value, bool) else text]
     return flags

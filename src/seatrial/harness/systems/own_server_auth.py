@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.node import KafkaLogin, Node
-from seatrial.harness.systems import certificates
 from seatrial.inputs.files import toml_of
 
 MECHANISMS: Final = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN"
@@ -62,6 +61,8 @@ class OwnClients:
         """Return a node's additional flags. Its certificate is issued for the address that clients use."""
         flags = []
         if self.makes_certificates:
+            from seatrial.harness.systems import certificates  # Its library is optional.
+
             directory = _tls_directory(node)
             hosts = {split_address(node.clients.get("kafka", str(node.address("kafka"))))[0], "127.0.0.1", "localhost"}
             made, key = certificates.certificate_for(directory, f"node-{node.id}", sorted(hosts))
@@ -69,7 +70,7 @@ class OwnClients:
             if self.is_mutual:
                 if not (directory / f"{CLIENT}.crt").exists():  # kept across node restarts
                     certificates.certificate_for(directory, CLIENT, ())
-                flags += ["--kafka-tls-ca", str(certificates.authority_file(directory))]
+                flags += ["--kafka-tls-ca", str(directory / "ca.crt")]
         if is_on(self._options.get("acls")) and not self._options.get("super_users"):
             flags += ["--super-users", self._user[0] or f"CN={CLIENT}"]
         return flags
@@ -79,7 +80,7 @@ class OwnClients:
         authority, certificate, key = "", "", ""
         if self.makes_certificates:
             directory = _tls_directory(node)
-            authority = str(certificates.authority_file(directory))
+            authority = str(directory / "ca.crt")
             if self.is_mutual:
                 certificate, key = (str(directory / f"{CLIENT}.{kind}") for kind in ("crt", "key"))
         mechanisms = self._options.get("kafka_sasl") or ()

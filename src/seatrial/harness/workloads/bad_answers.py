@@ -40,6 +40,7 @@ UNREADABLE: Final = (
     ArithmeticError,
     EOFError,
     RecursionError,
+    NotImplementedError,  # aiokafka knows none of the versions of a request that the broker offers.
     struct.error,
     zlib.error,
 )

@@ -70,6 +70,7 @@ class Generator(Protocol):
 
     def completed(self, request: Request, completion: Completion) -> None:
         """Receive the outcome of a request. Later requests can depend on it, as a compare-and-set depends on a read."""
+        return
 
 
 class Workload(Protocol):

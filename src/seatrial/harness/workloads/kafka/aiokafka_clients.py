@@ -14,16 +14,18 @@ import inspect
 import logging
 import time
 import traceback
-from collections.abc import Awaitable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import AIOKafkaConnection
 from aiokafka.errors import KafkaError
 
 from seatrial.harness.workloads.base import Completion, Request
-from seatrial.harness.workloads.kafka.librdkafka_settings import OPERATION_MS, POLL_S, split_key
-from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND, appended
+from seatrial.harness.workloads.kafka.librdkafka_settings import NO_RETRY_MS, OPERATION_MS, POLL_S, split_key
+from seatrial.harness.workloads.kafka.outcomes import appended, not_appended, number_or_text
 from seatrial.harness.workloads.kafka.security import for_aiokafka, login_of
 from seatrial.history import Json, OpType
 
@@ -36,7 +38,6 @@ STOP_S: Final = 0.5
 POLL_S_MAX: Final = 2.0
 POLL_MESSAGES_MAX: Final = 1000
 BACKOFF_MS: Final = 20
-NO_RETRY_MS: Final = 60_000  # longer than the timeout of any append
 KNOWS_RACKS: Final = "client_rack" in inspect.signature(AIOKafkaConsumer.__init__).parameters  # since aiokafka 0.14
 # The background tasks of a consumer's coordinator and fetcher.
 BACKGROUND_TASKS: Final = (
@@ -58,6 +59,7 @@ def shared_settings(servers: str, client_id: str) -> dict[str, Any]:
         **for_aiokafka(login_of(servers)),
         "client_id": client_id,
         "request_timeout_ms": 1000,
+        "retry_backoff_ms": BACKOFF_MS,
         # A paused leader closes no connection, so only a metadata refresh reveals its successor.
         "metadata_max_age_ms": 1000,
     }
@@ -73,6 +75,10 @@ class AbandonableProducer(AIOKafkaProducer):  # type: ignore[misc]
             # Provide one for a producer that is merely idempotent.
             self._txn_manager._transaction_waiter = asyncio.get_running_loop().create_future()
             ignore_exception(self._txn_manager._transaction_waiter)
+
+    async def send_now(self, topic: str, partition: int, value: bytes | None, key: bytes | None = None) -> Any:
+        """Like `send`, with a timestamp, because the compiled library would use the real time even in a simulation."""
+        return await self.send(topic, value, key=key, partition=partition, timestamp_ms=int(time.time() * 1000))
 
     async def abandon(self) -> None:
         """Stop sending and disconnect. Records that are not yet acknowledged never will be."""
@@ -98,7 +104,37 @@ def ignore_exception(future: asyncio.Future[Any]) -> None:
     future.add_done_callback(lambda done: done.cancelled() or done.exception())
 
 
-class AsyncAppendClient:
+class AsyncClient:
+    """The base of a client whose producer or consumer is started on demand, and discarded after an error."""
+
+    _producer: AbandonableProducer | None = None
+    _consumer: AIOKafkaConsumer | None = None
+
+    async def _started_producer(self, settings: Mapping[str, Any], within_s: float) -> AbandonableProducer:
+        if self._producer is None:
+            self._producer = AbandonableProducer(**settings, linger_ms=0)
+            try:
+                async with asyncio.timeout(within_s):
+                    await start_client(self._producer.start())
+            except BaseException:
+                await AsyncClient.reconnect(self)
+                raise
+        return self._producer
+
+    async def reconnect(self) -> None:
+        """Abandon the producer with its unsent records, and stop the consumer. New ones discover the leaders again."""
+        producer, self._producer = self._producer, None
+        consumer, self._consumer = self._consumer, None
+        if producer is not None:
+            await close_with_timeout(producer.abandon())
+        if consumer is not None:
+            await stopped(consumer)
+
+    async def close(self) -> None:
+        await self.reconnect()
+
+
+class AsyncAppendClient(AsyncClient):
     """A client that appends one record at a time with `acks=all`.
 
     If idempotent, the library retries and the broker removes duplicates. Otherwise there is a single attempt.
@@ -107,31 +143,28 @@ class AsyncAppendClient:
     def __init__(self, servers: str, name: str, *, idempotent: bool) -> None:
         self._settings = shared_settings(servers, name) | {
             "acks": "all",
-            "linger_ms": 0,
             "enable_idempotence": idempotent,
             "retry_backoff_ms": BACKOFF_MS if idempotent else NO_RETRY_MS,
         }
         self._idempotent = idempotent
-        self._producer: AbandonableProducer | None = None
 
     async def perform(self, request: Request) -> Completion:
         topic, partition = split_key(request.key)
         try:
-            producer = await self._started()
+            producer = await self._started_producer(self._settings, START_S)
         except CLIENT_ERRORS as error:
             return Completion(type=OpType.FAIL, error=f"not sent: {format_error(error)}")
         handed_over = False
         try:
             async with asyncio.timeout(APPEND_S):
-                # Pass a timestamp, because the compiled library would use the real time even in a simulation.
                 key, value = self._record(request)
-                acknowledged = await producer.send(
-                    topic, value, key=key, partition=partition, timestamp_ms=int(time.time() * 1000)
-                )
+                acknowledged = await producer.send_now(topic, partition, value, key)
                 handed_over = True
                 answer = await acknowledged
         except CLIENT_ERRORS as error:
-            return self._failed(error, handed_over=handed_over)
+            if not handed_over and isinstance(error, KafkaError):
+                return Completion(type=OpType.FAIL, error=f"not sent: {format_error(error)}")
+            return not_appended(getattr(error, "errno", None), format_error(error), is_retried=self._idempotent)
         except (AssertionError, TypeError) as error:
             if handed_over:
                 raise
@@ -145,35 +178,8 @@ class AsyncAppendClient:
         """Return the record's key and value."""
         return None, str(request.value).encode()
 
-    def _failed(self, error: Exception, *, handed_over: bool) -> Completion:
-        if not handed_over and isinstance(error, KafkaError):
-            return Completion(type=OpType.FAIL, error=f"not sent: {format_error(error)}")
-        # If the library retried, an earlier attempt may have succeeded whatever the last error is.
-        definite = not self._idempotent and getattr(error, "errno", None) in REFUSED_BEFORE_APPEND
-        return Completion(type=OpType.FAIL if definite else OpType.INFO, error=format_error(error))
 
-    async def _started(self) -> AbandonableProducer:
-        if self._producer is None:
-            self._producer = AbandonableProducer(**self._settings)
-            try:
-                async with asyncio.timeout(START_S):
-                    await start_client(self._producer.start())
-            except BaseException:
-                await self.reconnect()
-                raise
-        return self._producer
-
-    async def reconnect(self) -> None:
-        """Abandon the producer and its unsent records. The next producer discovers the leaders again."""
-        if self._producer is not None:
-            producer, self._producer = self._producer, None
-            await close_with_timeout(producer.abandon())
-
-    async def close(self) -> None:
-        await self.reconnect()
-
-
-class AsyncPollClient:
+class AsyncPollClient(AsyncClient):
     """A client that reads one assigned partition at a time, resuming each where it left off.
 
     `assign` switches to a partition and returns the starting offset. `poll` returns the next records as [offset, value]
@@ -188,9 +194,7 @@ class AsyncPollClient:
             "enable_auto_commit": False,
             "auto_offset_reset": "none",
             "fetch_max_wait_ms": 250,
-            "retry_backoff_ms": BACKOFF_MS,
         }
-        self._consumer: AIOKafkaConsumer | None = None
         self._assigned: TopicPartition | None = None
         self._next: dict[str, int] = {}  # the next offset to read, by key
 
@@ -201,19 +205,14 @@ class AsyncPollClient:
 
     async def reconnect(self) -> None:
         self._assigned = None
-        if self._consumer is not None:
-            consumer, self._consumer = self._consumer, None
-            await stopped(consumer)
-
-    async def close(self) -> None:
-        await self.reconnect()
+        await super().reconnect()
 
     async def _assign(self, key: str | None) -> Completion:
         topic, partition = split_key(key)
         offset = self._next.get(f"{topic}/{partition}", 0)
         place = TopicPartition(topic, partition)
         try:
-            consumer = await self._started()
+            consumer = self._consumer = self._consumer or await started(AIOKafkaConsumer(**self._settings), START_S)
             if self._assigned != place:
                 consumer.assign([place])
                 self._assigned = place
@@ -221,11 +220,6 @@ class AsyncPollClient:
         except CLIENT_ERRORS as error:
             return Completion(type=OpType.FAIL, error=format_error(error))
         return Completion(type=OpType.OK, value=offset)
-
-    async def _started(self) -> AIOKafkaConsumer:
-        if self._consumer is None:
-            self._consumer = await started(AIOKafkaConsumer(**self._settings), START_S)
-        return self._consumer
 
     async def _poll(self, key: str | None) -> Completion:
         place = TopicPartition(*split_key(key))
@@ -244,6 +238,18 @@ class AsyncPollClient:
         if records:
             self._next[f"{place.topic}/{place.partition}"] = records[-1][0] + 1
         return Completion(type=OpType.OK, value=records)
+
+
+@asynccontextmanager
+async def connected(settings: Mapping[str, Any], within_s: float) -> AsyncIterator[AIOKafkaClient]:
+    """Open new connections for a block. Raises TimeoutError if connecting and the block take longer than `within_s`."""
+    client = AIOKafkaClient(**settings)
+    try:
+        async with asyncio.timeout(within_s):
+            await start_client(client.bootstrap())
+            yield client
+    finally:
+        await close_with_timeout(client.close())
 
 
 async def started(consumer: AIOKafkaConsumer, within_s: float) -> AIOKafkaConsumer:
@@ -288,22 +294,11 @@ async def start_client(starting: Awaitable[Any]) -> None:
 
 
 def pairs_of(records: Sequence[Any]) -> list[Json]:
-    """Return [offset, value] for each record. A non-numeric value stays text, so that the checker reports it."""
-    pairs: list[Json] = []
-    for record in records:
-        text = (record.value or b"").decode("utf-8", "replace")
-        pairs.append([record.offset, int(text) if text.rstrip(" ").isdigit() else text])
-    return pairs
+    return [[record.offset, number_or_text(record.value)] for record in records]
 
 
 def format_error(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}".rstrip(": ")
-
-
-def is_cancelled() -> bool:
-    """Return whether the running task is being cancelled."""
-    task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0
 
 
 async def close_with_timeout(closing: Awaitable[Any]) -> None:
@@ -314,6 +309,6 @@ async def close_with_timeout(closing: Awaitable[Any]) -> None:
     except CLIENT_ERRORS:
         return  # give up; its resources are released with its connections
     except asyncio.CancelledError:
-        if is_cancelled():
+        if (task := asyncio.current_task()) is not None and task.cancelling():
             raise
         # The library cancelled one of its own tasks and then awaited it.

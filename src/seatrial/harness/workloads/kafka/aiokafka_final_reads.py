@@ -32,16 +32,17 @@ from aiokafka.record.memory_records import MemoryRecords
 from seatrial.harness.workloads.bad_answers import UNREADABLE, describe
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
-    BACKOFF_MS,
     CLIENT_ERRORS,
     START_S,
+    AsyncClient,
     close_with_timeout,
+    connected,
     format_error,
     pairs_of,
     shared_settings,
     start_client,
 )
-from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, split_key
+from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, speakers, split_key
 from seatrial.history import Json, OpType
 from seatrial.inputs.wording import plural
 
@@ -62,43 +63,47 @@ class Incomplete(Exception):
     """A read stopped before the end of the partition, or a topic is not ready. The message says why."""
 
 
-class AsyncFinalReadClient:
+class AsyncFinalReadClient(AsyncClient):
     """A client for final reads. Each read uses new connections, so no state carries over from another node."""
 
     def __init__(self, servers: str, name: str) -> None:
-        self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
+        self._settings = shared_settings(servers, name)
 
     async def perform(self, request: Request) -> Completion:
-        client = AIOKafkaClient(**self._settings)
         try:
-            async with asyncio.timeout(READ_S_MAX):
-                await start_client(client.bootstrap())
+            async with connected(self._settings, READ_S_MAX) as client:
                 records = await self._read(client, TopicPartition(*split_key(request.key)), request.node)
-        except Incomplete as error:
-            return Completion(type=OpType.FAIL, error=f"incomplete: {error}")
-        except CLIENT_ERRORS as error:
-            return Completion(type=OpType.FAIL, error=f"incomplete: {format_error(error)}")
-        finally:
-            await close_with_timeout(client.close())
+        except (Incomplete, *CLIENT_ERRORS) as error:
+            said = error if isinstance(error, Incomplete) else format_error(error)
+            return Completion(type=OpType.FAIL, error=f"incomplete: {said}")
         return Completion(type=OpType.OK, value=records, node=request.node)
 
     async def _read(self, client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Json]:
         """Read a whole partition and return its [offset, value] pairs. Raises Incomplete or KafkaError."""
         return pairs_of(await read_partition(client, place, node))
 
-    async def reconnect(self) -> None:
-        """Do nothing, because each read opens its own connections."""
 
-    async def close(self) -> None:
-        """Do nothing, because no connection is open between reads."""
+def final_reads(f: str, topic: str, partitions: int, endpoints: Sequence[Endpoint]) -> list[Request]:
+    """Return requests that read every partition from every node.
+
+    A client selects a node by its rack, so nodes without a rack are skipped. If no node has one, the leaders are read.
+    """
+    nodes: list[int | None] = [e.node for e in endpoints if e.kafka is not None and e.rack is not None]
+    return [Request(f=f, key=f"{topic}/{index}", node=node) for index in range(partitions) for node in nodes or [None]]
+
+
+def leader_of(client: AIOKafkaClient, place: TopicPartition) -> int:
+    """Return a partition's leader according to the client's metadata. Raises Incomplete."""
+    leader = client.cluster.leader_for_partition(place)
+    if leader is None or leader < 0:
+        raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
+    return int(leader)
 
 
 async def leader_and_end(client: AIOKafkaClient, place: TopicPartition) -> tuple[int, int]:
     """Return a partition's leader and its high watermark. Raises Incomplete or KafkaError."""
     await client.add_topic(place.topic)
-    leader = client.cluster.leader_for_partition(place)
-    if leader is None or leader < 0:
-        raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
+    leader = leader_of(client, place)
     return leader, await high_watermark(client, leader, place)
 
 
@@ -114,14 +119,9 @@ async def read_partition(client: AIOKafkaClient, place: TopicPartition, node: in
     return records
 
 
-async def high_watermark(
-    client: AIOKafkaClient, leader: int, place: TopicPartition, *, read_committed: bool = False
-) -> int:
-    """Return the leader's high watermark, or its last stable offset with `read_committed`.
-
-    Raises Incomplete or KafkaError.
-    """
-    request = OffsetRequest(-1, int(read_committed), [(place.topic, [(place.partition, LATEST)])])
+async def high_watermark(client: AIOKafkaClient, leader: int, place: TopicPartition) -> int:
+    """Return the leader's high watermark. Raises Incomplete or KafkaError."""
+    request = OffsetRequest(-1, 0, [(place.topic, [(place.partition, LATEST)])])
     answer = await client.send(leader, request)
     _, error_code, *_, offset = answer.topics[0][1][0]
     _raise_for(error_code, leader, "its high watermark")
@@ -159,6 +159,15 @@ def _raise_for(error_code: int, node: int, what: str) -> None:
         raise Incomplete(f"node {node} rejected the request for {what}: {error.__name__}")
 
 
+async def set_up_topic(
+    endpoints: Sequence[Endpoint], workload: str, topic: str, partitions: int, replication: int | None, **more: Any
+) -> int:
+    """Call `create_topic` for a workload. `replication` is capped at the number of nodes, and None means all."""
+    speaking = speakers(endpoints, workload)
+    replication = min(replication or len(speaking), len(speaking))
+    return await create_topic(speaking, topic, partitions=partitions, replication=replication, **more)
+
+
 async def create_topic(
     endpoints: Sequence[Endpoint],
     topic: str,
@@ -176,7 +185,7 @@ async def create_topic(
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
-    settings = shared_settings(bootstrap(endpoints), "seatrial-admin") | {"retry_backoff_ms": BACKOFF_MS}
+    settings = shared_settings(bootstrap(endpoints), "seatrial-admin")
     creation = _Creation(
         NewTopic(topic, partitions, replication, topic_configs=configs), any_size, deadline - timeout / 3
     )

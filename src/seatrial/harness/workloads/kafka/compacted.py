@@ -7,8 +7,8 @@ whole partition, as an application that builds a table would.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from aiokafka import TopicPartition
@@ -18,18 +18,22 @@ from seatrial.checkers.base import Checker
 from seatrial.checkers.kafka.compacted_log import CompactedLog
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
-from seatrial.harness.workloads.kafka import aiokafka_final_reads
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
-    BACKOFF_MS,
-    AbandonableProducer,
     AsyncAppendClient,
-    close_with_timeout,
+    AsyncClient,
     format_error,
     shared_settings,
-    start_client,
 )
-from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, speakers, split_key
-from seatrial.harness.workloads.kafka.transaction_clients import BEGIN_S, TIMEOUT_MS, TRANSACTION_S, UNCLEAR
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import (
+    AsyncFinalReadClient,
+    Incomplete,
+    final_reads,
+    read_partition,
+    set_up_topic,
+)
+from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, split_key
+from seatrial.harness.workloads.kafka.outcomes import number_or_text
+from seatrial.harness.workloads.kafka.transaction_clients import BEGIN_S, TRANSACTION_S, UNCLEAR, transactional
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Json, OpType
 
@@ -47,82 +51,62 @@ OPEN_S: Final = 0.5  # transaction duration: longer than a segment, so that it o
 SCANS_ALIKE: Final = 5  # The most final scans of one node. They are repeated until two in a row are equal.
 
 
-class CompactedGenerator:
+@dataclass
+class CompactedGenerator(Generator):
     """Generates the requests of the `compacted` workload.
 
     The first `writers` clients put and delete keys. The next client puts keys in transactions that it aborts. The last
     client scans partitions.
     """
 
-    def __init__(self, rng: Rng, *, writers: int, partitions: int) -> None:
-        self._rng = rng
-        self._writers = writers
-        self._partitions = partitions
-        self._values = 0
+    rng: Rng
+    writers: int
+    partitions: int
+    _values: int = 0
 
     def next(self, client: int) -> Request:
-        partition = f"{TOPIC}/{self._rng.integer(0, self._partitions - 1)}"
-        if client > self._writers:
+        partition = f"{TOPIC}/{self.rng.integer(0, self.partitions - 1)}"
+        if client > self.writers:
             return Request(f="scan", key=partition)
         self._values += 1
-        key = f"k{self._values // PUTS_A_KEY + self._rng.integer(0, KEYS_AT_ONCE - 1)}"
-        if client == self._writers:
+        key = f"k{self._values // PUTS_A_KEY + self.rng.integer(0, KEYS_AT_ONCE - 1)}"
+        if client == self.writers:
             return Request(f="put", key=partition, value={"key": key, "value": self._values, "aborts": True})
-        value = None if self._rng.integer(1, DELETE_ONE_IN) == 1 else self._values
+        value = None if self.rng.integer(1, DELETE_ONE_IN) == 1 else self._values
         return Request(f="put", key=partition, value={"key": key, "value": value})
 
-    def completed(self, request: Request, completion: Completion) -> None:
-        """Do nothing, because no choice depends on a result."""
 
-
+@dataclass(kw_only=True, eq=False)
 class CompactedWorkload:
     """The `compacted` workload. It checks each node's final contents and the scans made during the run."""
 
     name = "compacted"
+    partitions: int = 2
+    replication: int | None = None
+    writers: int = 4
+    rate: float = 100.0
 
-    def __init__(
-        self, *, partitions: int = 2, replication: int | None = None, writers: int = 4, rate: float = 100.0
-    ) -> None:
-        self.clients = writers + 2
-        self.rate = rate
-        self._partitions = partitions
-        self._replication = replication
-        self._writers = writers
+    def __post_init__(self) -> None:
+        self.clients = self.writers + 2
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
-        speaking = speakers(endpoints, self.name)
-        await aiokafka_final_reads.create_topic(
-            speaking,
-            TOPIC,
-            partitions=self._partitions,
-            replication=min(self._replication or len(speaking), len(speaking)),
-            timeout=timeout,
-            configs=CONFIGS,
+        await set_up_topic(
+            endpoints, self.name, TOPIC, self.partitions, self.replication, timeout=timeout, configs=CONFIGS
         )
 
     def generator(self, rng: Rng) -> Generator:
-        return CompactedGenerator(rng, writers=self._writers, partitions=self._partitions)
+        return CompactedGenerator(rng, writers=self.writers, partitions=self.partitions)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         servers = bootstrap(endpoints)
-        if number < self._writers:
+        if number < self.writers:
             return PutClient(servers, f"put-{number}", idempotent=True)
-        if number == self._writers:
+        if number == self.writers:
             return AbortingClient(servers, f"abort-{number}")
         return ScanClient(servers, f"scan-{number}")
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Return requests that scan every partition on every node.
-
-        A client selects a node by its rack, so nodes without a rack are skipped. If no node has one, the leaders are
-        scanned.
-        """
-        nodes: list[int | None] = [e.node for e in endpoints if e.kafka is not None and e.rack is not None]
-        return [
-            Request(f="final-scan", key=f"{TOPIC}/{partition}", node=node)
-            for partition in range(self._partitions)
-            for node in nodes or [None]
-        ]
+        return final_reads("final-scan", TOPIC, self.partitions, endpoints)
 
     def checkers(self) -> Sequence[Checker]:
         return (ScopedChecker(CompactedLog(), self.name, f"{TOPIC}/"),)
@@ -145,48 +129,29 @@ class PutClient(AsyncAppendClient):
         return _record(request)
 
 
-class AbortingClient:
+class AbortingClient(AsyncClient):
     """A client for `put` in a transaction that it aborts. `ok` means that the abort was acknowledged."""
 
     def __init__(self, servers: str, name: str) -> None:
-        self._settings = shared_settings(servers, name) | {
-            "retry_backoff_ms": BACKOFF_MS,
-            "transactional_id": f"{TOPIC}-{name}",
-            "transaction_timeout_ms": TIMEOUT_MS,
-            "linger_ms": 0,
-        }
-        self._producer: AbandonableProducer | None = None
+        self._settings = transactional(shared_settings(servers, name), f"{TOPIC}-{name}")
 
     async def perform(self, request: Request) -> Completion:
         topic, partition = split_key(request.key)
         key, value = _record(request)
         try:
-            if self._producer is None:
-                self._producer = AbandonableProducer(**self._settings)
-                async with asyncio.timeout(BEGIN_S):
-                    await start_client(self._producer.start())
+            producer = await self._started_producer(self._settings, BEGIN_S)
             async with asyncio.timeout(TRANSACTION_S):
-                await self._producer.begin_transaction()
-                stamp = int(time.time() * 1000)
-                await (await self._producer.send(topic, value, key=key, partition=partition, timestamp_ms=stamp))
+                await producer.begin_transaction()
+                await (await producer.send_now(topic, partition, value, key))
                 await asyncio.sleep(OPEN_S)
-                await self._producer.abort_transaction()
+                await producer.abort_transaction()
         except UNCLEAR as error:
             await self.reconnect()
             return Completion(type=OpType.INFO, error=format_error(error))
         return Completion(type=OpType.OK)
 
-    async def reconnect(self) -> None:
-        """Abandon the producer. The next one uses the same transactional ID."""
-        producer, self._producer = self._producer, None
-        if producer is not None:
-            await close_with_timeout(producer.abandon())
 
-    async def close(self) -> None:
-        await self.reconnect()
-
-
-class ScanClient(aiokafka_final_reads.AsyncFinalReadClient):
+class ScanClient(AsyncFinalReadClient):
     """A client for the operations `scan` and `final-scan`, which read a whole partition.
 
     They read from the requested node, or from the leader by default, and return [[offset, key, value], …].
@@ -198,23 +163,18 @@ class ScanClient(aiokafka_final_reads.AsyncFinalReadClient):
         If `node` is given, the read is repeated until two consecutive results are equal. A replica that is catching up
         can change during a read, which then mixes old and new contents.
         """
-        found = _triples(await aiokafka_final_reads.read_partition(client, place, node))
+        found = _triples(await read_partition(client, place, node))
         for _ in range(SCANS_ALIKE if node is not None else 0):
-            before, found = found, _triples(await aiokafka_final_reads.read_partition(client, place, node))
+            before, found = found, _triples(await read_partition(client, place, node))
             if found == before:
                 return found
         if node is not None:
-            raise aiokafka_final_reads.Incomplete(
-                f"node {node} returned different records on each read of the compacted partition"
-            )
+            raise Incomplete(f"node {node} returned different records on each read of the compacted partition")
         return found
 
 
 def _triples(records: Sequence[Any]) -> list[Json]:
-    """Return [offset, key, value] for each record. A non-numeric value stays text."""
-    found: list[Json] = []
-    for record in records:
-        key = (record.key or b"").decode("utf-8", "replace")
-        text = None if record.value is None else record.value.decode("utf-8", "replace")
-        found.append([record.offset, key, int(text) if text is not None and text.isdigit() else text])
-    return found
+    return [
+        [at.offset, (at.key or b"").decode(errors="replace"), None if at.value is None else number_or_text(at.value)]
+        for at in records
+    ]

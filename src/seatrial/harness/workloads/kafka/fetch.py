@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from aiokafka import TopicPartition
 from aiokafka.errors import for_code
-from aiokafka.protocol.api import Request
 from aiokafka.protocol.fetch import FetchRequest_v11
 from aiokafka.record.memory_records import MemoryRecords
 
+from seatrial.harness.workloads.kafka.fixed_requests import Fixed
 from seatrial.inputs.wording import plural
 
 FETCH_BYTES: Final = 4 << 20
@@ -57,18 +57,6 @@ class Fetched:
         return f"node {self.node} served {plural(len(self.records), 'record')} up to offset {self.next_offset}"
 
 
-class _FetchV11(Request[FetchRequest_v11]):  # type: ignore[misc]
-    """Fetch version 11, the first that can read from a follower. aiokafka 0.13 only builds versions up to 4."""
-
-    API_KEY = 1
-
-    def __init__(self, *fields: Any) -> None:
-        self._fields = fields
-
-    def build(self, request_struct_class: Any) -> Any:
-        return request_struct_class(*self._fields)
-
-
 def fetch_request(
     place: TopicPartition,
     offset: int,
@@ -78,17 +66,27 @@ def fetch_request(
     max_bytes: int = FETCH_BYTES,
     rack: str = "",
 ) -> Any:
-    """Return a request for one partition, without a session or a leader epoch."""
+    """Return a request for one partition, without a session or a leader epoch.
+
+    Version 11 is the first that can read from a follower. aiokafka 0.13 only builds versions up to 4.
+    """
     topics = [(place.topic, [(place.partition, -1, offset, -1, max_bytes)])]
     consumer, read_uncommitted, no_session = -1, 0, (0, -1)
-    return _FetchV11(consumer, wait_ms, min_bytes, max_bytes, read_uncommitted, *no_session, topics, [], rack)
+    limits = (wait_ms, min_bytes, max_bytes)
+    return Fixed(FetchRequest_v11(consumer, *limits, read_uncommitted, *no_session, topics, [], rack))
 
 
 def fetched(answer: Any, *, node: int, offset: int) -> Fetched:
     """Parse a node's response to a `fetch_request` for `offset`."""
     _, error_code, high_watermark, _, log_start_offset, *rest = answer.topics[0][1][0]
     batches = bytes(rest[-1] or b"")
-    records, following, damaged = _records_of(batches, offset)
+    records: list[Any] = []
+    walk, following, damaged = MemoryRecords(batches), offset, False
+    while walk.has_next():
+        batch = walk.next_batch()
+        damaged = damaged or not batch.validate_crc()
+        records += [record for record in batch if record.offset >= offset]
+        following = max(following, batch.next_offset)
     return Fetched(
         node=node,
         error_code=error_code,
@@ -100,14 +98,3 @@ def fetched(answer: Any, *, node: int, offset: int) -> Fetched:
         next_offset=following,
         damaged=damaged,
     )
-
-
-def _records_of(batches: bytes, offset: int) -> tuple[list[Any], int, bool]:
-    found: list[Any] = []
-    walk, following, damaged = MemoryRecords(batches), offset, False
-    while walk.has_next():
-        batch = walk.next_batch()
-        damaged = damaged or not batch.validate_crc()
-        found += [record for record in batch if record.offset >= offset]
-        following = max(following, batch.next_offset)
-    return found, following, damaged

@@ -15,24 +15,22 @@ from collections.abc import Collection
 from typing import Any, Final, NamedTuple
 
 from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener, TopicPartition
-from aiokafka.client import AIOKafkaClient, CoordinationType
+from aiokafka.client import CoordinationType
 from aiokafka.errors import IllegalStateError
 from aiokafka.protocol.commit import OffsetCommitRequest
 from aiokafka.structs import OffsetAndMetadata
 
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
-    BACKOFF_MS,
     CLIENT_ERRORS,
     POLL_S_MAX,
     START_S,
-    close_with_timeout,
+    AsyncClient,
+    connected,
     format_error,
     pairs_of,
     shared_settings,
-    start_client,
     started,
-    stopped,
 )
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import READ_S_MAX, Incomplete, read_partition
 from seatrial.harness.workloads.kafka.librdkafka_settings import OPERATION_MS, POLL_S
@@ -56,7 +54,6 @@ def group_settings(servers: str, name: str, group: str) -> dict[str, Any]:
         "heartbeat_interval_ms": HEARTBEAT_MS,
         "rebalance_timeout_ms": REBALANCE_MS,
         "fetch_max_wait_ms": 250,
-        "retry_backoff_ms": BACKOFF_MS,
     }
 
 
@@ -82,7 +79,7 @@ class _Left(NamedTuple):
     offsets: dict[TopicPartition, int]
 
 
-class GroupMemberClient:
+class GroupMemberClient(AsyncClient):
     """A group member with the operations `consume`, `offset-commit`, `rejoin` and `late-commit`.
 
     `consume` returns {partition: [[offset, value], …]}, and `offset-commit` returns {partition: next offset}.
@@ -93,10 +90,9 @@ class GroupMemberClient:
     def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:
         self._settings = group_settings(servers, name, group)
         self._topic = topic
-        self._consumer: AIOKafkaConsumer | None = None
         self._held = _Uncommitted()
         self._left: _Left | None = None
-        self._client_settings = shared_settings(servers, f"{name}-late") | {"retry_backoff_ms": BACKOFF_MS}
+        self._client_settings = shared_settings(servers, f"{name}-late")
 
     async def perform(self, request: Request) -> Completion:
         if request.f == "late-commit":
@@ -177,16 +173,12 @@ class GroupMemberClient:
         request = OffsetCommitRequest(
             self._settings["group_id"], left.generation, left.member_id, NO_RETENTION_TIME, offsets
         )
-        client = AIOKafkaClient(**self._client_settings)
         try:
-            async with asyncio.timeout(OPERATION_MS / 1000):
-                await start_client(client.bootstrap())
+            async with connected(self._client_settings, OPERATION_MS / 1000) as client:
                 coordinator = await client.coordinator_lookup(CoordinationType.GROUP, self._settings["group_id"])
                 response = await client.send(coordinator, request)
         except CLIENT_ERRORS as error:
             return Completion(type=OpType.INFO, value=told_of, error=format_error(error))
-        finally:
-            await close_with_timeout(client.close())
         errors = {code for _, partitions in response.topics for _, code in partitions} - {0}
         if errors - REFUSED_BEFORE_COMMIT.keys():
             return Completion(type=OpType.INFO, value=told_of, error=f"failed with Kafka error codes {sorted(errors)}")
@@ -195,15 +187,10 @@ class GroupMemberClient:
     async def reconnect(self) -> None:
         """Leave the group, so that its partitions are reassigned."""
         self._held.offsets.clear()
-        if self._consumer is not None:
-            consumer, self._consumer = self._consumer, None
-            await stopped(consumer)
-
-    async def close(self) -> None:
-        await self.reconnect()
+        await super().reconnect()
 
 
-class GroupObserverClient:
+class GroupObserverClient(AsyncClient):
     """A non-member with the operations `offset-fetch` and `drain`.
 
     `offset-fetch` returns {partition: committed offset or -1}. `drain` also reads to the end and returns {"start":
@@ -212,17 +199,18 @@ class GroupObserverClient:
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str, partitions: int) -> None:
         self._settings = group_settings(servers, name, group)
-        self._client_settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
+        self._client_settings = shared_settings(servers, name)
         self._places = [TopicPartition(topic, partition) for partition in range(partitions)]
-        self._consumer: AIOKafkaConsumer | None = None
 
     async def perform(self, request: Request) -> Completion:
         try:
             offsets = await self._committed()
             if request.f == "offset-fetch":
                 return Completion(type=OpType.OK, value=offsets)
-            async with asyncio.timeout(READ_S_MAX):
-                records = await self._rest(offsets)
+            records: dict[str, Json] = {}
+            async with connected(self._client_settings, READ_S_MAX) as client:
+                for place, (partition, start) in zip(self._places, offsets.items(), strict=True):
+                    records[partition] = pairs_of(await read_partition(client, place, None, max(start, 0)))
         except (*CLIENT_ERRORS, Incomplete) as error:
             return Completion(type=OpType.FAIL, error=format_error(error))
         return Completion(type=OpType.OK, value={"start": offsets, "records": records})
@@ -238,23 +226,3 @@ class GroupObserverClient:
             await self.reconnect()
             raise
         return {str(place.partition): -1 if at is None else at for place, at in zip(self._places, found, strict=True)}
-
-    async def _rest(self, offsets: dict[str, int]) -> dict[str, Json]:
-        client = AIOKafkaClient(**self._client_settings)
-        records: dict[str, Json] = {}
-        try:
-            await start_client(client.bootstrap())
-            for place in self._places:
-                start = max(offsets[str(place.partition)], 0)
-                records[str(place.partition)] = pairs_of(await read_partition(client, place, None, start))
-        finally:
-            await close_with_timeout(client.close())
-        return records
-
-    async def reconnect(self) -> None:
-        if self._consumer is not None:
-            consumer, self._consumer = self._consumer, None
-            await stopped(consumer)
-
-    async def close(self) -> None:
-        await self.reconnect()

@@ -17,7 +17,6 @@ from aiokafka.protocol.commit import OffsetFetchRequest
 
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
-    BACKOFF_MS,
     CLIENT_ERRORS,
     POLL_S_MAX,
     START_S,
@@ -27,8 +26,8 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
     shared_settings,
     start_client,
 )
-from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, fetch
-from seatrial.harness.workloads.kafka.kip848_requests import Commit, Heartbeat, Owned
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, fetch, leader_of
+from seatrial.harness.workloads.kafka.fixed_requests import Owned, commit, heartbeat
 from seatrial.harness.workloads.kafka.librdkafka_settings import OPERATION_MS
 from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_COMMIT
 from seatrial.history import Json, OpType
@@ -56,7 +55,7 @@ class ConsumerMemberClient:
     """
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:
-        self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
+        self._settings = shared_settings(servers, name)
         self._name = name
         self._group = group
         self._topic = topic
@@ -82,7 +81,9 @@ class ConsumerMemberClient:
                 client = await self._started()
                 if request.f == "rejoin":
                     await self._leave(client)
-                await self._beat_if_due(client)
+                # Repeat until the member has joined and acknowledged its assignment.
+                while asyncio.get_running_loop().time() >= self._due_s:
+                    await self._beat(client)
         except (*CLIENT_ERRORS, Incomplete) as error:
             self._says_all, self._coordinator = True, None
             return Completion(type=OpType.FAIL, error=format_error(error))
@@ -109,24 +110,12 @@ class ConsumerMemberClient:
 
     # ---- heartbeats ------------------------------------------------------------------------------------------------
 
-    async def _beat_if_due(self, client: AIOKafkaClient) -> None:
-        """Send heartbeats until the member has joined and acknowledged its assignment. Raises KafkaError."""
-        while asyncio.get_running_loop().time() >= self._due_s:
-            await self._beat(client)
-
     async def _beat(self, client: AIOKafkaClient) -> None:
         topics = [self._topic] if self._says_all else None
-        answer = await self._ask(
-            client,
-            Heartbeat(
-                self._group,
-                self._name,
-                self._epoch,
-                rebalance_ms=REBALANCE_MS,
-                topics=topics,
-                owned=self._owned,
-            ),
+        request = heartbeat(
+            self._group, self._name, self._epoch, rebalance_ms=REBALANCE_MS, topics=topics, owned=self._owned
         )
+        answer = await self._ask(client, request)
         if answer.error_code in (UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH):
             self._lose_all()
             return
@@ -153,7 +142,7 @@ class ConsumerMemberClient:
 
     async def _leave(self, client: AIOKafkaClient) -> None:
         self._left = _Left(self._epoch, dict(self._held))
-        leaving = Heartbeat(self._group, self._name, LEAVING, rebalance_ms=0, topics=None, owned=None)
+        leaving = heartbeat(self._group, self._name, LEAVING, rebalance_ms=0, topics=None, owned=None)
         self._lose_all()
         await self._ask(client, leaving)
 
@@ -199,10 +188,7 @@ class ConsumerMemberClient:
         position = self._positions.get(partition)
         if position is None:
             position = await self._committed(client, partition)
-        leader = client.cluster.leader_for_partition(place)
-        if leader is None or leader < 0:
-            raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
-        position, records, _ = await fetch(client, leader, place, position)
+        position, records, _ = await fetch(client, leader_of(client, place), place, position)
         return position, records
 
     async def _committed(self, client: AIOKafkaClient, partition: int) -> int:
@@ -242,7 +228,7 @@ class ConsumerMemberClient:
         value: Json = {str(partition): offset for partition, offset in sorted(member.offsets.items())}
         if not member.offsets:
             return Completion(type=OpType.OK, value=value)
-        request = Commit(self._group, self._name, member.epoch, self._topic, member.offsets)
+        request = commit(self._group, self._name, member.epoch, self._topic, member.offsets)
         try:
             async with asyncio.timeout(OPERATION_MS / 1000):
                 answer = await self._ask(client, request)

@@ -9,10 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
@@ -24,29 +22,37 @@ from seatrial.harness.workloads.kafka.librdkafka_settings import (
     producer_settings,
     split_key,
 )
-from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND, appended
+from seatrial.harness.workloads.kafka.outcomes import appended, not_appended, number_or_text
 from seatrial.history import Json, OpType
 
-T = TypeVar("T")
 POLL_MESSAGES_MAX = 1000
 APPEND_S_MAX = OPERATION_MS / 1000 + 0.7  # The margin covers librdkafka's periodic scan for timed-out messages.
 
 
-class OwnThread:
-    """A thread that runs one blocking call at a time."""
+class ThreadedClient:
+    """The base of a client whose blocking methods `_perform` and `_drop` run in its own thread."""
 
     def __init__(self, name: str) -> None:
-        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
+        self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
 
-    async def run(self, job: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._executor, job)
+    async def perform(self, request: Request) -> Completion:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, self._perform, request)
+
+    async def reconnect(self) -> None:
+        await asyncio.get_running_loop().run_in_executor(self._thread, self._drop)
 
     async def close(self) -> None:
-        """Wait for the call in progress, then end the thread."""
-        await asyncio.get_running_loop().run_in_executor(None, self._executor.shutdown)
+        await self.reconnect()
+        await asyncio.to_thread(self._thread.shutdown)
+
+    def _perform(self, request: Request) -> Completion:
+        raise NotImplementedError
+
+    def _drop(self) -> None:
+        """Discard the library's client with its unsent records. The next one discovers the leaders again."""
 
 
-class AppendClient:
+class AppendClient(ThreadedClient):
     """A client that appends one record at a time, acknowledged by all replicas or, with `acks="1"`, by the leader.
 
     If idempotent, librdkafka retries and the broker removes duplicates. Otherwise there is a single attempt.
@@ -56,20 +62,9 @@ class AppendClient:
         self._settings = {**producer_settings(servers, name, idempotent=idempotent), "acks": acks}
         self._idempotent = idempotent
         self._producer: Producer | None = None
-        self._thread = OwnThread(name)
+        super().__init__(name)
 
-    async def perform(self, request: Request) -> Completion:
-        return await self._thread.run(lambda: self._append(request))
-
-    async def reconnect(self) -> None:
-        """Drop the producer and its unsent records. The next producer discovers the leaders again."""
-        await self._thread.run(self._drop)
-
-    async def close(self) -> None:
-        await self._thread.run(self._drop)
-        await self._thread.close()
-
-    def _append(self, request: Request) -> Completion:
+    def _perform(self, request: Request) -> Completion:
         topic, partition = split_key(request.key)
         if self._producer is None:
             self._producer = Producer(self._settings)
@@ -96,9 +91,7 @@ class AppendClient:
         failed, message = reports[0]
         if failed is None:
             return appended(message.offset(), request.value)
-        # If the library retried, an earlier attempt may have succeeded whatever the last error is.
-        definite = not self._idempotent and failed.code() in REFUSED_BEFORE_APPEND
-        return Completion(type=OpType.FAIL if definite else OpType.INFO, error=f"{failed.name()}: {failed.str()}")
+        return not_appended(failed.code(), f"{failed.name()}: {failed.str()}", is_retried=self._idempotent)
 
     def _drop(self) -> None:
         if self._producer is not None:
@@ -108,7 +101,7 @@ class AppendClient:
                 producer.poll(0)
 
 
-class PollClient:
+class PollClient(ThreadedClient):
     """A client that reads one assigned partition at a time, resuming each where it left off.
 
     `assign` switches to a partition and returns the starting offset. `poll` returns the next records as [offset, value]
@@ -119,19 +112,10 @@ class PollClient:
         self._settings = consumer_settings(servers, name, rack=rack)
         self._consumer: Consumer | None = None
         self._next: dict[str, int] = {}  # the next offset to read, by key
-        self._thread = OwnThread(name)
+        super().__init__(name)
 
-    async def perform(self, request: Request) -> Completion:
-        if request.f == "assign":
-            return await self._thread.run(lambda: self._assign(request.key))
-        return await self._thread.run(lambda: self._poll(request.key))
-
-    async def reconnect(self) -> None:
-        await self._thread.run(self._drop)
-
-    async def close(self) -> None:
-        await self._thread.run(self._drop)
-        await self._thread.close()
+    def _perform(self, request: Request) -> Completion:
+        return self._assign(request.key) if request.f == "assign" else self._poll(request.key)
 
     def _assign(self, key: str | None) -> Completion:
         topic, partition = split_key(key)
@@ -182,6 +166,4 @@ TRANSIENT = frozenset({KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, Kafk
 
 
 def record_of(message: Message) -> Json:
-    """Return [offset, value]. A non-numeric value stays text, so that the checker reports it."""
-    text = (message.value() or b"").decode("utf-8", "replace")
-    return [message.offset(), int(text) if text.rstrip(" ").isdigit() else text]
+    return [message.offset(), number_or_text(message.value())]

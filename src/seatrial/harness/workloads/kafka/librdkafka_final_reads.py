@@ -20,7 +20,7 @@ from collections.abc import Callable
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 from seatrial.harness.workloads.base import Completion, Request
-from seatrial.harness.workloads.kafka.librdkafka_clients import OwnThread, record_of
+from seatrial.harness.workloads.kafka.librdkafka_clients import ThreadedClient, record_of
 from seatrial.harness.workloads.kafka.librdkafka_settings import consumer_settings, split_key
 from seatrial.history import Json, OpType
 
@@ -33,7 +33,7 @@ class Unproven(Exception):
     """The read ended without proof that it is complete and that the chosen node served it."""
 
 
-class FinalReadClient:
+class FinalReadClient(ThreadedClient):
     """A client for final reads. Each read uses a new consumer, so no state carries over from another node.
 
     `racks` maps each node to its rack. A request without a node is served by the leader.
@@ -43,21 +43,15 @@ class FinalReadClient:
         self._servers = servers
         self._name = name
         self._racks = racks
-        self._thread = OwnThread(name)
+        super().__init__(name)
         self._is_closing = threading.Event()
-
-    async def perform(self, request: Request) -> Completion:
-        return await self._thread.run(lambda: self._read(request))
-
-    async def reconnect(self) -> None:
-        """Do nothing, because each read opens its own connections."""
 
     async def close(self) -> None:
         """Close the client and abort any read in progress, so that an interrupted run does not wait for it."""
         self._is_closing.set()
-        await self._thread.close()
+        await super().close()
 
-    def _read(self, request: Request) -> Completion:
+    def _perform(self, request: Request) -> Completion:
         rack = self._racks[request.node] if request.node is not None else None
         brokers: set[int] = set()
         topic, partition = split_key(request.key)

@@ -51,3 +51,15 @@ def appended(offset: int | None, value: Json) -> Completion:
     if offset is None or offset < 0:
         return Completion(type=OpType.INFO, error="delivered, but the broker returned no offset")
     return Completion(type=OpType.OK, value=[offset, value])
+
+
+def not_appended(code: int | None, error: str, *, is_retried: bool) -> Completion:
+    """Return the completion for a record that a library has sent, and for which it reports this error code."""
+    definite = not is_retried and code in REFUSED_BEFORE_APPEND
+    return Completion(type=OpType.FAIL if definite else OpType.INFO, error=error)
+
+
+def number_or_text(value: bytes | None) -> int | str:
+    """Return a record's value. A non-numeric value stays text, so that the checker reports it."""
+    text = (value or b"").decode("utf-8", "replace")
+    return int(text) if text.rstrip(" ").isdecimal() else text

@@ -15,7 +15,7 @@ from aiokafka.protocol.coordination import FindCoordinatorRequest
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.kafka.aiokafka_clients import CLIENT_ERRORS, format_error
-from seatrial.harness.workloads.kafka.transaction_requests import error_code
+from seatrial.harness.workloads.kafka.fixed_requests import error_code
 from seatrial.inputs.addresses import parse_address
 
 # The destination of a request: one of the four kinds below, and the group, transactional ID or partition.

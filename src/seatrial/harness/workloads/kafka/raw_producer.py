@@ -28,9 +28,9 @@ from aiokafka.record.default_records import DefaultRecordBatchBuilder
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
-from seatrial.harness.workloads.kafka import transaction_requests as protocol
+from seatrial.harness.workloads.kafka import fixed_requests as protocol
+from seatrial.harness.workloads.kafka.fixed_requests import NOBODY, Pair, error_code
 from seatrial.harness.workloads.kafka.raw_connections import GROUP, PARTITION, TRANSACTION, Place, RawConnections
-from seatrial.harness.workloads.kafka.transaction_requests import NOBODY, Pair, error_code
 from seatrial.history import Json, OpType
 
 TOPIC: Final = "raw-transactions"

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from aiokafka.protocol.fetch import FetchRequest
@@ -19,9 +20,10 @@ from seatrial.checkers.base import Checker
 from seatrial.checkers.kafka.atomic_commit import AtomicCommit
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
-from seatrial.harness.workloads.kafka import transaction_requests as protocol
-from seatrial.harness.workloads.kafka.aiokafka_final_reads import ANY_TIME, FETCH_BYTES, create_topic
+from seatrial.harness.workloads.kafka import fixed_requests as protocol
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import ANY_TIME, FETCH_BYTES, set_up_topic
 from seatrial.harness.workloads.kafka.compacted import CONFIGS as COMPACTED
+from seatrial.harness.workloads.kafka.fixed_requests import NOBODY, Pair
 from seatrial.harness.workloads.kafka.librdkafka_settings import speakers, split_key
 from seatrial.harness.workloads.kafka.raw_connections import ANY_NODE, PARTITION, TRANSACTION, RawConnections
 from seatrial.harness.workloads.kafka.raw_producer import (
@@ -36,7 +38,6 @@ from seatrial.harness.workloads.kafka.raw_producer import (
     batch_of,
     stable_offset,
 )
-from seatrial.harness.workloads.kafka.transaction_requests import NOBODY, Pair
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Json, OpType
 
@@ -54,22 +55,22 @@ def _name(producer: int) -> str:
     return f"{TOPIC}-{producer}"
 
 
-class RawGenerator:
+@dataclass
+class RawGenerator(Generator):
     """Generates transactions and offset reads for the producers, and fetches for the readers.
 
     The last client gets `pass-by` requests, each of which writes one record as a new idempotent producer.
     """
 
-    def __init__(self, rng: Rng, producers: int) -> None:
-        self._rng = rng
-        self._producers = producers
-        self._numbers = 0
-        self._has_offsets: set[int] = set()  # producers whose last transaction had offsets and was ended
+    rng: Rng
+    producers: int
+    _numbers: int = 0
+    _has_offsets: set[int] = field(default_factory=set)  # producers whose last transaction had offsets and was ended
 
     def next(self, client: int) -> Request:
-        rng = self._rng
-        if client >= self._producers:
-            f = "read" if client < self._producers + READERS else "pass-by"
+        rng = self.rng
+        if client >= self.producers:
+            f = "read" if client < self.producers + READERS else "pass-by"
             return Request(f=f, key=f"{TOPIC}/{rng.integer(0, PARTITIONS - 1)}")
         if client in self._has_offsets:
             self._has_offsets.remove(client)
@@ -85,10 +86,11 @@ class RawGenerator:
             self._has_offsets.add(int(str(request.key).rpartition("-")[2]))
 
 
+@dataclass(kw_only=True, eq=False)
 class RawTransactionsWorkload:
     """The `raw-transactions` workload.
 
-    Args:
+    Attributes:
         forgets: Whether the partitions' producer tables are so small that a producer without an open transaction is
             soon evicted.
         compacts: Whether the topic is compacted. Readers must see no difference, because transactional records have
@@ -96,35 +98,32 @@ class RawTransactionsWorkload:
     """
 
     name = TOPIC
+    producers: int
+    replication: int
+    rate: float
+    forgets: bool
+    compacts: bool
 
-    def __init__(self, *, producers: int, replication: int, rate: float, forgets: bool, compacts: bool) -> None:
-        self.clients = producers + READERS + 1
-        self.rate = rate
-        self._producers = producers
-        self._replication = replication
-        self._forgets = forgets
-        self._configs = {**ANY_TIME, **(COMPACTED if compacts else {})}
+    def __post_init__(self) -> None:
+        self.clients = self.producers + READERS + 1
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
-        speaking = speakers(endpoints, self.name)
-        replication = min(self._replication, len(speaking))
-        await create_topic(
-            speaking, TOPIC, partitions=PARTITIONS, replication=replication, timeout=timeout, configs=self._configs
-        )
+        configs = {**ANY_TIME, **(COMPACTED if self.compacts else {})}
+        await set_up_topic(endpoints, self.name, TOPIC, PARTITIONS, self.replication, timeout=timeout, configs=configs)
 
     def generator(self, rng: Rng) -> Generator:
-        return RawGenerator(rng, self._producers)
+        return RawGenerator(rng, self.producers)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         servers = [str(endpoint.kafka) for endpoint in speakers(endpoints, self.name)]
-        if number < self._producers:
-            return RawProducer(servers, _name(number), rng, is_forgotten=self._forgets)
+        if number < self.producers:
+            return RawProducer(servers, _name(number), rng, is_forgotten=self.forgets)
         answer_s = ANSWER_S if number < self.clients else FINAL_ANSWER_S
         return Bystander(RawConnections(servers, _name(number), rng.child("connections"), answer_s=answer_s), rng)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         """Return requests that fence each producer and read its committed offset, then read each partition."""
-        fences = [Request(f="fence", key=_name(number)) for number in range(self._producers)]
+        fences = [Request(f="fence", key=_name(number)) for number in range(self.producers)]
         return [*fences, *(Request(f="final-read", key=f"{TOPIC}/{partition}") for partition in range(PARTITIONS))]
 
     def checkers(self) -> Sequence[Checker]:

@@ -28,19 +28,19 @@ NEVER_MS: Final = 3_600_000  # the library's timeout; ANSWER_S applies first
 LAST_RECORDS: Final = 1  # max_bytes, so that at most one batch is returned
 
 
-class SessionClient:
+class SessionClient(AsyncAppendClient):
     """A client that appends records (`append`) and asks a given node for a partition's end offset (`tail`)."""
 
     def __init__(self, servers: str, name: str, endpoints: dict[int, Endpoint], *, idempotent: bool) -> None:
         self._name = name
         self._endpoints = endpoints
-        self._appends = AsyncAppendClient(servers, name, idempotent=idempotent)
+        super().__init__(servers, name, idempotent=idempotent)
         self._connections: dict[int, AIOKafkaConnection] = {}
         self._ends: dict[str, int] = {}  # the last end offset received, by key
 
     async def perform(self, request: Request) -> Completion:
         if request.f == "append":
-            return await self._appends.perform(request)
+            return await super().perform(request)
         assert request.node is not None and request.key is not None, "a tail request must have a node and a partition"
         try:
             async with asyncio.timeout(ANSWER_S):
@@ -76,14 +76,10 @@ class SessionClient:
         return made
 
     def _hang_up(self, node: int) -> None:
-        connection = self._connections.pop(node, None)
-        if connection is not None:
+        if (connection := self._connections.pop(node, None)) is not None:
             connection.close()
 
     async def reconnect(self) -> None:
         for node in list(self._connections):
             self._hang_up(node)
-        await self._appends.reconnect()
-
-    async def close(self) -> None:
-        await self.reconnect()
+        await super().reconnect()

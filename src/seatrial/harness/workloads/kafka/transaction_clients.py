@@ -10,7 +10,7 @@ Invariant: a transaction is `fail` only if its commit was never requested. The n
 from __future__ import annotations
 
 import asyncio
-import time
+from collections.abc import Mapping
 from typing import Any, Final
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
@@ -19,17 +19,15 @@ from aiokafka.errors import IllegalOperation
 
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
-    BACKOFF_MS,
     CLIENT_ERRORS,
     POLL_S_MAX,
     START_S,
-    AbandonableProducer,
-    close_with_timeout,
+    AsyncClient,
+    connected,
     format_error,
     ignore_exception,
     pairs_of,
     shared_settings,
-    start_client,
     started,
     stopped,
 )
@@ -45,33 +43,53 @@ FINISH_S: Final = 30.0
 UNCLEAR: Final = (*CLIENT_ERRORS, IllegalOperation)
 
 
-class Transformer:
-    """A processor of one partition of `source`. It writes two records to `sink` for each input."""
+def transactional(settings: Mapping[str, Any], transactional_id: str) -> dict[str, Any]:
+    return {**settings, "transactional_id": transactional_id, "transaction_timeout_ms": TIMEOUT_MS}
+
+
+class Transformer(AsyncClient):
+    """A client for `transform`: one transaction that writes two records to `sink` for each input from `source`.
+
+    The request's value holds the transaction's "name" and whether it "commits" or aborts. The completion adds "inputs",
+    the values that the transaction consumed.
+    """
 
     def __init__(self, servers: str, name: str, partition: int, *, group: str, source: str, sink: str, sinks: int):
-        self._servers = servers
-        self._name = name
+        self._settings = shared_settings(servers, name)
         self._group = group
         self._place = TopicPartition(source, partition)
         self._sink = sink
         self._sinks = sinks
-        self._producer: AbandonableProducer | None = None
-        self._consumer: AIOKafkaConsumer | None = None
+
+    async def perform(self, request: Request) -> Completion:
+        assert isinstance(request.value, dict)
+        commits = bool(request.value["commits"])
+        value: dict[str, Json] = {**request.value, "inputs": []}
+        ends = False
+        try:
+            await self.begin()
+            records = await self.inputs()
+            if not records:
+                return Completion(type=OpType.OK, value=value)
+            value["inputs"] = [int(record.value) for record in records]
+            async with asyncio.timeout(TRANSACTION_S):
+                producer = await self.write(records, str(request.value["name"]))
+                ends = True
+                await (producer.commit_transaction() if commits else producer.abort_transaction())
+        except UNCLEAR as error:
+            await self.reconnect()
+            kind = OpType.INFO if ends and commits else OpType.FAIL
+            return Completion(type=kind, value=value, error=format_error(error))
+        if not commits:
+            await self.reconnect()  # Reconnect, so that the inputs of the aborted transaction are read again.
+        return Completion(type=OpType.OK, value=value)
 
     async def begin(self) -> None:
         """Take over the transactional ID and resume at the committed offset."""
         if self._consumer is not None:
             return
-        settings = shared_settings(self._servers, self._name) | {"retry_backoff_ms": BACKOFF_MS}
-        self._producer = AbandonableProducer(
-            **settings,
-            transactional_id=f"{self._group}-{self._place.partition}",
-            transaction_timeout_ms=TIMEOUT_MS,
-            linger_ms=0,
-        )
-        async with asyncio.timeout(BEGIN_S):
-            await start_client(self._producer.start())
-        reading = settings | {
+        await self._started_producer(transactional(self._settings, f"{self._group}-{self._place.partition}"), BEGIN_S)
+        reading = self._settings | {
             "group_id": self._group,
             "enable_auto_commit": False,
             "auto_offset_reset": "earliest",
@@ -103,10 +121,10 @@ class Transformer:
             position: int = await self._consumer.position(self._place)
         return position
 
-    async def write(self, records: list[Any], name: str) -> None:
+    async def write(self, records: list[Any], name: str) -> Any:
         """Begin a transaction, produce the outputs for `records`, and add the consumed offset.
 
-        The transaction is left open. Each output is tagged with the transaction's `name`.
+        Return the producer, whose transaction is open. Each output is tagged with the transaction's `name`.
         """
         producer = self._producer
         assert producer is not None, "not begun"
@@ -115,74 +133,18 @@ class Transformer:
         for record in records:
             value = int(record.value)
             for partition in (value % self._sinks, (value + 1) % self._sinks):
-                text = f"{value}:{name}".encode()
-                # Pass a timestamp, because the compiled library would use the real time even in a simulation.
-                stamp = int(time.time() * 1000)
-                sent.append(await producer.send(self._sink, text, partition=partition, timestamp_ms=stamp))
+                sent.append(await producer.send_now(self._sink, partition, f"{value}:{name}".encode()))
                 ignore_exception(sent[-1])  # The future is never awaited if a later step fails first.
         await asyncio.gather(*sent)
         await producer.send_offsets_to_transaction({self._place: records[-1].offset + 1}, self._group)
-
-    async def end(self, *, commits: bool) -> None:
-        assert self._producer is not None, "not begun"
-        await (self._producer.commit_transaction() if commits else self._producer.abort_transaction())
-
-    async def leave(self) -> None:
-        """Drop the producer and the consumer, as if the process had crashed."""
-        producer, self._producer = self._producer, None
-        consumer, self._consumer = self._consumer, None
-        if producer is not None:
-            await close_with_timeout(producer.abandon())
-        if consumer is not None:
-            await stopped(consumer)
+        return producer
 
 
-class TransformClient:
-    """A client for the operation `transform`, which is one consume-transform-produce transaction.
-
-    The request's value holds the transaction's "name" and whether it "commits" or aborts. The completion adds "inputs",
-    the values that the transaction consumed.
-    """
-
-    def __init__(self, transformer: Transformer) -> None:
-        self._transformer = transformer
-
-    async def perform(self, request: Request) -> Completion:
-        assert isinstance(request.value, dict)
-        commits = bool(request.value["commits"])
-        value: dict[str, Json] = {**request.value, "inputs": []}
-        ends = False
-        try:
-            await self._transformer.begin()
-            records = await self._transformer.inputs()
-            if not records:
-                return Completion(type=OpType.OK, value=value)
-            value["inputs"] = [int(record.value) for record in records]
-            async with asyncio.timeout(TRANSACTION_S):
-                await self._transformer.write(records, str(request.value["name"]))
-                ends = True
-                await self._transformer.end(commits=commits)
-        except UNCLEAR as error:
-            await self.reconnect()
-            kind = OpType.INFO if ends and commits else OpType.FAIL
-            return Completion(type=kind, value=value, error=format_error(error))
-        if not commits:
-            await self.reconnect()  # Reconnect, so that the inputs of the aborted transaction are read again.
-        return Completion(type=OpType.OK, value=value)
-
-    async def reconnect(self) -> None:
-        """Drop the producer and the consumer. Their replacements use the same transactional ID."""
-        await self._transformer.leave()
-
-    async def close(self) -> None:
-        await self.reconnect()
-
-
-class FinishClient:
+class FinishClient(AsyncClient):
     """A client for `finish`, which processes the remaining input and returns {partition: [[offset, value], …]}."""
 
     def __init__(self, servers: str, name: str, transformers: list[Transformer], *, sink: str, sinks: int) -> None:
-        self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
+        self._settings = shared_settings(servers, name)
         self._name = name
         self._transformers = transformers
         self._sinks = [TopicPartition(sink, partition) for partition in range(sinks)]
@@ -190,18 +152,14 @@ class FinishClient:
 
     async def perform(self, request: Request) -> Completion:
         topic, _ = split_key(f"{request.key}")
-        client = AIOKafkaClient(**self._settings)
         try:
-            async with asyncio.timeout(FINISH_S):
-                await start_client(client.bootstrap())
+            async with connected(self._settings, FINISH_S) as client:
                 for partition, transformer in enumerate(self._transformers):
                     _, end = await leader_and_end(client, TopicPartition(topic, partition))
                     await self._process(transformer, end)
                 output = await self._read(client)
         except (*UNCLEAR, Incomplete) as error:
             return Completion(type=OpType.FAIL, error=format_error(error))
-        finally:
-            await close_with_timeout(client.close())
         return Completion(type=OpType.OK, value=output)
 
     async def _process(self, transformer: Transformer, end: int) -> None:
@@ -210,14 +168,13 @@ class FinishClient:
             records = await transformer.inputs()
             if records:
                 self._count += 1
-                await transformer.write(records, f"{self._name}-{self._count}")
-                await transformer.end(commits=True)
+                producer = await transformer.write(records, f"{self._name}-{self._count}")
+                await producer.commit_transaction()
 
     async def _read(self, client: AIOKafkaClient) -> dict[str, Json]:
         ends = {place: (await leader_and_end(client, place))[1] for place in self._sinks}
         consumer = await started(
-            AIOKafkaConsumer(**self._settings, isolation_level="read_committed", auto_offset_reset="none"),
-            START_S,
+            AIOKafkaConsumer(**self._settings, isolation_level="read_committed", auto_offset_reset="none"), START_S
         )
         found: dict[str, list[Json]] = {str(place.partition): [] for place in self._sinks}
         try:
@@ -235,7 +192,4 @@ class FinishClient:
 
     async def reconnect(self) -> None:
         for transformer in self._transformers:
-            await transformer.leave()
-
-    async def close(self) -> None:
-        await self.reconnect()
+            await transformer.reconnect()
