@@ -142,6 +142,35 @@ def test_mutated_http_answers(api):
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("name", ["watch", "kv-txn"])
+def test_mutated_answers_to_watches_and_transactions(name):
+    header = {"cluster_id": "14841639068965178418", "member_id": "10276657743932975437", "revision": "7"}
+    kv = {"key": "d2F0Y2guMDE=", "create_revision": "2", "mod_revision": "7", "version": "1", "value": "MQ=="}
+    answers = {
+        "watch": {"result": {"header": header, "events": [{"kv": kv}, {"type": "DELETE", "kv": kv}]}},
+        "txn": {"header": header, "succeeded": True, "responses": [{"response_put": {"header": header}}]},
+        "range": {"header": header, "kvs": [kv], "count": "1"},
+        "compaction": {"header": header},
+        "version": {"etcdserver": "3.5.1"},
+    }
+
+    async def run():
+        liar, mutations = Liar(SEED), Mutations(one_in=2)
+        liar.is_honest = True
+
+        def exchange(method, path, *request):
+            answer = answers.get(path.rpartition("/")[2])
+            if answer and path != "/version" and mutations.due():
+                answer = mutated_json(answer, mutations.rng)
+            return 404 if path.startswith("/api") else 200, {}, json.dumps(answer).encode()
+
+        async with lying_http(liar, exchange) as url:
+            return await survive(create(name, Settings(), rate=300), [Endpoint(id=1, http=url)], mutations)
+
+    assert cancellation.run(run())
+
+
+@pytest.mark.full
 def test_a_crash_of_librdkafka_costs_only_the_open_operations():
     async def run():
         async with broker(lambda _, body: body) as endpoints:
