@@ -178,7 +178,9 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     def tested(self) -> str:
         """The system's name, with the version that ran if it is known."""
         name = self.system.partition(" ")[0]
-        return f"{name} {self.versions[name]}" if name in self.versions else self.system
+        # A system from a file is recorded under its own name, before the versions of Seatrial and the host.
+        known = name if name in self.versions else next(iter(self.versions), "seatrial")
+        return self.system if known in ("seatrial", "python") else f"{name} {self.versions[known]}"
 
     @property
     def anomalies(self) -> tuple[tuple[CheckerSummary, AnomalySummary], ...]:
