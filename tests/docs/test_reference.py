@@ -188,7 +188,7 @@ def first_line(text: str) -> str:
 
 def pytest_plugin_page() -> Iterator[str]:
     parser = pytest.Parser(_ispytest=True)
-    pytest_plugin.pytest_addoption(parser)
+    pytest_plugin.add_options(parser)
     options = parser.getgroup("seatrial").options
     marks = [line.partition("): ") for line in pytest_plugin.MARKS]
     fixtures = ("cluster", "history", "check", "free_port")

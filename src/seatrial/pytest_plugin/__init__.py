@@ -12,9 +12,12 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from seatrial.pytest_plugin.options import OPTIONS, add_options, collisions
 
 if TYPE_CHECKING:
     from seatrial.scenario import ScenarioCluster
@@ -30,70 +33,34 @@ MARKS = (
 )
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    group = parser.getgroup("seatrial", "clusters under test (seatrial)")
-    add = group.addoption
-    add(
-        "--cluster-env",
-        choices=("sim", "local", "netns", "exact"),
-        help=(
-            "run clusters simulated (sim), as real processes (local), in network namespaces (netns) or with exact "
-            "replay (exact) (default: the first environment that each test supports)"
-        ),
-    )
-    add(
-        "--cluster-system",
-        metavar="NAME",
-        help="the system to test: a name, FILE.toml or FILE.py:NAME (default: the system that each test specifies)",
-    )
-    add(
-        "--cluster-seed",
-        type=int,
-        metavar="N",
-        help="use this seed for every test (default: a separate seed for each test)",
-    )
-    add("--cluster-repeat", type=int, default=1, metavar="N", help="run each test up to N times, until a seed fails")
-    add(
-        "--flake-hunt",
-        type=int,
-        nargs="?",
-        const=20,
-        metavar="N",
-        help="run each test with N seeds (default: 20) and print the pass rates",
-    )
-    add(
-        "--cluster-mutant",
-        metavar="NAME",
-        help="apply this mutant, a deliberate bug, to every simulated node (see `seatrial docs mutants`)",
-    )
-    add("--cluster-keep", action="store_true", help="also keep the run directories of tests that passed")
-    add(
-        "--cluster-timeout",
-        type=float,
-        metavar="S",
-        help="time limit for each test in seconds (default: the test's own timeout, or 60)",
-    )
-    add(
-        "--cluster-real-timeout",
-        type=float,
-        default=120.0,
-        metavar="S",
-        help="real-time limit for each simulated test in seconds (default: 120)",
-    )
-    add(
-        "--cluster-directory",
-        metavar="DIR",
-        help="parent directory of the run directories (default: .seatrial in pytest's root directory)",
-    )
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     parser.addini("cluster_pass_env", "environment variables to pass to simulated tests", "args", default=[])
+    if (
+        pluginmanager._conftest_plugins or pluginmanager._configured
+    ):  # `pytest_plugins` named us, too late for the next hook
+        add_options(parser)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_load_initial_conftests(
+    early_config: pytest.Config, parser: pytest.Parser, args: list[str]
+) -> Iterator[None]:
+    """Add our options after the conftests have added theirs."""
+    paths = early_config.known_args_namespace.file_or_dir
+    for name, value in pairwise(args):  # Until then, pytest mistakes their values for paths with conftests.
+        if name in OPTIONS and name != "--cluster-keep" and value in paths:
+            paths.remove(value)
+    yield
+    add_options(parser)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     for mark in MARKS:
         config.addinivalue_line("markers", mark)
-    if any(
-        config.getoption(name) is not None for name in ("cluster_env", "cluster_system", "cluster_mutant", "flake_hunt")
-    ):
+    chosen = (
+        config.getoption(name, None) for name in ("cluster_env", "cluster_system", "cluster_mutant", "flake_hunt")
+    )
+    if any(value is not None for value in chosen) and not collisions(config._parser):
         from seatrial.pytest_plugin.settings import settings_of
 
         settings_of(config)  # reject invalid options immediately

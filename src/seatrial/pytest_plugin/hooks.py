@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from seatrial.pytest_plugin.options import collisions, release_names
+
 if TYPE_CHECKING:
     from seatrial.pytest_plugin.runner import ClusterTestRunner  # noqa: F401 (used in the type of a stash key)
 
@@ -20,7 +22,8 @@ FIXTURES = ("cluster", "history", "check", "free_port")
 
 @pytest.hookimpl(trylast=True)
 def pytest_sessionstart(session: pytest.Session) -> None:
-    """Give way to other plugins' fixtures of the same name. Otherwise the order of loading would decide."""
+    """Give way to others' options and fixtures of the same name. Otherwise the order of loading would decide."""
+    release_names(session.config)
     manager: Any = session._fixturemanager
     find = manager.getfixturedefs
     root = session if pytest.version_tuple >= (8, 1) else ""
@@ -184,7 +187,7 @@ def pytest_runtest_makereport(
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
-    if config.option.flake_hunt is None:
+    if collisions(config._parser) or config.option.flake_hunt is None:
         return
     from seatrial.pytest_plugin.flakes import hunted_in, table
 

@@ -24,8 +24,8 @@ from typing import Any
 import pytest
 
 from seatrial.exit_status import without_linux
+from seatrial.pytest_plugin.options import ENVIRONMENTS, collisions
 
-ENVIRONMENTS = ("sim", "local", "netns", "exact")
 USUAL = ENVIRONMENTS[:2]  # The environments of a test without the `environments` mark.
 TEST_TIMEOUT_S = 60.0
 SEED_MAX = (1 << 32) - 1
@@ -96,6 +96,8 @@ class ClusterRequest:
 
 def settings_of(config: pytest.Config) -> Settings:
     """Parse the command-line options. Raises pytest.UsageError."""
+    if taken := collisions(config._parser):
+        raise pytest.UsageError(f"a conftest or another plugin also defines {taken[0]}; rename it to use `cluster`")
     option = config.option
     environment = option.cluster_env
     if environment == "netns" and (reason := _without_namespaces()):

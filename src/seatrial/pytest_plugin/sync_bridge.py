@@ -23,6 +23,7 @@ from seatrial.inputs.cancellation import Runner
 from seatrial.scenario.errors import CheckFailed
 
 OURS = "seatrial.scenario."
+WAKE_UP_S = 0.5
 
 
 class TestLoop:
@@ -36,6 +37,14 @@ class TestLoop:
         # Each event makes the helper thread run the loop once more. None stops the thread.
         self._turns: SimpleQueue[Event | None] = SimpleQueue()
         self._turn: Event | None = None
+        self._wake_up()
+
+    def _wake_up(self) -> None:
+        """Keep the loop from sleeping long, because Python handles a signal only when the main thread runs.
+
+        A Ctrl-C that arrives just before the loop sleeps, or at another thread, does not end the sleep.
+        """
+        self._runner.loop.call_later(WAKE_UP_S, self._wake_up)
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Run a coroutine in the calling thread."""
