@@ -44,7 +44,7 @@ from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
 from seatrial.inputs.fault_names import fault_name
-from seatrial.pytest_plugin import settings as plugin_settings
+from seatrial.pytest_plugin import options as plugin_options
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
@@ -297,7 +297,7 @@ def faults_page() -> Iterator[str]:
 
 
 def support() -> Iterator[str]:
-    scripted = {"`run`": ENVIRONMENTS, "pytest": plugin_settings.ENVIRONMENTS, "`up`": spec.ENVIRONMENTS}
+    scripted = {"`run`": ENVIRONMENTS, "pytest": plugin_options.ENVIRONMENTS, "`up`": spec.ENVIRONMENTS}
 
     def commands(environment: str, need: str) -> str:
         # Namespaces support every fault, so a reason that also applies there concerns the system or the host.

@@ -61,9 +61,9 @@ def pytest_configure(config: pytest.Config) -> None:
         config.getoption(name, None) for name in ("cluster_env", "cluster_system", "cluster_mutant", "flake_hunt")
     )
     if any(value is not None for value in chosen) and not collisions(config._parser):
-        from seatrial.pytest_plugin.settings import settings_of
+        from seatrial.pytest_plugin.settings import check_options
 
-        settings_of(config)  # reject invalid options immediately
+        check_options(config)  # reject invalid options immediately
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ import json
 import platform
 import shutil
 from collections.abc import Iterable
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,6 +27,7 @@ from seatrial.scenario.errors import CheckFailed
 
 if TYPE_CHECKING:
     from seatrial.pytest_plugin.executors import Executor
+    from seatrial.pytest_plugin.items import Running
     from seatrial.pytest_plugin.settings import ClusterRequest
     from seatrial.scenario import ScenarioCluster
 
@@ -34,26 +36,18 @@ LOG_LINES_KEPT = 10_000
 
 
 def leave_behind(
-    directory: Path,
-    *,
-    executor: Executor | None,
-    wanted: ClusterRequest,
-    seed: int,
-    nodeid: str,
-    failure: str,
-    error: BaseException | None,
-    verbose: bool = False,
+    running: Running, item: pytest.Item, failure: str, error: BaseException | None
 ) -> tuple[str, Path | None]:
     """Write a test's run directory and HTML report. Return the console summary and the report's path.
 
     The path is None if no report could be written. `failure` is pytest's failure text, or "" if the test passed.
-    `error` is the exception that the test raised, if any. Unless `verbose` is set, the nodes' logs are shortened to
-    fit the screen.
+    `error` is the exception that the test raised, if any. Without `-v`, logs are shortened to fit the screen.
     """
-    replay = wanted.replay(nodeid, seed)
+    wanted, executor, directory = running.wanted, running.executor, running.directory
+    replay = wanted.replay(item.nodeid)
     version = executor.cluster.driver.program_version if executor else None
     system = " ".join(filter(None, (wanted.system, version)))
-    lines = [f"seed {seed}, {wanted.environment}, system {system}", f"replay with: {replay}"]
+    lines = [f"seed {wanted.seed}, {wanted.environment}, system {system}", f"replay with: {replay}"]
     judged = _verdict_of_test(failure, error, directory)
     if judged.validity is Validity.UNKNOWN:
         lines.append(f"verdict: UNKNOWN: {judged.reason}")
@@ -66,20 +60,23 @@ def leave_behind(
     injected, bit = fault_counts(cluster.records.faults)
     if counts := ", ".join(f"{kind} {bit[kind]}/{count}" for kind, count in injected.items() if bit[kind]):
         lines.append(f"faults that took effect: {counts}")
-    if (trouble := executor.sample_statuses()) is not None:
-        lines.append(trouble)
+    try:
+        executor.sample_statuses()
+    except Exception as error:
+        lines.append(f"could not get the nodes' final status: {type(error).__name__}: {error}")
     try:
         run = RunDirectory(directory)
-        _write(run, executor, _verdict(cluster, wanted, judged, seed=seed, replay=replay))
+        _write(run, executor, _verdict(cluster, wanted, judged, replay))
         from seatrial.harness.report.html import render  # imported late because few tests fail
 
         page = render(run)
         lines += [f"run directory: {run.root}", f"report: {page}"]
         if executor.directory not in (None, run.root):
             lines.append(f"node files, shared by several tests: {executor.directory}")
-    except Exception as error:  # the test's failure is still reported
+    except Exception as error:
         lines.append(f"the run directory {directory} could not be written: {type(error).__name__}: {error}")
-    return "\n".join([*lines, *_nodes(cluster, None if verbose else ROWS - rows_of(lines))]), page
+    rows = None if item.config.option.verbose > 0 else ROWS - rows_of(lines)
+    return "\n".join([*lines, *_nodes(cluster, rows)]), page
 
 
 def _nodes(cluster: ScenarioCluster, rows: int | None) -> list[str]:
@@ -113,17 +110,12 @@ def _write(run: RunDirectory, executor: Executor, verdict: dict[str, Json]) -> N
 
 
 def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
-    writer = RecordWriter(path)
-    try:
+    with closing(RecordWriter(path)) as writer:
         for record in records:
             writer.write(record)
-    finally:
-        writer.close()
 
 
-def _verdict(
-    cluster: ScenarioCluster, wanted: ClusterRequest, judged: Verdict, *, seed: int, replay: str
-) -> dict[str, Json]:
+def _verdict(cluster: ScenarioCluster, wanted: ClusterRequest, judged: Verdict, replay: str) -> dict[str, Json]:
     """Build the contents of verdict.json (see `report.summary`).
 
     `judged` is the result of the test's own assertions, and is listed with the checkers' verdicts. `replay` is the
@@ -132,7 +124,7 @@ def _verdict(
     records, version = cluster.records, cluster.driver.program_version
     evidence = Evidence(history=records.history, faults=records.faults, statuses=records.statuses, nodes=cluster.nodes)
     return results([judged, *records.verdicts], evidence) | {
-        "seed": seed,
+        "seed": wanted.seed,
         "replay": replay,
         "system": wanted.system + (f" {wanted.version}" if wanted.version else ""),
         "nodes": wanted.nodes,

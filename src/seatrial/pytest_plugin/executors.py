@@ -1,6 +1,6 @@
 """Executors, which run a test's cluster and coroutines either in the simulator or with real processes.
 
-    executor = open_executor(wanted, seed=7, directory=run_directory)
+    executor = open_executor(wanted, run_directory)
     executor.run(lambda: test(cluster=executor.cluster), timeout_s=60)
     executor.close()
 
@@ -18,9 +18,9 @@ import asyncio
 import inspect
 import traceback
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager
+from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from seatrial import scenario
 from seatrial.harness.cluster.errors import DeadlineExceeded
@@ -44,7 +44,7 @@ class TestDeadlineExceeded(AssertionError):
     __test__ = False
 
 
-class Executor(Protocol):
+class Executor:
     """Runs one test's cluster and coroutines, either in the simulator or with real processes.
 
     `given` is the object that the test receives as its `cluster` fixture. `directory` holds the nodes' files.
@@ -52,41 +52,43 @@ class Executor(Protocol):
 
     cluster: ScenarioCluster
     given: Any
-    directory: Path | None
+    directory: Path | None = None
 
     def run(self, start: Start, *, timeout_s: float) -> Any:
         """Run a coroutine to completion and return its result. Raises its exception, or TestDeadlineExceeded."""
+        raise NotImplementedError
+
+    def sample_statuses(self) -> None:
+        """Query and record every node's status."""
+        raise NotImplementedError
 
     def beside(self) -> None:
-        """Keep the event loop running in the background. Call this before a synchronous test or fixture runs."""
-
-    def sample_statuses(self) -> str | None:
-        """Query and record every node's status. Return None on success, or an error message."""
+        """Keep real processes' event loop running in the background. Call this before synchronous test code runs."""
 
     def digest(self) -> str | None:
         """Return the trace digest of a simulation, or None for real processes."""
 
     def close(self) -> None:
-        """Stop the cluster and release all resources."""
+        """Stop real processes and release all resources. A simulation's process exits with the test."""
 
 
-def open_executor(wanted: ClusterRequest, *, seed: int, directory: Path) -> Executor:
+def open_executor(wanted: ClusterRequest, directory: Path) -> Executor:
     """Create the cluster that a test requests, and return the executor that runs the test on it.
 
     Real processes are started immediately. A simulated cluster starts when the executor runs its first coroutine.
     Raises ValueError or ClusterError.
     """
-    return SimulatedExecutor(wanted, seed) if wanted.environment == "sim" else LocalExecutor(wanted, seed, directory)
+    return SimulatedExecutor(wanted) if wanted.environment == "sim" else LocalExecutor(wanted, directory)
 
 
-class SimulatedExecutor:
+class SimulatedExecutor(Executor):
     """An executor for a simulated world, in a process that was forked for it."""
 
-    def __init__(self, wanted: ClusterRequest, seed: int) -> None:
-        self._simulation = scenario.Simulation(seed=seed, nodes=wanted.nodes, options=wanted.options, boot=wanted.boot)
-        self.cluster = self._simulation.cluster
-        self.given: Any = self.cluster
-        self.directory: Path | None = None
+    def __init__(self, wanted: ClusterRequest) -> None:
+        self._simulation = scenario.Simulation(
+            seed=wanted.seed, nodes=wanted.nodes, options=wanted.options, boot=wanted.boot
+        )
+        self.cluster = self.given = self._simulation.cluster
         self._overdue = False
 
     def run(self, start: Start, *, timeout_s: float) -> Any:
@@ -104,42 +106,34 @@ class SimulatedExecutor:
             self._overdue = True
             raise TestDeadlineExceeded(_overdue(begun[0], timeout_s)) from error
 
-    def beside(self) -> None:
-        """Do nothing, because a simulated cluster cannot run in the background of synchronous code."""
+    def sample_statuses(self) -> None:
+        if self._overdue:  # any other failed run has already sampled the nodes, or reported why not
+            self._simulation.run(lambda cluster: cluster.sample_statuses(), virtual_s=LOOK_TIMEOUT_S)
 
-    def sample_statuses(self) -> str | None:
-        if not self._overdue:  # a failed simulated run has already sampled the nodes, or reported why not
-            return None
-        return _why_not(
-            lambda: self._simulation.run(lambda cluster: cluster.sample_statuses(), virtual_s=LOOK_TIMEOUT_S)
-        )
-
-    def digest(self) -> str | None:
+    def digest(self) -> str:
         return self._simulation.hosts.network.trace.digest()
 
-    def close(self) -> None:
-        """Do nothing, because the process exits with the test."""
 
-
-class LocalExecutor:
+class LocalExecutor(Executor):
     """An executor for real processes, with one event loop for all code that uses them."""
 
-    def __init__(self, wanted: ClusterRequest, seed: int, directory: Path) -> None:
+    def __init__(self, wanted: ClusterRequest, directory: Path) -> None:
         self._loop = TestLoop()
-        self.directory: Path | None = directory
-        self._life: AbstractAsyncContextManager[ScenarioCluster] = scenario.local(
+        self._stack = AsyncExitStack()
+        self.directory = directory
+        life = scenario.local(
             nodes=wanted.nodes,
             system=wanted.system,
             version=wanted.version,
             environment=wanted.environment,
             options=wanted.options,
-            seed=seed,
+            seed=wanted.seed,
             boot=wanted.boot,
             needs=wanted.needs,
             directory=directory,
         )
         try:
-            self.cluster = self._loop.run(_entered(self._life))
+            self.cluster = self._loop.run(self._stack.enter_async_context(life))
         except BaseException:
             self._loop.close()
             raise
@@ -148,7 +142,7 @@ class LocalExecutor:
             __tracebackhide__ = True
             return self._loop.call(_until(coroutine, wanted.timeout_s))
 
-        self.given: Any = WithoutAwait(self.cluster, call)
+        self.given = WithoutAwait(self.cluster, call)
 
     def run(self, start: Start, *, timeout_s: float) -> Any:
         return self._loop.run(_until(start(), timeout_s))
@@ -156,39 +150,16 @@ class LocalExecutor:
     def beside(self) -> None:
         self._loop.go_on()
 
-    def sample_statuses(self) -> str | None:
-        return _why_not(lambda: self._loop.run(self.cluster.sample_statuses()))
-
-    def digest(self) -> str | None:
-        return None
+    def sample_statuses(self) -> None:
+        self._loop.run(self.cluster.sample_statuses())
 
     def close(self) -> None:
         try:
             if is_measured():  # a killed process saves no coverage data
                 self._loop.run(self.cluster.terminate_all())
-            self._loop.run(_left(self._life))
+            self._loop.run(self._stack.aclose())
         finally:
             self._loop.close()
-
-
-def _why_not(action: Callable[[], object]) -> str | None:
-    """Call `action`, which queries the nodes' final status. Return an error message if it raises, or else None.
-
-    The exception is not propagated, so that it does not hide the test's own failure.
-    """
-    try:
-        action()
-    except Exception as error:
-        return f"could not get the nodes' final status: {type(error).__name__}: {error}"
-    return None
-
-
-async def _entered(life: AbstractAsyncContextManager[ScenarioCluster]) -> ScenarioCluster:
-    return await life.__aenter__()
-
-
-async def _left(life: AbstractAsyncContextManager[ScenarioCluster]) -> None:
-    await life.__aexit__(None, None, None)
 
 
 async def _until(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> Any:
@@ -197,12 +168,9 @@ async def _until(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> Any:
     try:
         done, _ = await asyncio.wait({task}, timeout=timeout_s)
         if not done:
-            overdue = _overdue(coroutine, timeout_s)
-            task.cancel()
-            await asyncio.wait({task}, timeout=CLOSE_TIMEOUT_S)
-            raise TestDeadlineExceeded(overdue)
+            raise TestDeadlineExceeded(_overdue(coroutine, timeout_s))
     finally:
-        if not task.done():  # interrupted, so let the task clean up
+        if not task.done():  # overdue or interrupted, so let the task clean up
             task.cancel()
             await asyncio.wait({task}, timeout=CLOSE_TIMEOUT_S)
     return task.result()

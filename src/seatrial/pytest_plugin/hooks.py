@@ -62,14 +62,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     ours = [item for item in items if isinstance(item, pytest.Function) and _uses_our_cluster(item)]
     if not ours or config.pluginmanager.has_plugin("seatrial-collector"):
         return
-    from seatrial.pytest_plugin.settings import settings_of, wanted_by
+    from seatrial.pytest_plugin.settings import check_options, wanted_by
 
-    settings = settings_of(config)
+    check_options(config)
     from seatrial.pytest_plugin.runner import WANTED, ClusterTestRunner
 
     shared = []
     for item in ours:
-        wanted = wanted_by(item, settings)
+        wanted = wanted_by(item)
         if wanted.skip is not None:
             item.add_marker(pytest.mark.skip(reason=wanted.skip))
         else:
@@ -80,7 +80,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
         share(shared, _is_our_fixture)
     if _RUNNER not in config.stash:
-        config.stash[_RUNNER] = ClusterTestRunner(config, settings, paths=list(_START_PATHS))
+        config.stash[_RUNNER] = ClusterTestRunner(config, paths=list(_START_PATHS))
 
 
 def _uses_our_cluster(item: pytest.Function) -> bool:
@@ -139,30 +139,13 @@ def _something_runs() -> bool:
 def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, object, object]:
     if "cluster" not in request.fixturenames or not _something_runs():
         return (yield)
-    from seatrial.pytest_plugin.items import make_fixture_synchronous
+    from seatrial.pytest_plugin.items import made_synchronous
 
-    undo = make_fixture_synchronous(fixturedef, request)
-    try:
+    with made_synchronous(fixturedef, request):
         return (yield)
-    finally:
-        undo()
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_setup(item: pytest.Item) -> Generator[None, object, object]:
-    return (yield from _with_nothing_forgotten(item))
-
-
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
-    return (yield from _with_nothing_forgotten(item))
-
-
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, object, object]:
-    return (yield from _with_nothing_forgotten(item))
-
-
 def _with_nothing_forgotten(item: pytest.Item) -> Generator[None, object, object]:
     """Fail the setup, call or teardown of a cluster test if it created a coroutine and never awaited it."""
     if not _something_runs():
@@ -171,6 +154,9 @@ def _with_nothing_forgotten(item: pytest.Item) -> Generator[None, object, object
 
     with all_awaited(item):
         return (yield)
+
+
+pytest_runtest_setup = pytest_runtest_call = pytest_runtest_teardown = _with_nothing_forgotten
 
 
 @pytest.hookimpl(wrapper=True)

@@ -13,7 +13,7 @@ import inspect
 import shutil
 import unittest
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -41,7 +41,6 @@ class Running:
     """The state of a running test. `executor` is set when the `cluster` fixture is set up."""
 
     wanted: ClusterRequest
-    seed: int
     directory: Path
     keep: bool
     executor: Executor | None = None
@@ -52,13 +51,13 @@ RUNNING: Final = pytest.StashKey[Running]()
 
 
 def run_protocol(
-    item: pytest.Item, nextitem: pytest.Item | None, *, wanted: ClusterRequest, seed: int, directory: Path, keep: bool
+    item: pytest.Item, nextitem: pytest.Item | None, *, wanted: ClusterRequest, directory: Path, keep: bool
 ) -> list[pytest.TestReport]:
-    """Run a test's setup, call and teardown once with `seed`, and return their pytest reports without logging them.
+    """Run a test's setup, call and teardown once, and return their pytest reports without logging them.
 
     The run's files are written to `directory`. They are deleted afterwards, unless the test failed or `keep` is set.
     """
-    running = item.stash[RUNNING] = Running(wanted=wanted, seed=seed, directory=directory, keep=keep)
+    running = item.stash[RUNNING] = Running(wanted=wanted, directory=directory, keep=keep)
     shared = item.stash.get(SHARED, None)
     if shared is not None:
         item.setup = functools.partial(_set_up, item, running, shared)  # type: ignore[method-assign]
@@ -84,15 +83,12 @@ def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
     shared.set_up(item)
     if shared.executor is not None:
         running.executor = shared.executor
-        shared.executor.cluster.draw_from(running.seed)
+        shared.executor.cluster.draw_from(running.wanted.seed)
     type(item).setup(item)
 
 
 def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[None]:
-    """Return a context manager that gives each example of a Hypothesis test new fixtures.
-
-    For any other test, the context manager does nothing.
-    """
+    """Return a context manager that gives each example of a Hypothesis test new fixtures, or else does nothing."""
     if not isinstance(item, pytest.Function) or not is_given(item):
         return nullcontext()
 
@@ -100,7 +96,7 @@ def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[Non
         is_asynchronous = inspect.iscoroutinefunction(function)
         return _on_stage(function, running, running.wanted.timeout_s) if is_asynchronous else function
 
-    return examples_anew(item, seed=running.seed, on_executor=on_executor)
+    return examples_anew(item, seed=running.wanted.seed, on_executor=on_executor)
 
 
 def _run_test(item: pytest.Function, running: Running) -> None:
@@ -191,44 +187,37 @@ def provide_executor(item: pytest.Item) -> Iterator[Executor]:
         directory = directory.with_name(f"{directory.name}-shared")
         shutil.rmtree(directory, ignore_errors=True)
     try:
-        executor = running.executor = open_executor(running.wanted, seed=running.seed, directory=directory)
+        executor = running.executor = open_executor(running.wanted, directory)
     except Unavailable as error:
         pytest.skip(str(error))
-    if shared is None:
-        try:
-            yield executor
-        finally:
-            executor.close()
-        return
-    shared.executor, shared.has_failed = executor, False
+    if shared is not None:
+        shared.executor, shared.has_failed = executor, False
     try:
         yield executor
     finally:
-        shared.executor = None
+        if shared is not None:
+            shared.executor = None
         executor.close()
-        if not shared.has_failed and not running.keep:
+        if shared is not None and not shared.has_failed and not running.keep:
             shutil.rmtree(directory, ignore_errors=True)
 
 
-def make_fixture_synchronous(fixturedef: Any, request: Any) -> Callable[[], None]:
-    """Wrap an async fixture of a cluster test in a synchronous function that runs it on the cluster's event loop.
-
-    Return a function that restores the original fixture.
-    """
-    original = fixturedef.func
-    item = request._pyfuncitem
-    if RUNNING not in item.stash or SCOPES.index(fixturedef.scope) > SCOPES.index(item.stash[RUNNING].wanted.scope):
-        return lambda: None
+@contextmanager
+def made_synchronous(fixturedef: Any, request: Any) -> Iterator[None]:
+    """During the block, wrap an async fixture of a cluster test in a function that runs it on the cluster's loop."""
+    original, running = fixturedef.func, request._pyfuncitem.stash.get(RUNNING, None)
+    if running is None or SCOPES.index(fixturedef.scope) > SCOPES.index(running.wanted.scope):
+        yield
+        return
     function = _as_written(original)
     if inspect.iscoroutinefunction(function):
         fixturedef.func = _coroutine_fixture(function, request)
     elif inspect.isasyncgenfunction(function):
         fixturedef.func = _generator_fixture(function, request)
-
-    def undo() -> None:
+    try:
+        yield
+    finally:
         fixturedef.func = original
-
-    return undo
 
 
 def _as_written(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -297,16 +286,7 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
         item.stash[SHARED].has_failed = True
     if report.failed and error is not None:
         setattr(report, RAISED, f"{type(error).__name__}: {error}")
-    section, page = leave_behind(
-        running.directory,
-        executor=running.executor,
-        wanted=running.wanted,
-        seed=running.seed,
-        nodeid=item.nodeid,
-        failure=report.longreprtext,
-        error=error,
-        verbose=item.config.option.verbose > 0,
-    )
+    section, page = leave_behind(running, item, report.longreprtext, error)
     report.sections.append(("seatrial", section))
     if page is not None:
         _add_property(report, item, "report", str(page))

@@ -5,10 +5,9 @@ Importing the library is allowed, and so are clients that a module creates at im
 
 from __future__ import annotations
 
-import importlib.machinery
-import importlib.util
 import sys
 from collections.abc import Sequence
+from importlib.machinery import ExtensionFileLoader, ModuleSpec, PathFinder
 from types import ModuleType
 from typing import Any, Final
 
@@ -16,6 +15,7 @@ from seatrial.sim.sandbox import escape
 
 MODULE: Final = "confluent_kafka.cimpl"
 CLIENTS: Final = ("Producer", "Consumer", "_AdminClientImpl")
+_refusing: Final[list[bool]] = []
 
 
 def watch_imports() -> None:
@@ -28,34 +28,17 @@ def refuse_clients() -> None:
     _refusing.append(True)
 
 
-_refusing: Final[list[bool]] = []
-
-
 class _Finder:
-    """A finder that locates the module normally and wraps its loader to replace the client classes."""
-
-    def find_spec(
-        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
-    ) -> importlib.machinery.ModuleSpec | None:
-        if name != MODULE:
-            return None
-        spec = importlib.machinery.PathFinder.find_spec(name, path, target)
-        if spec is not None and spec.loader is not None:
-            # Implements all that the import system needs.
-            spec.loader = _Loader(spec.loader)  # type: ignore[assignment]
+    def find_spec(self, name: str, path: Sequence[str] | None, target: object = None) -> ModuleSpec | None:
+        spec = PathFinder.find_spec(name, path) if name == MODULE else None
+        if spec is not None and spec.origin is not None:
+            spec.loader = _Loader(name, spec.origin)
         return spec
 
 
-class _Loader:
-    def __init__(self, loader: Any) -> None:
-        self._loader = loader
-
-    def create_module(self, spec: importlib.machinery.ModuleSpec) -> ModuleType | None:
-        created: ModuleType | None = self._loader.create_module(spec)
-        return created
-
+class _Loader(ExtensionFileLoader):
     def exec_module(self, module: ModuleType) -> None:
-        self._loader.exec_module(module)
+        super().exec_module(module)
         for name in CLIENTS:
             if hasattr(module, name):
                 setattr(module, name, _refused(getattr(module, name)))
@@ -63,12 +46,9 @@ class _Loader:
 
 def _refused(client: Any) -> Any:
     def init(self: Any, *arguments: Any, **named: Any) -> None:
-        if not _refusing:
-            client.__init__(self, *arguments, **named)
-            return
-        raise escape(
-            "confluent-kafka uses real threads and sockets, so it cannot run in a simulated test; use "
-            "cluster.log(...) or aiokafka"
-        )
+        if _refusing:
+            why = "confluent-kafka uses real threads and sockets, so it cannot run in a simulated test"
+            raise escape(f"{why}; use cluster.log(...) or aiokafka")
+        client.__init__(self, *arguments, **named)
 
     return type(client.__name__, (client,), {"__init__": init, "__module__": client.__module__})

@@ -22,7 +22,7 @@ import pytest
 from seatrial.pytest_plugin.coverage_support import measure_other_processes
 from seatrial.pytest_plugin.hang_detector import REAL, of_test
 from seatrial.pytest_plugin.reruns import reruns_of
-from seatrial.pytest_plugin.settings import SEED_MAX, ClusterRequest, Settings
+from seatrial.pytest_plugin.settings import SEED_MAX, ClusterRequest
 from seatrial.pytest_plugin.sim_client import Lost, Zygotes
 from seatrial.pytest_plugin.sim_worker import Order, Warned
 
@@ -60,19 +60,14 @@ class Runs:
 class ClusterTestRunner:
     """The runner of all cluster tests in one pytest process."""
 
-    def __init__(self, config: pytest.Config, settings: Settings, *, paths: list[str]) -> None:
+    def __init__(self, config: pytest.Config, *, paths: list[str]) -> None:
         self._config = config
-        self._settings = settings
+        self._repeat: int = config.option.flake_hunt or config.option.cluster_repeat
+        self._hunts = config.option.flake_hunt is not None
         measure_other_processes()
         atexit.register(gc.freeze)  # skip the final garbage collection, since the process is exiting
-        self._zygotes = Zygotes(
-            config,
-            paths=paths,
-            passed_on=list(config.getini("cluster_pass_env")),
-            real_timeout_s=settings.real_timeout_s,
-            mutant=settings.mutant,
-        )
-        self._root = Path(settings.directory or config.rootpath / RUNS_DIRECTORY).absolute()
+        self._zygotes = Zygotes(config, paths)
+        self._root = Path(config.option.cluster_directory or config.rootpath / RUNS_DIRECTORY).absolute()
 
     def close(self) -> None:
         self._zygotes.close()
@@ -101,14 +96,14 @@ class ClusterTestRunner:
         shares with this test are not torn down.
         """
         runs = Runs()
-        for number in range(self._settings.repeat):
+        for number in range(self._repeat):
             if number > 0:
                 _wind_up_again(item)
             seed = (wanted.seed + number) & SEED_MAX
-            last = number == self._settings.repeat - 1
+            last = number == self._repeat - 1
             # Between runs, function-scoped fixtures are torn down and wider ones are kept.
-            runs.add(seed, self._run_once(item, following if last else item.parent, wanted, seed))
-            if runs.skipped or (runs.failing and not self._settings.hunt):
+            runs.add(seed, self._run_once(item, following if last else item.parent, replace(wanted, seed=seed)))
+            if runs.skipped or (runs.failing and not self._hunts):
                 break
         return runs
 
@@ -121,19 +116,17 @@ class ClusterTestRunner:
         call = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), when="teardown")
         return [] if call.excinfo is None else [item.ihook.pytest_runtest_makereport(item=item, call=call)]
 
-    def _run_once(self, item: pytest.Item, nextitem: Any, wanted: ClusterRequest, seed: int) -> list[pytest.TestReport]:
-        directory = self._root / f"{file_name(item.nodeid)}-{wanted.setting()}-{seed}"
-        keep = self._settings.keep
+    def _run_once(self, item: pytest.Item, nextitem: Any, wanted: ClusterRequest) -> list[pytest.TestReport]:
+        directory = self._root / f"{file_name(item.nodeid)}-{wanted.setting()}-{wanted.seed}"
+        keep = self._config.option.cluster_keep
         if wanted.environment != "sim":
-            from seatrial.pytest_plugin.items import (
-                run_protocol,  # imported late, because simulated tests import it in their own process
-            )
+            from seatrial.pytest_plugin.items import run_protocol  # late, because simulated tests do not need it here
 
             try:
                 self._root.mkdir(parents=True, exist_ok=True)
             except OSError as error:
                 return [_error(item, f"{error.filename}: {error.strerror}; choose another --cluster-directory")]
-            run = partial(run_protocol, item, nextitem, wanted=wanted, seed=seed, directory=directory, keep=keep)
+            run = partial(run_protocol, item, nextitem, wanted=wanted, directory=directory, keep=keep)
             if wanted.environment != "exact":
                 return run()
             from seatrial.pytest_plugin import exact_runner
@@ -141,42 +134,40 @@ class ClusterTestRunner:
             if exact_runner.is_inside():
                 return exact_runner.hand_over(self._config, run(), directory)
             try:
-                return exact_runner.run_outside(item, wanted, seed=seed, directory=directory, keep=keep)
+                return exact_runner.run_outside(item, wanted, seed=wanted.seed, directory=directory, keep=keep)
             except exact_runner.NoResult as error:
                 return [_error(item, f"--cluster-env=exact: {error}")]
         temporary: Path = self._config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
-        stacks = temporary / "stacks.txt"
         timer = item.stash.get(TIMER, None)
-        allowed_s = self._settings.real_timeout_s
+        allowed_s = self._config.option.cluster_real_timeout
         order = Order(
             nodeid=item.nodeid,
             wanted=wanted,
-            seed=seed,
-            directory=str(directory),
+            directory=directory,
             keep=keep,
             real_timeout_s=allowed_s if timer is None else min(allowed_s, timer.timeout),
-            stacks=str(stacks),
+            stacks=temporary / "stacks.txt",
         )
         result = self._zygotes.run(item.path, order)
         if isinstance(result, Lost):
-            return [self._without_result(item, order, result, stacks)]
+            return [self._without_result(item, order, result)]
         _warn_of(result.warnings, item)
         hook = self._config.hook
         return [hook.pytest_report_from_serializable(config=self._config, data=data) for data in result.reports]
 
-    def _without_result(self, item: pytest.Item, order: Order, lost: Lost, stacks: Path) -> pytest.TestReport:
+    def _without_result(self, item: pytest.Item, order: Order, lost: Lost) -> pytest.TestReport:
         """Build the pytest report for a simulated run whose process returned no result.
 
         pytest shows it as a failure if the test hung or exited the process, and as an error otherwise.
         """
-        said = stacks.read_text() if stacks.exists() else ""
+        said = order.stacks.read_text() if order.stacks.exists() else ""
         reason, by_test = lost.reason, lost.by_test or bool(said)
         if said:
             reason = f"the test took longer than {order.real_timeout_s:g} s of real time; it was at\n{of_test(said)}"
-            stacks.unlink()
+            order.stacks.unlink()
         told = [
-            f"seed {order.seed}, {order.wanted.environment}",
-            f"replay with: {order.wanted.replay(item.nodeid, order.seed)}",
+            f"seed {order.wanted.seed}, {order.wanted.environment}",
+            f"replay with: {order.wanted.replay(item.nodeid)}",
             f"verdict: UNKNOWN: {'the test did not finish' if by_test else 'the simulation failed'}, so the "
             "system was not checked",
         ]
@@ -188,7 +179,7 @@ class ClusterTestRunner:
             ("environment", wanted.environment),
             ("system", wanted.system),
         ]
-        if self._settings.repeat > 1:
+        if self._repeat > 1:
             properties += [("runs", len(runs.seeds)), ("failing_seeds", " ".join(map(str, runs.failing)))]
             report.duration = runs.durations.get(report.when, report.duration)
         report.user_properties = [*report.user_properties, *properties]
@@ -196,8 +187,8 @@ class ClusterTestRunner:
             report.sections.append(("--pdb", f"the simulated test's process has already exited: {REAL}"))
         if report.failed and len(runs.seeds) > 1:
             told = f"{len(runs.failing)} of {len(runs.seeds)} runs failed"
-            if not self._settings.hunt:
-                told = f"run {len(runs.seeds)} of {self._settings.repeat} failed; the earlier runs passed"
+            if not self._hunts:
+                told = f"run {len(runs.seeds)} of {self._repeat} failed; the earlier runs passed"
             report.sections.append(("repetition", told))
 
 

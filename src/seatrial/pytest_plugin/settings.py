@@ -34,26 +34,6 @@ SCOPES = ("function", "class", "module", "package", "session")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
-    """The plugin's command-line settings.
-
-    If `environment` is None, each test runs in the simulator if it can, and otherwise in the first other environment
-    that it supports.
-    """
-
-    environment: str | None
-    system: str | None
-    seed: int | None
-    repeat: int
-    hunt: bool
-    keep: bool
-    timeout_s: float | None
-    real_timeout_s: float
-    directory: str | None
-    mutant: str | None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterRequest:
     """The cluster that one test requests. `skip` is the reason if the test cannot run with these settings."""
 
@@ -78,15 +58,12 @@ class ClusterRequest:
         """
         named = [self.system, self.version, self.mutant] if self.system != "own" or self.version else [self.mutant]
         name = "-".join([self.environment, *filter(None, named)])
-        if re.fullmatch(r"[\w.-]+", name):
-            return name
-        return (
-            f"{self.environment}-{Path(self.system).stem}-{hashlib.blake2b(name.encode(), digest_size=3).hexdigest()}"
-        )
+        digest = hashlib.blake2b(name.encode(), digest_size=3).hexdigest()
+        return name if re.fullmatch(r"[\w.-]+", name) else f"{self.environment}-{Path(self.system).stem}-{digest}"
 
-    def replay(self, nodeid: str, seed: int) -> str:
-        """Return the shell command that reruns this test with this seed."""
-        words = ["pytest", f"--cluster-env={self.environment}", f"--cluster-seed={seed}"]
+    def replay(self, nodeid: str) -> str:
+        """Return the shell command that reruns this test with the same seed."""
+        words = ["pytest", f"--cluster-env={self.environment}", f"--cluster-seed={self.seed}"]
         if self.system_chosen:
             words.append(f"--cluster-system={self.system}")
         if self.mutant is not None:
@@ -94,8 +71,8 @@ class ClusterRequest:
         return shlex.join([*words, nodeid])
 
 
-def settings_of(config: pytest.Config) -> Settings:
-    """Parse the command-line options. Raises pytest.UsageError."""
+def check_options(config: pytest.Config) -> None:
+    """Raise pytest.UsageError if the command-line options are invalid."""
     if taken := collisions(config._parser):
         raise pytest.UsageError(f"a conftest or another plugin also defines {taken[0]}; rename it to use `cluster`")
     option = config.option
@@ -108,7 +85,7 @@ def settings_of(config: pytest.Config) -> Settings:
             "program; use --cluster-env=local"
         )
     if option.cluster_mutant is not None:
-        environment = _of_mutants(option.cluster_mutant, environment, option.cluster_system)
+        _check_mutant(option.cluster_mutant, environment, option.cluster_system)
     if option.cluster_seed is not None and not 0 <= option.cluster_seed <= SEED_MAX:
         raise pytest.UsageError(f"--cluster-seed={option.cluster_seed}: the seed must be between 0 and {SEED_MAX}")
     hunt = option.flake_hunt
@@ -116,26 +93,9 @@ def settings_of(config: pytest.Config) -> Settings:
         raise pytest.UsageError("--cluster-repeat and --flake-hunt take a number of runs, 1 or more")
     if hunt is not None and option.cluster_repeat > 1:
         raise pytest.UsageError("--flake-hunt=N already sets the number of runs; omit --cluster-repeat")
-    return Settings(
-        environment=environment,
-        system=option.cluster_system,
-        seed=option.cluster_seed,
-        repeat=option.cluster_repeat if hunt is None else hunt,
-        hunt=hunt is not None,
-        keep=option.cluster_keep,
-        timeout_s=option.cluster_timeout,
-        real_timeout_s=option.cluster_real_timeout,
-        directory=option.cluster_directory,
-        mutant=option.cluster_mutant,
-    )
 
 
-def _of_mutants(name: str, environment: str | None, system: str | None) -> str:
-    """Check that the mutant `name`, a deliberate bug in the built-in server, can be used with these options.
-
-    Return "sim", the only environment that supports mutants. Raises pytest.UsageError if the mutant is unknown, or if
-    another environment or system was requested.
-    """
+def _check_mutant(name: str, environment: str | None, system: str | None) -> None:
     from seatrial.simtest.mutants.registry import MUTANTS
 
     if name not in MUTANTS:
@@ -144,18 +104,17 @@ def _of_mutants(name: str, environment: str | None, system: str | None) -> str:
         raise pytest.UsageError(
             "--cluster-mutant applies only to simulated nodes; omit --cluster-env and --cluster-system"
         )
-    return "sim"
 
 
-def wanted_by(item: pytest.Item, settings: Settings) -> ClusterRequest:
-    """Return the cluster that a test requests, by combining its pytest marks with the command-line settings.
+def wanted_by(item: pytest.Item) -> ClusterRequest:
+    """Return the cluster that a test requests, by combining its pytest marks with the command-line options.
 
-    Raises pytest.UsageError, with the test's name, if a mark is invalid.
+    Without `--cluster-env`, the test runs in the first environment that it supports. Raises pytest.UsageError, with
+    the test's name, if a mark is invalid.
     """
-    asked = _asked(item)
-    can = _environments(item)
-    system = settings.system or asked.get("system", "own")
-    environment = settings.environment
+    option, asked, can = item.config.option, _asked(item), _environments(item)
+    system = option.cluster_system or asked.get("system", "own")
+    environment = option.cluster_env if option.cluster_mutant is None else "sim"
     if environment is None:
         # Synchronous tests, shared clusters and certificates need real processes.
         is_real = asked["scope"] != "function" or not _is_coroutine(item) or _is_secured(asked)
@@ -164,16 +123,16 @@ def wanted_by(item: pytest.Item, settings: Settings) -> ClusterRequest:
     return ClusterRequest(
         environment=environment,
         system=system,
-        system_chosen=settings.system is not None and system != asked.get("system"),
+        system_chosen=option.cluster_system is not None and system != asked.get("system"),
         nodes=asked.get("nodes", 3),
         version=asked.get("version"),
         options={name: _text(value) for name, value in asked.get("options", {}).items()},
         boot=asked.get("boot", True),
         needs=tuple(asked.get("needs", ())),
         scope=asked["scope"],
-        timeout_s=settings.timeout_s or asked.get("timeout", TEST_TIMEOUT_S),
-        seed=seed_of(item.nodeid) if settings.seed is None else settings.seed,
-        mutant=settings.mutant,
+        timeout_s=option.cluster_timeout or asked.get("timeout", TEST_TIMEOUT_S),
+        seed=seed_of(item.nodeid) if option.cluster_seed is None else option.cluster_seed,
+        mutant=option.cluster_mutant,
         skip=_why_not(item, asked, can, environment, system),
     )
 

@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import pytest
 
@@ -89,47 +89,31 @@ class Zygotes:
     """A cache of worker processes, one for each recently used test file. `close` stops them.
 
     Each worker is a zygote: it collects its file once and then forks for every run. `paths` is the workers' module
-    search path, and `passed_on` lists the environment variables that they inherit.
+    search path.
     """
 
-    def __init__(
-        self,
-        config: pytest.Config,
-        *,
-        paths: list[str],
-        passed_on: list[str],
-        real_timeout_s: float,
-        mutant: str | None,
-    ) -> None:
+    def __init__(self, config: pytest.Config, paths: list[str]) -> None:
         self._config = config
         self._paths = paths
-        self._environment = {name: os.environ[name] for name in (*MEASURING, *passed_on) if name in os.environ}
-        self._real_timeout_s = real_timeout_s
-        self._mutant = mutant
+        passed_on = (*MEASURING, *config.getini("cluster_pass_env"))
+        self._environment = {name: os.environ[name] for name in passed_on if name in os.environ}
         self._ready: Zygote | None = None
         self._by_file: dict[Path, Zygote | str] = {}
         self._numbers = count()
 
     def run(self, file: Path, order: Order) -> Ran | Lost:
-        """Run one test of `file` in that file's worker process.
-
-        Return the test's reports, or `Lost` if it produced no reports.
-        """
+        """Run one test of `file` in that file's worker process."""
         zygote = self._of(file)
         if isinstance(zygote, str):
             return Lost(reason=zygote)
         try:
-            result = self._result(zygote, order)
+            return self._result(zygote, order)
         except ZygoteFailed as failed:
             self._close(file)  # the file's next test gets a new process
             return Lost(reason=str(failed))
-        if not isinstance(result, Died):
-            return result
-        reason = f"the simulation ended without a result: {result.reason}"
-        return Lost(reason=reason, by_test=result.reason.startswith(ENDED_ITSELF))
 
-    def _result(self, zygote: Zygote, order: Order) -> Ran | Lost | Died:
-        job = zygote.start(sim_worker.run_item, order, timeout_s=self._real_timeout_s + DEADLINE_SLACK_S)
+    def _result(self, zygote: Zygote, order: Order) -> Ran | Lost:
+        job = zygote.start(sim_worker.run_item, order, timeout_s=order.real_timeout_s + DEADLINE_SLACK_S)
         watch = Watch(job.pid, order.waits)
         waits = None
         while waits is None and time.monotonic() < job.deadline:
@@ -139,10 +123,12 @@ class Zygotes:
         if waits is not None:
             zygote.kill(job)
         ((_, result),) = zygote.finished([job])
-        if waits is None:
-            ended: Ran | Died = result
-            return ended
-        return Lost(reason=f"{IN_VAIN}; {REAL}\nit was at\n{of_test(waits)}", by_test=True)
+        if waits is not None:
+            return Lost(reason=f"{IN_VAIN}; {REAL}\nit was at\n{of_test(waits)}", by_test=True)
+        if isinstance(result, Died):
+            reason = f"the simulation ended without a result: {result.reason}"
+            return Lost(reason=reason, by_test=result.reason.startswith(ENDED_ITSELF))
+        return cast(Ran, result)
 
     def _of(self, file: Path) -> Zygote | str:
         known = self._by_file.pop(file, None)
@@ -164,7 +150,7 @@ class Zygotes:
         if self._ready is None:
             self._ready = Zygote(
                 sim_worker.run_item,
-                prepare=(sim_worker.get_ready, self._mutant),
+                prepare=(sim_worker.get_ready, self._config.option.cluster_mutant),
                 paths=self._paths,
                 environment=self._environment,
             )

@@ -20,7 +20,7 @@ import signal
 import sys
 import warnings
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -46,7 +46,7 @@ class Preparation:
     """The file to collect and the pytest options, including the rootdir, ini file and temporary directory."""
 
     file: str
-    option: dict[str, Any] = field(default_factory=dict)
+    option: dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,16 +58,15 @@ class Order:
 
     nodeid: str
     wanted: ClusterRequest
-    seed: int
-    directory: str
+    directory: Path
     keep: bool
     real_timeout_s: float
-    stacks: str
+    stacks: Path
 
     @property
     def waits(self) -> Path:
         """The file to which the run dumps its stack when the hang detector signals it."""
-        return Path(self.stacks).with_suffix(".waits")
+        return self.stacks.with_suffix(".waits")
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +95,6 @@ class _Collector:
 
     def __init__(self, go_on: Callable[[], NoReturn]) -> None:
         self._go_on = go_on
-        self.session: pytest.Session | None = None
         self.items: dict[str, pytest.Item] = {}
         self.problems: list[str] = []
         self._reports: list[pytest.TestReport] = []
@@ -122,7 +120,6 @@ class _Collector:
     def pytest_runtestloop(self, session: pytest.Session) -> NoReturn:
         if self.problems:
             raise pytest.UsageError("the file could not be collected")
-        self.session = session
         # Create the base temporary directory now, or each fork would create its own and delete the others'.
         session.config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
         self._go_on()
@@ -142,9 +139,7 @@ class _Collector:
         from seatrial.pytest_plugin.items import run_protocol
 
         order = self._order
-        self._reports = run_protocol(
-            item, None, wanted=order.wanted, seed=order.seed, directory=Path(order.directory), keep=order.keep
-        )
+        self._reports = run_protocol(item, None, wanted=order.wanted, directory=order.directory, keep=order.keep)
         return True
 
     def pytest_warning_recorded(self, warning_message: warnings.WarningMessage, when: str) -> None:
@@ -174,7 +169,10 @@ def get_ready(mutant: str | None, go_on: Callable[[], NoReturn]) -> NoReturn:
     as_planted.import_all()
     # A mutant could break or hang the warm-up, and coverage would attribute the warm-up's code to the tests.
     if mutant is None and not is_measured():
-        _rehearse()
+        from seatrial.scenario.warmup import rehearse
+
+        with contextlib.suppress(Exception):  # The tests will report the same problem.
+            rehearse()
     go_on()
 
 
@@ -192,7 +190,8 @@ def collect(preparation: Preparation, go_on: Callable[[], NoReturn]) -> NoReturn
 
     `go_on` never returns. Raises RuntimeError if pytest ends before it is called.
     """
-    warnings.showwarning = _said_already
+    # The main pytest process has shown these warnings. Those that pytest records for each test are not affected.
+    warnings.showwarning = lambda *_, **__: None
     left_out = [word for name in LEFT_OUT for word in ("-p", name)]
     config = pytest.Config.fromdictargs(preparation.option, [*left_out, preparation.file])
     collector = _Collector(go_on)
@@ -200,22 +199,6 @@ def collect(preparation: Preparation, go_on: Callable[[], NoReturn]) -> NoReturn
     config.pluginmanager.register(collector, "seatrial-collector")
     status = config.hook.pytest_cmdline_main(config=config)
     raise RuntimeError("\n".join(collector.problems) or f"pytest ended with {status!r}")
-
-
-def _said_already(*_: object, **__: object) -> None:
-    """Discard a warning that the main pytest process has already shown.
-
-    This replaces `warnings.showwarning`. The warnings that pytest records for each test are not affected.
-    """
-
-
-def _rehearse() -> None:
-    """Run a warm-up scenario, so that the test processes forked from this one run faster. Errors are ignored."""
-    from seatrial.scenario.warmup import rehearse
-
-    # The tests will hit and report the same problem, and skipping the warm-up only costs time.
-    with contextlib.suppress(Exception):
-        rehearse()
 
 
 def _no_debugger(*_: object, **__: object) -> NoReturn:
@@ -232,7 +215,7 @@ def run_item(order: Order) -> Ran:
     sandbox.allow_writing(f"{temporary}{os.sep}")
     librdkafka.refuse_clients()
     pdb.set_trace = pytest.set_trace = _no_debugger
-    with Path(order.stacks).open("w") as stacks, order.waits.open("w") as waits:
+    with order.stacks.open("w") as stacks, order.waits.open("w") as waits:
         faulthandler.register(TELL, file=waits)
         # Use a kernel timer. A timer thread that started after time became virtual would mistake virtual time for real
         # time and kill a run that had just begun.

@@ -14,9 +14,9 @@ import functools
 import inspect
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass
 from queue import SimpleQueue
 from threading import Event, Thread
-from types import TracebackType
 from typing import Any
 
 from seatrial.inputs.cancellation import Runner
@@ -144,24 +144,17 @@ def _methods(value: Any) -> list[Any]:
     return [method for kind in type(value).__mro__ for method in vars(kind).values()]
 
 
+@dataclass(frozen=True)
 class _Entered:
     """An adapter that lets `with` use an async context manager."""
 
-    def __init__(self, context: AbstractAsyncContextManager[Any], call: Call) -> None:
-        self._context = context
-        self._call = call
+    context: AbstractAsyncContextManager[Any]
+    call: Call
 
     def __enter__(self) -> Any:
-        entered = self._call(_awaited(self._context.__aenter__))
-        return WithoutAwait(entered, self._call) if type(entered).__module__.startswith(OURS) else entered
+        entered = self.call(self.context.__aenter__())
+        return WithoutAwait(entered, self.call) if type(entered).__module__.startswith(OURS) else entered
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> bool | None:
+    def __exit__(self, *raised: Any) -> Any:
         __tracebackhide__ = True
-        is_handled: bool | None = self._call(_awaited(self._context.__aexit__, kind, error, traceback))
-        return is_handled
-
-
-async def _awaited(function: Callable[..., Any], *arguments: Any) -> Any:
-    return await function(*arguments)
+        return self.call(self.context.__aexit__(*raised))
