@@ -52,7 +52,6 @@ class Brokers:
         return address
 
     def login(self, node: int) -> KafkaLogin:
-        """Return the login for a node's Kafka listener."""
         return self._cluster.addresses(node).kafka_login
 
     async def client(self, via: int | None = None, *, renew: bool = False) -> AIOKafkaClient:
@@ -94,15 +93,13 @@ class Brokers:
     async def leader(self, client: AIOKafkaClient, partition: int) -> int:
         """Return the partition's leader according to the client's metadata. Raises NoAnswer."""
         place = TopicPartition(self._topic, partition)
-        leader = client.cluster.leader_for_partition(place)
-        if leader is None or leader < 0:
+        if client.cluster.leader_for_partition(place) in (None, -1):
             try:
                 async with asyncio.timeout(CONTROL_S):
                     await client.force_metadata_update()
             except CLIENT_ERRORS as error:
                 raise NoAnswer(f"no node reported the leader of {place.topic}/{partition}", definite=True) from error
-            leader = client.cluster.leader_for_partition(place)
-        if leader is None or leader < 0:
+        if (leader := client.cluster.leader_for_partition(place)) in (None, -1):
             raise NoAnswer(f"no leader of {place.topic}/{partition} is known", definite=True)
         return int(leader)
 
@@ -141,7 +138,6 @@ class Brokers:
         return made
 
     async def close(self) -> None:
-        """Close all connections."""
         for client in self._clients.values():
             await close_with_timeout(client.close())
         for connection in self._connections.values():

@@ -23,7 +23,7 @@ from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.trial.checking import Checks, raft_invariants
-from seatrial.history import History, Op, OpType
+from seatrial.history import History, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.scenario.errors import CheckFailed
@@ -93,15 +93,9 @@ def demand_valid(verdicts: Sequence[Verdict]) -> None:
 
 def _shown_to(name: str, evidence: Evidence, hosts: Collection[tuple[int, str]]) -> Evidence:
     if name == "sessions":
-        return replace(evidence, history=_with_stale_reads(evidence.history))
+        history = History(replace(op, f="read") if op.f == STALE_READ else op for op in evidence.history)
+        return replace(evidence, history=history)
     if name == "replica-equality":
         statuses = [sample for sample in evidence.statuses if (sample.node, sample.group) in hosts]
         return replace(evidence, statuses=statuses, nodes=())
     return evidence
-
-
-def _with_stale_reads(history: History) -> History:
-    def as_read(op: Op) -> Op:
-        return replace(op, f="read") if op.f == STALE_READ else op
-
-    return History(map(as_read, history))

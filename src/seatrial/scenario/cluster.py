@@ -76,7 +76,7 @@ class ScenarioCluster(RecordedCluster):
     def __init__(self, inner: Cluster, surroundings: EnvironmentOps, *, seed: int, journal: Path | None = None) -> None:
         super().__init__(inner, surroundings, seed=seed)
         self.history = HistoryHandle(self.records)
-        self.kv = KeyValue(self, self.system, self.rng.child("kv"))
+        self.kv = KeyValue(self, self.rng.child("kv"))
         self.members = Members(self)
         self.applications = Applications(inner, self.records, journal)
         self.commits = self.applications.watch
@@ -138,7 +138,7 @@ class ScenarioCluster(RecordedCluster):
             if wanted:
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
         registry.check_at_level(workloads, consistency)
-        traffic = Traffic(workloads, self.endpoints(), self.records, rng, self.assertions)
+        traffic = Traffic(workloads, self.endpoints, self.records, rng, self.assertions)
         return self._watched(traffic) if own else traffic.running()
 
     @contextlib.asynccontextmanager
@@ -200,14 +200,7 @@ class ScenarioCluster(RecordedCluster):
         demand_valid(verdicts)
 
     def _judged(self, *names: Any) -> list[Verdict]:
-        evidence = Evidence(
-            history=self.records.history,
-            faults=self.records.faults,
-            statuses=self.records.statuses,
-            nodes=self.nodes,
-            duration_ns=self.records.now_ns(),
-            assertions=self.assertions(),
-        )
+        evidence = self.records.evidence(self.nodes, self.assertions())
         hosts = {(node, status.group) for node in self.nodes for status in self._last_status.get(node, ())}
         return judge(evidence, names, driver=self.driver, hosts=hosts)
 
@@ -349,25 +342,17 @@ class ScenarioCluster(RecordedCluster):
 
         Each of the `spares` follows the plan if no fault of its kind has taken effect.
         """
-        began_ns, numbers = self.records.now_ns(), dict[int, int]()
+        now_ns = self.records.now_ns
+        began_ns, began = now_ns(), dict[int, FaultEvent]()
 
         def record(event: FaultEvent) -> None:
-            fault = event.fault, event.description, event.targets
             if event.type == "inject":
-                numbers[event.id] = self._faults.inject(*fault)
+                began[event.id] = self._faults.inject(event.fault, event.description, event.targets)
             elif event.type == "heal":
-                self._faults.heal(numbers[event.id], *fault, bit=event.bit, evidence=event.evidence)
+                self._faults.heal_as(began[event.id], event)
 
         rng = self.rng.child(f"plan {len(self.records.faults)}")
-        await run_plan(
-            plan,
-            self._inner,
-            record,
-            now_ns=lambda: self.records.now_ns() - began_ns,
-            rng=rng,
-            stop=stop,
-            spares=spares,
-        )
+        await run_plan(plan, self._inner, record, now_ns=lambda: now_ns() - began_ns, rng=rng, stop=stop, spares=spares)
 
     @property
     def url(self) -> str:
@@ -384,7 +369,7 @@ class ScenarioCluster(RecordedCluster):
     @property
     def kafka_settings(self) -> dict[str, str]:
         """The settings for your own Kafka clients, under Kafka's names: the servers, TLS files and login."""
-        servers = bootstrap(self.endpoints())
+        servers = self.bootstrap_servers
         return {"bootstrap.servers": str(servers), **for_librdkafka(servers.login)}
 
     async def verify(self, timeout: float = 2 * TIMEOUT_S) -> None:
@@ -464,6 +449,8 @@ class ScenarioCluster(RecordedCluster):
             yield
         finally:
             await cancel_and_wait([task])
+        if not task.cancelled():
+            task.result()  # Without the remaining samples, `check` could miss a violation.
 
     async def _watch(self, every: float) -> None:
         while True:

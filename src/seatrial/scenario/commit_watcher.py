@@ -29,10 +29,7 @@ SAMPLES_KEPT = 5000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """The result of one poll: each consumer group's committed offsets, and the partitions' end offsets.
-
-    The end offsets are read after the committed offsets.
-    """
+    """The result of one poll: each consumer group's committed offsets, and the partitions' end offsets."""
 
     committed: dict[str, dict[Place, int]]
     ends: dict[Place, int]
@@ -64,12 +61,9 @@ class CommitWatch:
 
     def describe(self) -> str:
         """Return a message that says how many samples of the committed offsets exist, and how many attempts failed."""
-        failed = (
-            f"; {plural(self._failures, 'attempt')} failed, the last with {self._last_failure}"
-            if self._failures
-            else ""
-        )
-        return f"this broker keeps no journal, so commits were sampled {plural(len(self._samples), 'time')}{failed}"
+        sampled = f"this broker keeps no journal, so commits were sampled {plural(len(self._samples), 'time')}"
+        failed = f"{plural(self._failures, 'attempt')} failed, the last with {self._last_failure}"
+        return f"{sampled}; {failed}" if self._failures else sampled
 
     def commits(self, group: str) -> list[Commit]:
         return [

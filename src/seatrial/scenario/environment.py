@@ -20,12 +20,8 @@ OWN_OPTIONS = {"auto_create_topics": "true"}
 class EnvironmentOps(Protocol):
     """The cluster operations that are implemented differently for real processes and for the simulator."""
 
-    @property
-    def env(self) -> Environment: ...
-
-    @property
-    def clock(self) -> Clock:
-        """The clock of the test and its clients."""
+    env: Environment
+    clock: Clock  # of the test and its clients
 
     def open_load_http(self) -> Any:
         """Open an HTTP client with the timeouts that workloads expect."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
 from typing import Any
 
 from seatrial.harness.cluster.cluster import LinkControl
@@ -40,21 +41,21 @@ class FaultLog:
         self._records = records
         self._majority = majority
         self._numbers = 0
-        self._open: dict[tuple[str, int], int] = {}  # (fault, node) -> number of an open fault
+        self._open: dict[tuple[str, int], FaultEvent] = {}  # by fault and node
 
-    def inject(self, fault: str, description: str, targets: Sequence[int]) -> int:
-        """Record the injection of a fault and return its number for `heal`."""
+    def inject(self, fault: str, description: str, targets: tuple[int, ...]) -> FaultEvent:
+        """Record the injection of a fault, and return the event for `heal`."""
         self._numbers += 1
-        self._note("inject", self._numbers, fault, description=description, targets=tuple(targets))
-        return self._numbers
+        event = FaultEvent(time_ns=0, type="inject", id=self._numbers, fault=fault, description=description)
+        return self._note(event, targets=targets)
 
-    def heal(self, number: int, fault: str, description: str, targets: Sequence[int], **evidence: Any) -> None:
-        """Record that a fault was healed. `number` is the value that `inject` returned for it.
+    def heal(self, began: FaultEvent, **changes: Any) -> None:
+        """Record that a fault was healed. `changes` holds at least `bit`, which says whether the fault took effect."""
+        self._note(began, type="heal", **changes)
 
-        The keyword arguments are `bit`, which says whether the fault took effect, and `evidence`, which has the
-        details.
-        """
-        self._note("heal", number, fault, description=description, targets=tuple(targets), **evidence)
+    def heal_as(self, began: FaultEvent, end: Injection | FaultEvent) -> None:
+        """Record that a fault was healed, with the description, targets and evidence that it has at its end."""
+        self.heal(began, description=end.description, targets=end.targets, bit=end.bit, evidence=end.evidence)
 
     def begin(self, fault: str, node: int) -> None:
         """Record that `fault` began on the node, unless it is already active there. Call `end` when it is over."""
@@ -64,35 +65,25 @@ class FaultLog:
     def end(self, faults: Sequence[str], node: int) -> None:
         """Record that each of `faults` was healed on the node. Faults that are not active there are skipped."""
         for fault in faults:
-            number = self._open.pop((fault, node), None)
-            if number is not None:
-                self.heal(number, fault, f"{fault} node {node}", (node,), bit=True)
+            if began := self._open.pop((fault, node), None):
+                self.heal(began, bit=True)
 
-    def _note(self, type: str, number: int, fault: str, **fields: Any) -> None:
-        event = FaultEvent(
-            time_ns=self._records.now_ns(), type=type, id=number, fault=fault, majority=self._majority(), **fields
-        )
+    def _note(self, event: FaultEvent, **changes: Any) -> FaultEvent:
+        event = replace(event, time_ns=self._records.now_ns(), majority=self._majority(), **changes)
         self._records.faults.append(event)
+        return event
 
     @contextlib.asynccontextmanager
     async def recorded(self, fault: str, context: AbstractAsyncContextManager[Injection]) -> AsyncIterator[Injection]:
         """Wrap `context`, a context manager that keeps a fault active, and record when the fault begins and ends."""
-        injection: Injection | None = None
-        number = 0
+        began = None
         try:
             async with context as injection:
-                number = self.inject(fault, injection.description, injection.targets)
+                began = self.inject(fault, injection.description, injection.targets)
                 yield injection
         finally:
-            if injection is not None:
-                self.heal(
-                    number,
-                    fault,
-                    injection.description,
-                    injection.targets,
-                    bit=injection.bit,
-                    evidence=injection.evidence,
-                )
+            if began:
+                self.heal_as(began, injection)
 
 
 class RecordedLinks:
@@ -120,13 +111,11 @@ class RecordedLinks:
             f" {value:g}" if word == name else f" {word} {value:g}" for word, value in attributes.items() if value
         )
         description = f"{name}{with_what} of {', '.join(f'{a}>{b}' for a, b in links)}"
-        number = 0
-        fault: LinkFault | None = None
+        began = None
         try:
             async with self._links.applied(kind, attributes, links) as fault:
-                number = self._log.inject(name, description, targets)
+                began = self._log.inject(name, description, targets)
                 yield fault
         finally:
-            if fault is not None:
-                evidence = {**fault.evidence, "links": fault.by_link}
-                self._log.heal(number, name, description, targets, bit=fault.bit, evidence=evidence)
+            if began:
+                self._log.heal(began, bit=fault.bit, evidence={**fault.evidence, "links": fault.by_link})

@@ -20,14 +20,7 @@ from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.history import Json, OpType
 from seatrial.scenario.errors import NotSupported, Refused
-from seatrial.scenario.key_value_protocols import (
-    ABSENT,
-    Consistency,
-    EtcdApi,
-    KeyValueProtocol,
-    OwnApi,
-    Session,
-)
+from seatrial.scenario.key_value_protocols import ABSENT, PROTOCOLS, Consistency, KeyValueProtocol, Session
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NoAnswer, until_done
 from seatrial.scenario.run_records import recorded
@@ -38,12 +31,6 @@ ATTEMPT_S = 1.2  # timeout of one attempt when retrying
 STALE_READ = "stale-read"  # the operation name of stale reads, which the linearizability checker ignores
 # One attempt. Its arguments are the HTTP client, the base URL and the timeout in seconds.
 Attempt = Callable[[Any, str, float], Awaitable[T]]
-
-
-def protocol_of(system: str) -> KeyValueProtocol | None:
-    """Return the key-value protocol for a system name such as "etcd", or None if that system is not supported."""
-    known: dict[str, KeyValueProtocol] = {"own": OwnApi(), "etcd": EtcdApi()}
-    return known.get(system)
 
 
 @dataclass(slots=True)
@@ -71,11 +58,8 @@ class KeyValue:
         Refused: The system rejected the operation.
     """
 
-    def __init__(
-        self, cluster: RecordedCluster, system: str, rng: Rng, *, via: int | None = None, one_client: bool = False
-    ) -> None:
+    def __init__(self, cluster: RecordedCluster, rng: Rng, *, via: int | None = None, one_client: bool = False) -> None:
         self._cluster = cluster
-        self._system = system
         self._rng = rng
         self._via = via
         self._one_client = one_client
@@ -90,7 +74,7 @@ class KeyValue:
 
         It is None for systems other than the built-in server, which selects their default group.
         """
-        return "kv" if self._system == "own" else None
+        return "kv" if self._cluster.system == "own" else None
 
     def session(self, via: int | None = None) -> KeyValue:
         """Return a view that acts as a single sequential client, for testing read-your-writes and monotonic reads.
@@ -99,7 +83,7 @@ class KeyValue:
             via: The node to use if an operation names none.
         """
         rng = self._rng.child(f"session {len(self._sessions)}")
-        made = KeyValue(self._cluster, self._system, rng, via=via, one_client=True)
+        made = KeyValue(self._cluster, rng, via=via, one_client=True)
         made._keys = self._keys
         self._sessions.append(made)
         return made
@@ -128,7 +112,7 @@ class KeyValue:
         """
         if value is None:
             raise ValueError("cannot write None, which stands for an absent key; use delete")
-        await self._write(Request(f="write", key=key, value=recorded(value)), json.dumps(value), via, timeout, retries)
+        await self._write(key, value, via, timeout, retries)
 
     async def delete(
         self, key: str, *, via: int | None = None, timeout: float = TIMEOUT_S, retries: bool = True
@@ -145,7 +129,7 @@ class KeyValue:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        await self._write(Request(f="delete", key=key), None, via, timeout, retries)
+        await self._write(key, None, via, timeout, retries)
 
     async def get(
         self,
@@ -178,9 +162,8 @@ class KeyValue:
         async def attempt(http: Any, base: str, seconds: float) -> Json:
             return _value((await protocol.read(http, base, key, consistency, seconds)).text)
 
-        client = self._take()
         request = Request(f=STALE_READ if consistency == "stale" else "read", key=key, node=self._at(via))
-        return await self._perform(client, request, attempt, timeout, retries, again=True, answer=lambda read: read)
+        return await self._perform(self._take(), request, attempt, timeout, retries)
 
     async def compare_and_set(
         self,
@@ -234,9 +217,7 @@ class KeyValue:
             raise NoAnswer("the key changed between the read and the write", definite=True)
 
         request = Request(f="cas", key=key, value=[recorded(old), recorded(new)], node=self._at(via))
-        return await self._perform(
-            client, request, attempt, timeout, retries, again=protocol.resends, answer=lambda _: request.value
-        )
+        return await self._perform(client, request, attempt, timeout, retries)
 
     async def close(self) -> None:
         """Close all connections."""
@@ -247,70 +228,54 @@ class KeyValue:
         self._clients.clear()
         self._idle.clear()
 
-    async def _write(self, request: Request, text: str | None, via: int | None, timeout: float, retries: bool) -> None:
+    async def _write(self, key: str, value: Json, via: int | None, timeout: float, retries: bool) -> None:
+        """Set the key, or delete it if `value` is None."""
+        f, text = ("delete", None) if value is None else ("write", json.dumps(value))
         protocol = self._protocol()
         client = self._take()
         session = self._next_session(client, protocol)
 
         async def attempt(http: Any, base: str, seconds: float) -> bool:
-            return await protocol.write(http, base, request.key or "", text, None, session, seconds)
+            return await protocol.write(http, base, key, text, None, session, seconds)
 
-        pinned = Request(f=request.f, key=request.key, value=request.value, node=self._at(via))
-        await self._perform(
-            client, pinned, attempt, timeout, retries, again=protocol.resends, answer=lambda _: request.value
-        )
+        request = Request(f=f, key=key, value=recorded(value), node=self._at(via))
+        await self._perform(client, request, attempt, timeout, retries)
 
     # -- retrying one operation
 
     async def _perform(
-        self,
-        client: _Client,
-        request: Request,
-        attempt: Attempt[T],
-        timeout: float,
-        retries: bool,
-        *,
-        again: bool,
-        answer: Callable[[T], Json],
+        self, client: _Client, request: Request, attempt: Attempt[T], timeout: float, retries: bool
     ) -> T:
-        """Run a key-value operation by calling `attempt`, record it in the history, and return its result.
-
-        If `retries` is true, failed attempts are repeated for up to `timeout` seconds. An attempt with an unknown
-        outcome is repeated only if `again` is also true. `answer` converts the result to the value that is recorded.
-        """
+        """Run an operation by calling `attempt`, record it in the history, and return its result."""
         self._keys[request.key or ""] = None
-        operation = self._cluster.records.operation(client.number, request)
         first = self._rng.integer(0, 1 << 20)
+        is_read = request.f in ("read", STALE_READ)
 
         async def at_a_node(turn: int, seconds: float) -> tuple[T, int]:
             node = self._node(request.node, first + turn)
             try:
                 return await attempt(client.http, self._cluster.http_url(node), seconds), node
             except NoAnswer as error:
-                definite = error.definite or request.f in ("read", STALE_READ)
-                raise NoAnswer(f"node {node}: {error}", definite=definite) from error
+                raise NoAnswer(f"node {node}: {error}", definite=error.definite or is_read) from error
             except Refused as error:
                 raise Refused(f"node {node}: {error}", code=error.code) from error
 
-        what = f"{request.f} of {request.key}"
+        what, again = f"{request.f} of {request.key}", is_read or self._protocol().resends
         try:
-            with operation:
+            with self._cluster.records.operation(client.number, request) as operation:
                 result, node = await until_done(
                     what, at_a_node, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries, again=again
                 )
-                if result is False:
-                    operation.fail(MISMATCH, node=node)
+                if is_read or result:
+                    operation.ok(recorded(result) if is_read else request.value, node=node)
                 else:
-                    operation.ok(recorded(answer(result)), node=node)
+                    operation.fail(MISMATCH, node=node)
                 return result
         finally:
             self._give_back(client, operation.completion.type)
 
     def _node(self, pinned: int | None, turn: int) -> int:
-        """Return the node for attempt number `turn`.
-
-        This is `pinned` if the caller chose a node. Otherwise the attempts cycle through the running nodes.
-        """
+        """Return `pinned` if the caller chose a node. Otherwise the attempts cycle through the running nodes."""
         if pinned is not None:
             return pinned
         running = self._cluster.running()
@@ -346,10 +311,9 @@ class KeyValue:
         return client.session, client.sequence
 
     def _protocol(self) -> KeyValueProtocol:
-        protocol = protocol_of(self._system)
-        if protocol is None:
-            raise NotSupported(f"{self._system} has no known key-value API; use system own or etcd, or your own client")
-        return protocol
+        if (system := self._cluster.system) not in PROTOCOLS:
+            raise NotSupported(f"{system} has no known key-value API; use system own or etcd, or your own client")
+        return PROTOCOLS[system]
 
 
 def _value(text: str | None) -> Json:

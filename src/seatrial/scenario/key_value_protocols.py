@@ -1,19 +1,22 @@
 """The key-value protocols that scenarios support: the built-in HTTP API and etcd's JSON gateway.
 
-Each call is one attempt. It raises NoAnswer if the exchange failed, with `definite` if it cannot have had an effect,
-and Refused if the system rejects the request permanently.
+Each call is one attempt on the node whose URL is `base`. It raises NoAnswer if the exchange failed, with `definite` if
+it cannot have had an effect, and Refused if the system rejects the request permanently.
+
+`write` deletes the key if `text` is None. If the key's version differs from a given `version`, it changes nothing and
+returns False.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final, Literal, Protocol, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 import httpx
 
 from seatrial.harness.workloads import kv_api
-from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of, transact
+from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of
 from seatrial.harness.workloads.http_outcomes import NEVER_SENT, REFUSALS
 from seatrial.scenario.errors import NotSupported, Refused
 from seatrial.scenario.retries import NoAnswer
@@ -35,35 +38,16 @@ class Found:
     version: str | None = None
 
 
-class KeyValueProtocol(Protocol):
-    """One system's HTTP API for reading and writing keys.
-
-    Each method makes one attempt, without retries, on the node whose base URL is `base`.
-    """
-
-    resends: bool  # an unanswered write may be resent in its session
-
-    async def read(self, http: Any, base: str, key: str, consistency: Consistency, timeout_s: float) -> Found: ...
-
-    async def write(
-        self, http: Any, base: str, key: str, text: str | None, version: str | None, session: Session, timeout_s: float
-    ) -> bool:
-        """Set the key to `text`, or delete it if `text` is None, and return True.
-
-        If `version` is given and the key has a different version, change nothing and return False.
-        """
-
-
 class OwnApi:
     """The built-in server's `GET|PUT|DELETE /api/v1/kv/{key}`."""
 
-    resends = True
+    resends = True  # an unanswered write may be resent in its session
 
     async def read(self, http: Any, base: str, key: str, consistency: Consistency, timeout_s: float) -> Found:
-        response = await self._send(http, "GET", base, key, timeout_s, parameters={"consistency": consistency})
+        response = await _send(http, "GET", base, key, timeout_s, None, {}, consistency=consistency)
         if response.status_code == 404:
             return Found()
-        self._expect(response, 200)
+        _require_success(response)
         return Found(response.content.decode("utf-8", "replace"), response.headers.get("etag"))
 
     async def write(
@@ -72,50 +56,33 @@ class OwnApi:
         headers = {} if session is None else kv_api.session_headers(*session)
         if version is not None:
             headers |= {"If-None-Match": "*"} if version == ABSENT else {"If-Match": version}
-        method = "DELETE" if text is None else "PUT"
-        content = None if text is None else text.encode()
-        response = await self._send(http, method, base, key, timeout_s, content=content, headers=headers)
+        method, content = ("DELETE", None) if text is None else ("PUT", text.encode())
+        response = await _send(http, method, base, key, timeout_s, content, headers)
         if response.status_code == 412:
             return False
-        self._expect(response, 200)
+        _require_success(response)
         return True
 
-    async def _send(
-        self,
-        http: Any,
-        method: str,
-        base: str,
-        key: str,
-        timeout_s: float,
-        *,
-        parameters: Mapping[str, str] | None = None,
-        content: bytes | None = None,
-        headers: Mapping[str, str] | None = None,
-    ) -> Any:
-        asked = {"timeout_ms": str(max(1, int(timeout_s * 1000))), **(parameters or {})}
-        try:
-            return await kv_api.send(
-                http,
-                method,
-                base,
-                key,
-                parameters=asked,
-                content=content,
-                headers=headers or {},
-                timeout_s=timeout_s + BEYOND_SERVER_S,
-            )
-        except TimeoutError as error:
-            raise NoAnswer(f"no response within {timeout_s:g} s", definite=False) from error
-        except httpx.HTTPError as error:
-            raise _failed(error) from error
 
-    def _expect(self, response: Any, status: int) -> None:
-        if response.status_code == status:
-            return
+async def _send(
+    http: Any, method: str, base: str, key: str, timeout_s: float, body: bytes | None, headers: Any, **query: str
+) -> Any:
+    query = {"timeout_ms": str(max(1, int(timeout_s * 1000))), **query}
+    limit_s = timeout_s + BEYOND_SERVER_S
+    try:
+        return await kv_api.send(
+            http, method, base, key, parameters=query, content=body, headers=headers, timeout_s=limit_s
+        )
+    except TimeoutError as error:
+        raise NoAnswer(f"no response within {timeout_s:g} s", definite=False) from error
+    except httpx.HTTPError as error:
+        raise _failed(error) from error
+
+
+def _require_success(response: Any) -> None:
+    if response.status_code != 200:
         text, definite = kv_api.read_error(response)
-        if response.status_code in REFUSALS:
-            raise Refused(text)
-        raise NoAnswer(text, definite=definite)
+        raise Refused(text) if response.status_code in REFUSALS else NoAnswer(text, definite=definite)
 
 
 class EtcdApi:
@@ -144,16 +111,18 @@ class EtcdApi:
         revision = "0" if version == ABSENT else version
         compare = {"key": encode(key), "target": "MOD", "result": "EQUAL", "mod_revision": revision}
         change = put_of(key, text) if text is not None else {"requestDeleteRange": {"key": encode(key)}}
+        answer = await self._ask(http, base, "kv/txn", {"compare": [compare], "success": [change]}, timeout_s)
+        return answer.get("succeeded") is True
+
+    async def _ask(self, http: Any, base: str, path: str, body: dict[str, Any], timeout_s: float) -> dict[str, Any]:
         try:
-            return await transact(http, base, compare=[compare], success=[change], exchange_s=timeout_s)
+            return await post(http, base, path, body, exchange_s=timeout_s)
         except (httpx.HTTPError, EtcdError) as error:
             raise _failed(error) from error
 
-    async def _ask(self, http: Any, base: str, path: str, body: Mapping[str, Any], timeout_s: float) -> dict[str, Any]:
-        try:
-            return await post(http, base, path, dict(body), exchange_s=timeout_s)
-        except (httpx.HTTPError, EtcdError) as error:
-            raise _failed(error) from error
+
+KeyValueProtocol: TypeAlias = OwnApi | EtcdApi
+PROTOCOLS: Final[Mapping[str, KeyValueProtocol]] = {"own": OwnApi(), "etcd": EtcdApi()}
 
 
 def _failed(error: BaseException) -> NoAnswer | Refused:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import tempfile
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -119,8 +119,6 @@ class LocalOps:
     def log_tail(self, node: int, lines: int) -> str:
         return "\n".join(self._cluster.log_tail(node).splitlines()[-lines:])
 
-    # -- stored data
-
     async def damage(self, node: int, kind: str, rng: Rng) -> str:
         directory = self._cluster.data_directory(node)
         if self._cluster.driver.name != "own":
@@ -138,7 +136,7 @@ class LocalOps:
             torn = torn_write(rng)
             path.write_bytes(content[:at].ljust(at, b"\0") + torn + content[at + len(torn) :])
             return f"a write to {path.name} was torn"
-        change: Callable[[bytes, Rng], bytes] = truncated if kind == "truncate" else flipped
+        change = truncated if kind == "truncate" else flipped
         path.write_bytes(change(content, rng))
         return f"{kind} of {path.name}"
 

@@ -31,12 +31,11 @@ from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, cr
 from seatrial.harness.workloads.kafka.fetch import FETCH_BYTES, Fetched, fetch_request, fetched
 from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND
 from seatrial.history import OpType
-from seatrial.scenario import brokers
-from seatrial.scenario.brokers import Brokers
+from seatrial.scenario.brokers import CLIENT_ID, Brokers
 from seatrial.scenario.errors import Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NoAnswer, until_done
-from seatrial.scenario.run_records import RecordedOperation, recorded
+from seatrial.scenario.run_records import recorded
 from seatrial.scenario.waiting import TIMEOUT_S
 
 Value: TypeAlias = int | str | bytes
@@ -140,7 +139,7 @@ class Log:
             Refused: The system rejected the operation.
         """
         raw_key = key.encode() if isinstance(key, str) else key
-        return await self._append([value], raw_key, partition=partition, via=via, timeout=timeout, retries=retries)
+        return await self._append([value], raw_key, partition, via, timeout, retries)
 
     async def append_batch(
         self,
@@ -167,18 +166,11 @@ class Log:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        first = await self._append(values, None, partition=partition, via=via, timeout=timeout, retries=retries)
+        first = await self._append(values, None, partition, via, timeout, retries)
         return list(range(first, first + len(values)))
 
     async def _append(
-        self,
-        values: Sequence[Value],
-        key: bytes | None,
-        *,
-        partition: int,
-        via: int | None,
-        timeout: float,
-        retries: bool,
+        self, values: Sequence[Value], key: bytes | None, partition: int, via: int | None, timeout: float, retries: bool
     ) -> int:
         """Append a batch and return its first offset."""
         await self.create(timeout=timeout)
@@ -201,15 +193,16 @@ class Log:
             left = max(0.001, deadline - loop.time())
             return await self._produce(node, partition, bytes(builder.build()), left), node
 
-        what = f"append to {self.topic}/{partition}"
-        operations = self._appends(appender, values, partition, via)
+        place, patience_s = f"{self.topic}/{partition}", ATTEMPT_S + SECONDS_A_MEGABYTE * size / 1e6
+        records = self._cluster.records
+        while len(appender.numbers) < len(values):  # A client in the history runs only one operation at a time.
+            appender.numbers.append(records.recorder.new_client())
+        requests = [Request(f="append", key=place, value=recorded(value), node=via) for value in values]
         try:
-            with contextlib.ExitStack() as under_way:
-                for operation in operations:
-                    under_way.enter_context(operation)
-                patience_s = ATTEMPT_S + SECONDS_A_MEGABYTE * size / 1e6
+            with contextlib.ExitStack() as stack:
+                operations = [*map(stack.enter_context, map(records.operation, appender.numbers, requests))]
                 offset, node = await until_done(
-                    what, attempt, timeout=timeout, attempt_s=patience_s, retries=retries, again=True
+                    f"append to {place}", attempt, timeout=timeout, attempt_s=patience_s, retries=retries
                 )
                 for position, (operation, value) in enumerate(zip(operations, values, strict=True)):
                     operation.ok([offset + position, recorded(value)], node=node)
@@ -220,23 +213,6 @@ class Log:
                 appender.sequences[partition] = appender.sequences.get(partition, 0) + len(values)
             if ended is not OpType.INFO:  # after `info`, never reuse its numbers or producer ID
                 self._idle.append(appender)
-
-    def _appends(
-        self, appender: _Appender, values: Sequence[Value], partition: int, via: int | None
-    ) -> list[RecordedOperation]:
-        """Record the invocation of one append for each value of a batch, and return these operations.
-
-        Each gets its own client id, because a client in the history runs only one operation at a time.
-        """
-        records = self._cluster.records
-        while len(appender.numbers) < len(values):
-            appender.numbers.append(records.recorder.new_client())
-        return [
-            records.operation(
-                number, Request(f="append", key=f"{self.topic}/{partition}", value=recorded(value), node=via)
-            )
-            for number, value in zip(appender.numbers, values, strict=False)
-        ]
 
     async def read(
         self, partition: int = 0, *, from_offset: int = 0, via: int | None = None, timeout: float = TIMEOUT_S
@@ -290,11 +266,7 @@ class Log:
         request = fetch_request(place, offset, wait_ms=wait_ms, min_bytes=min_bytes, max_bytes=max_bytes, rack=rack)
         poll = Request(f="poll", key=f"{self.topic}/{partition}", node=via)
         # Responses on a connection are ordered, so do not share one with a fetch that is still waiting.
-        reader = (
-            self._idle_readers.pop()
-            if self._idle_readers
-            else f"{brokers.CLIENT_ID}-reader-{next(self._reader_numbers)}"
-        )
+        reader = self._idle_readers.pop() if self._idle_readers else f"{CLIENT_ID}-reader-{next(self._reader_numbers)}"
         with records.operation(records.recorder.new_client(), poll) as operation:
             try:
                 answer = await self._brokers.send(via, request, timeout, client_id=reader + demand)
@@ -372,17 +344,14 @@ class Log:
         return sorted(client.cluster._partitions[self.topic][partition].replicas)
 
     async def _connected(self, what: str, partition: int, timeout: float) -> AIOKafkaClient:
-        """Refresh the metadata until the partition has a leader, and return the Kafka client that has this metadata.
-
-        `what` names the operation in the error that is raised after `timeout` seconds.
-        """
+        """Refresh the metadata until the partition has a leader, and return the client that has this metadata."""
 
         async def attempt(turn: int, seconds: float) -> AIOKafkaClient:
             client = await self._brokers.client(renew=True)
             await self._brokers.leader(client, partition)
             return client
 
-        return await until_done(what, attempt, timeout=timeout, attempt_s=ATTEMPT_S, retries=True, again=True)
+        return await until_done(what, attempt, timeout=timeout, attempt_s=ATTEMPT_S)
 
     async def close(self) -> None:
         """Close all connections."""
@@ -406,9 +375,7 @@ class Log:
                 raise NoAnswer(format_error(error), definite=True) from error
 
         with records.operation(number, Request(f=f, key=key, node=via)) as operation:
-            found, node = await until_done(
-                f"{f} of {key}", attempt, timeout=timeout, attempt_s=READ_ATTEMPT_S, retries=True, again=True
-            )
+            found, node = await until_done(f"{f} of {key}", attempt, timeout=timeout, attempt_s=READ_ATTEMPT_S)
             operation.ok([[offset, recorded(value)] for offset, value in found], node=node)
             return found
 

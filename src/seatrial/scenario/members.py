@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import httpx
@@ -20,6 +20,7 @@ from seatrial.scenario.errors import NotSupported, Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NoAnswer, until_done
 
+MEMBERS = "/api/v1/members"
 TIMEOUT_S = 20.0
 ATTEMPT_S = 3.0  # timeout of one attempt; a node that takes longer has no quorum
 LOOK_AGAIN_S = 0.1
@@ -47,7 +48,7 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        return await self._ask("GET", "/api/v1/members", None, via=via, timeout=timeout)
+        return await self._ask("GET", MEMBERS, via=via, timeout=timeout)
 
     async def states(self, *, via: int | None = None) -> dict[int, str]:
         """Query each member's state.
@@ -62,8 +63,7 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        told = await self.status(via=via)
-        return {member["node_id"]: member["state"] for member in told["members"]}
+        return _states(await self.status(via=via))
 
     async def add(
         self, *, learner: bool = False, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S
@@ -86,13 +86,11 @@ class Members:
         self._own_alone()
         node, addresses = await self._cluster.new_node()
         body = {"node_id": node, "learner": learner, **addresses}
-        await self._ask("POST", "/api/v1/members", body, via=via, timeout=timeout)
+        await self._ask("POST", MEMBERS, body, via=via, timeout=timeout)
         self._cluster.member_came(node)
         if wait:
             state = "learner" if learner else "voter"
-            await self._until(
-                lambda told: _state(told, node) == state, f"addition of node {node} as a {state}", timeout
-            )
+            await self._until({node: state}, f"addition of node {node} as a {state}", timeout)
         return node
 
     async def promote(
@@ -110,11 +108,11 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        path = f"/api/v1/members/{node}/promote"
+        path = f"{MEMBERS}/{node}/promote"
         passing = PASSING | {"NOT_CAUGHT_UP"} if wait else PASSING
-        await self._ask("POST", path, None, via=via, timeout=timeout, passing=passing)
+        await self._ask("POST", path, via=via, timeout=timeout, passing=passing)
         if wait:
-            await self._until(lambda told: _state(told, node) == "voter", f"promotion of node {node}", timeout)
+            await self._until({node: "voter"}, f"promotion of node {node}", timeout)
 
     async def remove(self, node: int, *, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S) -> None:
         """Move a node's replicas away and remove it from the cluster. Its process keeps running.
@@ -130,11 +128,9 @@ class Members:
             Refused: The system rejected the operation.
         """
         via = via or self._other_than(node)
-        await self._ask("DELETE", f"/api/v1/members/{node}", None, via=via, timeout=timeout)
+        await self._ask("DELETE", f"{MEMBERS}/{node}", via=via, timeout=timeout)
         if wait:
-            await self._until(
-                lambda told: _state(told, node) is None, f"removal of node {node}", timeout, not_from=node
-            )
+            await self._until({node: None}, f"removal of node {node}", timeout)
             self._cluster.member_left(node)
 
     async def replace(self, node: int, *, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S) -> int:
@@ -156,17 +152,10 @@ class Members:
         self._own_alone()
         new, addresses = await self._cluster.new_node()
         via = via or self._other_than(node)
-        await self._ask(
-            "POST", f"/api/v1/members/{node}/replace", {"node_id": new, **addresses}, via=via, timeout=timeout
-        )
+        await self._ask("POST", f"{MEMBERS}/{node}/replace", {"node_id": new, **addresses}, via=via, timeout=timeout)
         self._cluster.member_came(new)
         if wait:
-            await self._until(
-                lambda told: _state(told, node) is None and _state(told, new) == "voter",
-                f"replacement of node {node} by node {new}",
-                timeout,
-                not_from=node,
-            )
+            await self._until({node: None, new: "voter"}, f"replacement of node {node} by node {new}", timeout)
             self._cluster.member_left(node)
         return new
 
@@ -200,9 +189,7 @@ class Members:
         body = {"add": add, "remove": remove, "learners": learners}
         await self._ask("POST", path, body, via=via, timeout=timeout)
         if wait:
-            await self._until(
-                lambda told: bool(told["settled"]), f"reassignment of {partition} ({body})", timeout, path=path
-            )
+            await self._until({}, f"reassignment of {partition} ({body})", timeout, path)
 
     async def group(self, group: str, *, via: int, timeout: float = TIMEOUT_S) -> dict[str, Any]:
         """Query one node's view of a Raft group.
@@ -219,7 +206,7 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        return await self._ask("GET", f"/api/v1/raft/groups/{group}", None, via=via, timeout=timeout)
+        return await self._ask("GET", f"/api/v1/raft/groups/{group}", via=via, timeout=timeout)
 
     async def snapshot(
         self, group: str, *, via: int, keep_entries: int | None = None, timeout: float = TIMEOUT_S
@@ -240,7 +227,7 @@ class Members:
         parameters = None if keep_entries is None else {"keep": str(keep_entries)}
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
-        while not (await self._ask("POST", path, None, via=via, timeout=timeout, parameters=parameters))["made"]:
+        while not (await self._ask("POST", path, via=via, timeout=timeout, parameters=parameters))["made"]:
             if loop.time() >= deadline:
                 raise Unavailable(f"node {via} is still saving another snapshot after {timeout:g} s", definite=True)
             await asyncio.sleep(LOOK_AGAIN_S)
@@ -270,9 +257,7 @@ class Members:
             path = f"/api/v1/raft/groups/{group}/transfer"
             left = max(0.1, deadline - loop.time())
             try:
-                await self._ask(
-                    "POST", path, None, via=leader, timeout=left, parameters={"to": str(to)}, retries=not wait
-                )
+                await self._ask("POST", path, via=leader, timeout=left, parameters={"to": str(to)}, retries=not wait)
             except Unavailable:
                 if not wait or loop.time() >= deadline:
                     raise
@@ -289,26 +274,18 @@ class Members:
 
     # -- requests
 
-    async def _until(
-        self,
-        condition: Callable[[Mapping[str, Any]], bool],
-        what: str,
-        timeout: float,
-        *,
-        path: str = "/api/v1/members",
-        not_from: int | None = None,
-    ) -> None:
-        """Poll `GET path` until `condition` holds for the response and no replica is being moved.
+    async def _until(self, wanted: Mapping[int, str | None], what: str, timeout: float, path: str = MEMBERS) -> None:
+        """Poll `path` until no replica is moving and the nodes have the `wanted` states, where None means removed.
 
-        If `not_from` is a node id, other nodes are queried instead of that one. After `timeout` seconds, raise
-        Unavailable with `what`, the name of the change, and the step that the cluster is waiting for.
+        Without such states, `path` is that of a Raft group, which must have settled. `what` names the change.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
+        leaving = next((node for node, state in wanted.items() if state is None), None)
         while True:
-            via = None if not_from is None else self._other_than(not_from)
-            told = await self._ask("GET", path, None, via=via, timeout=timeout)
-            if condition(told) and not told.get("moving"):
+            told = await self._ask("GET", path, via=leaving and self._other_than(leaving), timeout=timeout)
+            is_done = all(_states(told).get(node) == wanted[node] for node in wanted) if wanted else told["settled"]
+            if is_done and not told.get("moving"):
                 return
             if loop.time() >= deadline:
                 waits = json.dumps(told.get("waiting_for")) if told.get("waiting_for") else "an unreported step"
@@ -322,7 +299,7 @@ class Members:
         self,
         method: str,
         path: str,
-        body: Mapping[str, Any] | None,
+        body: Mapping[str, Any] | None = None,
         *,
         via: int | None,
         timeout: float,
@@ -352,10 +329,14 @@ class Members:
             answer: dict[str, Any] = response.json()
             if response.status_code < 300:
                 return answer
-            return _raised(node, response.status_code, answer, passing)
+            code = str(answer.get("code", ""))
+            text = f"node {node}: HTTP {response.status_code} {code} {answer.get('error', '')}"
+            text = text.replace("  ", " ").rstrip()
+            if response.status_code >= 500 or code in passing:
+                raise NoAnswer(text, definite=answer.get("definite") is True)
+            raise Refused(text, code=code)
 
-        what = f"{method} {path}"
-        return await until_done(what, attempt, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries, again=True)
+        return await until_done(f"{method} {path}", attempt, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries)
 
     def _other_than(self, node: int) -> int | None:
         """Return another running node to query, because a removed node may never learn of its removal."""
@@ -368,13 +349,5 @@ class Members:
             )
 
 
-def _raised(node: int, status: int, answer: Mapping[str, Any], passing: frozenset[str]) -> dict[str, Any]:
-    code = str(answer.get("code", ""))
-    text = f"node {node}: HTTP {status} {code} {answer.get('error', '')}".replace("  ", " ").rstrip()
-    if status >= 500 or code in passing:
-        raise NoAnswer(text, definite=answer.get("definite") is True)
-    raise Refused(text, code=code)
-
-
-def _state(told: Mapping[str, Any], node: int) -> str | None:
-    return next((str(member["state"]) for member in told["members"] if member["node_id"] == node), None)
+def _states(told: Mapping[str, Any]) -> dict[int, str]:
+    return {member["node_id"]: member["state"] for member in told["members"]}

@@ -54,9 +54,8 @@ def by_rule(
         {"rule": rule, "value": value, "side": side, "seed": seed, "group": group or ""} for side in SIDES[direction]
     ]
     what = {"out": "sent by", "in": "sent to", "both": "from and to"}[direction]
-    description = f"{rule} {value:g} on messages {what} {node_names(tuple(at))}" + (
-        f" in group {group}" if group else ""
-    )
+    where = f" in group {group}" if group else ""
+    description = f"{rule} {value:g} on messages {what} {node_names(tuple(at))}{where}"
     return broken_messages(cluster, dict.fromkeys(at, requests), description)
 
 

@@ -72,7 +72,6 @@ class RecordedCluster(Cluster):
         self.draw_from(seed)
         self.records = Records(surroundings.clock)
         self._faults = FaultLog(self.records, self.connected_majority)
-        self._recorded_links: RecordedLinks | None = None
         self._last_status: dict[int, tuple[NodeStatus, ...]] = {}
 
     def draw_from(self, seed: int) -> None:
@@ -153,8 +152,7 @@ class RecordedCluster(Cluster):
         target = (at,) if isinstance(at, int) else parse_target(at) if isinstance(at, str) else tuple(sorted(at))
         if isinstance(fault, str):
             fault = build_fault(fault, settings)
-        reason = fault.unavailable(self)
-        if reason is not None:
+        if (reason := fault.unavailable(self)) is not None:
             raise NotSupported(reason)
         self._injections += 1
         return self._faults.recorded(fault.name, self._hitting(fault, target, self._injections))
@@ -209,8 +207,7 @@ class RecordedCluster(Cluster):
 
     async def wipe(self, node: int) -> None:
         await self._inner.wipe(node)
-        number = self._faults.inject("wipe", f"wipe node {node}", (node,))
-        self._faults.heal(number, "wipe", f"wipe node {node}", (node,), bit=True)
+        self._faults.heal(self._faults.inject("wipe", f"wipe node {node}", (node,)), bit=True)
 
     async def power_failure(self, nodes: Collection[int] | None = None) -> None:
         """Cut the power of several nodes at once. They stay down until `start` or `start_all`.
@@ -276,8 +273,8 @@ class RecordedCluster(Cluster):
             raise ClusterError(f"node {node} is {self.node_state(node).describe()}; kill it before damaging its data")
         self._damages += 1
         what = await self._surroundings.damage(node, kind, self.rng.child(f"damage {self._damages}"))
-        number = self._faults.inject("damage", f"{kind} of node {node}: {what}", (node,))
-        self._faults.heal(number, "damage", f"{kind} of node {node}", (node,), bit=True)
+        began = self._faults.inject("damage", f"{kind} of node {node}: {what}", (node,))
+        self._faults.heal(began, description=f"{kind} of node {node}", bit=True)
         return what
 
     def clock_skew(
@@ -299,9 +296,7 @@ class RecordedCluster(Cluster):
 
     @property
     def links(self) -> LinkControl:
-        if self._recorded_links is None:
-            self._recorded_links = RecordedLinks(self._inner.links, self._faults)
-        return self._recorded_links
+        return RecordedLinks(self._inner.links, self._faults)
 
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]

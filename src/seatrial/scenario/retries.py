@@ -30,8 +30,8 @@ async def until_done(
     *,
     timeout: float,
     attempt_s: float,
-    retries: bool,
-    again: bool,
+    retries: bool = True,
+    again: bool = True,
 ) -> T:
     """Call `attempt(number, seconds)` until it succeeds, and return its result.
 

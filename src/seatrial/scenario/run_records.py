@@ -9,16 +9,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from types import TracebackType
-from typing import Any, Self
+from typing import Any
 
-from seatrial.checkers.base import Verdict
+from seatrial.checkers.base import Evidence, Verdict
 from seatrial.env import Clock
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.history import FaultEvent, History, Json, MessageSeen, OpType, StatusSample
+from seatrial.history import Assertion, FaultEvent, History, Json, MessageSeen, OpType, StatusSample
 from seatrial.scenario.errors import OperationError
 
 TEXT_MAX = 80  # longer values are recorded as a digest
@@ -62,30 +61,6 @@ class Operation:
         self.completion = Completion(type=OpType.INFO, error=str(error), node=node)
 
 
-class RecordedOperation(Operation):
-    """A context manager that records one operation of `cluster.kv` or `cluster.log` in the history.
-
-    The invocation is recorded on creation, and the completion when the `with` block ends. If the block raises an
-    OperationError with `definite` set, the operation is recorded as failed. Other exceptions leave the outcome unknown.
-    """
-
-    def __init__(self, recorder: Recorder, number: int, request: Request) -> None:
-        super().__init__()
-        self._recorder = recorder
-        self._number = number
-        recorder.invoke(number, request)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        if isinstance(error, OperationError):
-            (self.fail if error.definite else self.info)(error)
-        self._recorder.complete(self._number, self.completion)
-
-
 @dataclass(slots=True)
 class Records:
     """The recorded data of one scenario: its operations, faults, node statuses, messages and checker verdicts."""
@@ -108,12 +83,32 @@ class Records:
         """Return the nanoseconds since recording began."""
         return self.recorder.now_ns()
 
-    def operation(self, number: int, request: Request) -> RecordedOperation:
-        """Record that the client with the id `number` invoked `request`, and return the operation.
+    def evidence(self, nodes: tuple[int, ...], assertions: Sequence[Assertion]) -> Evidence:
+        return Evidence(
+            history=self.history,
+            faults=self.faults,
+            statuses=self.statuses,
+            nodes=nodes,
+            duration_ns=self.now_ns(),
+            assertions=assertions,
+        )
 
-        Use the operation as a context manager, and call its `ok`, `fail` or `info` method before the block ends.
+    @contextlib.contextmanager
+    def operation(self, client: int, request: Request) -> Iterator[Operation]:
+        """Record the invocation of `request` now, and its completion at the end of the block.
+
+        An OperationError with `definite` set means that it failed. Other exceptions leave the outcome unknown.
         """
-        return RecordedOperation(self.recorder, number, request)
+        self.recorder.invoke(client, request)
+        operation = Operation()
+        try:
+            yield operation
+        except OperationError as error:
+            if operation.completion is CUT_OFF:
+                (operation.fail if error.definite else operation.info)(error)
+            raise
+        finally:
+            self.recorder.complete(client, operation.completion)
 
 
 class HistoryHandle:
@@ -141,22 +136,19 @@ class HistoryHandle:
             f: The operation's name. The checkers know read, write and cas for registers, and append and poll for logs.
             client: A name for the client that performs the operation. Concurrent operations need different names.
         """
-        recorder = self._records.recorder
-        number = self._clients.get(client)
-        if number is None:
-            number = self._clients[client] = recorder.new_client()
-        recorder.invoke(number, Request(f=f, key=key, value=recorded(value), node=node))
-        operation = Operation()
-        try:
-            yield operation
-        except (Exception, asyncio.CancelledError) as error:
-            if operation.completion is CUT_OFF:
-                operation.info(f"{type(error).__name__}: {error}")
-            raise
-        finally:
-            completion = operation.completion
-            if completion.type is OpType.OK and completion.value is None and f != "read":
-                completion = Completion(type=OpType.OK, value=recorded(value), node=completion.node)
-            recorder.complete(number, completion)
-            if completion.type is OpType.INFO:
-                del self._clients[client]  # the client continues under a new number
+        if client not in self._clients:
+            self._clients[client] = self._records.recorder.new_client()
+        request = Request(f=f, key=key, value=recorded(value), node=node)
+        with self._records.operation(self._clients[client], request) as operation:
+            try:
+                yield operation
+            except (Exception, asyncio.CancelledError) as error:
+                if operation.completion is CUT_OFF:
+                    operation.info(f"{type(error).__name__}: {error}")
+                raise
+            finally:
+                completion = operation.completion
+                if completion.type is OpType.OK and completion.value is None and f != "read":
+                    operation.ok(request.value, node=completion.node)
+                if completion.type is OpType.INFO:
+                    del self._clients[client]  # the client continues under a new number

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import closing
 from typing import Any, TypeVar
 
 from seatrial.env import Clock, Rng
@@ -79,8 +80,7 @@ class Simulation:
         if not over:
             failure = DeadlineExceeded("end of the scenario", virtual_s, self.cluster.last_state())
             self._overdue = task
-        found = list(hosts.observer.violations.values())
-        if found:
+        if found := list(hosts.observer.violations.values()):
             raise InvariantViolation(found) from failure
         if failure is not None:
             raise failure
@@ -145,11 +145,8 @@ def simulated(
     Returns:
         The result of `body`.
     """
-    simulation = Simulation(seed=seed, nodes=nodes, options=options, boot=boot)
-    try:
+    with closing(Simulation(seed=seed, nodes=nodes, options=options, boot=boot)) as simulation:
         return simulation.run(body, virtual_s=virtual_s)
-    finally:
-        simulation.close()
 
 
 class SimulatedOps:
@@ -160,10 +157,7 @@ class SimulatedOps:
     def __init__(self, hosts: TrialHosts, cluster: SimulatedCluster) -> None:
         self._hosts = hosts
         self._cluster = cluster
-
-    @property
-    def clock(self) -> Clock:
-        return self._hosts.harness.clock
+        self.clock: Clock = hosts.harness.clock
 
     def open_load_http(self) -> LeanHttp:
         return LeanHttp()
@@ -191,8 +185,6 @@ class SimulatedOps:
         if not done:
             raise ClusterError(f"node {node} has no stored data to damage yet")
         return what
-
-    # -- added nodes
 
     async def add_node(self, node: int) -> dict[str, str]:
         addresses = self._cluster.add_node(node)

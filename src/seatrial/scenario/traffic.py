@@ -24,7 +24,7 @@ from seatrial.harness.trial.checking import Checks
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.runner import run_final, run_workload
-from seatrial.history import Assertion, History, Json, Op, OpType
+from seatrial.history import Assertion, History, Json, OpType
 from seatrial.inputs.wording import plural
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.errors import NotSupported, Unavailable
@@ -53,15 +53,16 @@ class Traffic:
     def __init__(
         self,
         workloads: Sequence[Workload],
-        endpoints: Sequence[Endpoint],
+        endpoints: Callable[[], Sequence[Endpoint]],
         records: Records,
         rng: Rng,
-        assertions: Callable[[], Sequence[Assertion]] = tuple,
+        assertions: Callable[[], Sequence[Assertion]],
     ) -> None:
         self._assertions = assertions
         self._workloads = workloads
         self._prefixes = tuple(map(prefix_of, workloads))
-        self._endpoints = endpoints
+        self._find_endpoints = endpoints
+        self._endpoints: Sequence[Endpoint] = ()
         self._records = records
         self._rng = rng
         self._stop = asyncio.Event()
@@ -101,9 +102,7 @@ class Traffic:
         """
         ended_ns = self._records.now_ns() if self.ended_ns is None else self.ended_ns
         evidence = Evidence(history=self.history, faults=self._records.faults, duration_ns=ended_ns)
-        stats = Availability().check(evidence).stats
-        by_service: dict[str, float] = dict(stats.get("gap_max_by_service_s", {}))
-        return by_service
+        return dict(Availability().check(evidence).stats.get("gap_max_by_service_s", {}))
 
     def performance(self, since_ns: int = 0, until_ns: int | None = None) -> Performance:
         """Return the throughput and latency of the operations that ended between `since_ns` and `until_ns`.
@@ -112,12 +111,8 @@ class Traffic:
         """
         began_ns = max(since_ns, self.began_ns)
         ended_ns = min(until_ns or self._records.now_ns(), self.ended_ns or self._records.now_ns())
-        ended = [
-            (begun, over)
-            for begun, over in self.history.pairs()
-            if over is not None and began_ns <= over.time_ns < ended_ns
-        ]
-        latencies = sorted(_latency_ms(begun, over) for begun, over in ended if over.type is OpType.OK)
+        ended = [(begun, over) for begun, over in self.history.pairs() if over and began_ns <= over.time_ns < ended_ns]
+        latencies = sorted((over.time_ns - begun.time_ns) / 1e6 for begun, over in ended if over.type is OpType.OK)
         seconds = max(ended_ns - began_ns, 1) / 1e9
         return Performance(
             seconds=round(seconds, 6),
@@ -152,12 +147,9 @@ class Traffic:
         """
         await self.stop()
         for workload in self._workloads:
+            rng = self._rng.child(f"final {workload.name}")
             outcome = await run_final(
-                workload,
-                self._endpoints,
-                record=self._records.recorder,
-                rng=self._rng.child(f"final {workload.name}"),
-                timeout=timeout,
+                workload, self._endpoints, record=self._records.recorder, rng=rng, timeout=timeout
             )
             if outcome.missing:
                 request, why = outcome.missing[0]
@@ -166,14 +158,7 @@ class Traffic:
                     f"{timeout:g} s, e.g. {request.f} of {request.key} on node {request.node}: {why}",
                     definite=True,
                 )
-        evidence = Evidence(
-            history=self._records.history,
-            faults=self._records.faults,
-            statuses=self._records.statuses,
-            nodes=tuple(endpoint.node for endpoint in self._endpoints),
-            duration_ns=self._records.now_ns(),
-            assertions=self._assertions(),
-        )
+        evidence = self._records.evidence(tuple(one.node for one in self._endpoints), self._assertions())
         verdicts = Checks(Checks.of(None, self._workloads).history).judge(evidence)
         self._records.verdicts += verdicts
         demand_valid(verdicts)
@@ -183,24 +168,17 @@ class Traffic:
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Traffic]:
         """Run the workloads during the block."""
+        self._endpoints = self._find_endpoints()
         try:
             for workload in self._workloads:
                 await workload.setup(self._endpoints, timeout=TIMEOUT_S)
         except Unsupported as error:
             raise NotSupported(str(error)) from error
         self.began_ns = self._records.now_ns()
-        self._load = [
-            asyncio.ensure_future(
-                run_workload(
-                    workload,
-                    self._endpoints,
-                    record=self._records.recorder,
-                    rng=self._rng.child(f"workload {workload.name}"),
-                    stop=self._stop,
-                )
-            )
-            for workload in self._workloads
-        ]
+        for workload in self._workloads:
+            rng = self._rng.child(f"workload {workload.name}")
+            load = run_workload(workload, self._endpoints, record=self._records.recorder, rng=rng, stop=self._stop)
+            self._load.append(asyncio.ensure_future(load))
         try:
             yield self
         finally:
@@ -213,7 +191,3 @@ class Traffic:
             self.ended_ns = self._records.now_ns()
         load, self._load = self._load, []
         await asyncio.gather(*load)
-
-
-def _latency_ms(begun: Op, over: Op) -> float:
-    return (over.time_ns - begun.time_ns) / 1e6

@@ -37,9 +37,7 @@ Idle.__abstractmethods__ = frozenset()
 
 
 def fixture_over(inner):
-    cluster = ScenarioCluster(inner, SimpleNamespace(clock=RealClock(), env="local", open_load_http=None), seed=0)
-    cluster.endpoints = list
-    return cluster
+    return ScenarioCluster(inner, SimpleNamespace(clock=RealClock(), env="local", open_load_http=None), seed=0)
 
 
 @pytest.mark.parametrize("inner", [ProcessCluster, SimulatedCluster])
@@ -104,3 +102,18 @@ def test_named_workloads_run_twice_without_sharing_keys(simulate):
         return {op.key.split(".")[0] for op in cluster.records.history}
 
     assert simulate(body) == {"traffic-1-set", "traffic-1-kv", "traffic-2-set", "traffic-2-kv"}
+
+
+def test_watch_reports_the_error_that_ended_its_sampling():
+    class Broken(Idle):
+        answers_at_once = True
+
+        async def _ask(self, node, *, digest):
+            raise RuntimeError("a bug in the driver")
+
+    async def watch():
+        async with fixture_over(Broken()).watch():
+            await asyncio.sleep(0)
+
+    with pytest.raises(RuntimeError, match="a bug in the driver"):
+        asyncio.run(watch())

@@ -163,3 +163,14 @@ def test_operations_at_once_have_a_client_each(simulate: Run) -> None:
         await cluster.verify()
 
     simulate(scenario)
+
+
+def test_a_read_of_the_value_false_is_checked(simulate: Run) -> None:
+    """It was once recorded as a failed compare-and-set, so no checker saw it."""
+
+    async def scenario(cluster: ScenarioCluster) -> None:
+        await cluster.kv.put("x", False)
+        assert await cluster.kv.get("x") is False
+        assert ended(cluster) == [("write", "x", OpType.OK), ("read", "x", OpType.OK)]
+
+    simulate(scenario)

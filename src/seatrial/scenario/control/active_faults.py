@@ -114,7 +114,7 @@ class ActiveFaults:
 
     async def end_all(self) -> list[ActiveFault]:
         """Heal all faults. If any fail, raise the first ClusterError after the others have finished."""
-        active = [(fault, task) for fault, task in self._tasks.values()]
+        active = list(self._tasks.values())
         for fault, _ in active:
             fault.over.set()
         results = await asyncio.gather(*(task for _, task in active), return_exceptions=True)
