@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from aiokafka import AIOKafkaProducer
+from aiokafka.errors import KafkaError
 
 from seatrial.sim.case import Case, Disk, FaultSpec, Load, Network, Raft
 from seatrial.sim.zygote import Died, Zygote
@@ -110,6 +112,18 @@ def test_first_violations_of_cases_that_run_together_come_in_the_order_of_the_ca
         found = runner.first_violations([fine, far, fine])
         assert [violation and violation.name for violation in found] == [None, "liveness", None]
         assert found[1] == runner.run(far).violations[0]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_cluster_in_which_no_producer_can_start_has_not_recovered(make_case: MakeCase, monkeypatch) -> None:
+    async def refuse(producer):
+        raise KafkaError("no producer id")
+
+    monkeypatch.setattr(AIOKafkaProducer, "start", refuse)
+    monkeypatch.setattr("seatrial.simtest.full.recovery_check.SERVE_S", 2.0)
+    (violation,) = run_case(make_case(seconds=1.5)).violations
+    assert "did not get an append to t0/0" in violation.message
 
 
 def test_a_case_of_another_level_is_refused() -> None:

@@ -40,19 +40,6 @@ class Request:
 class Service:
     """A node's state machine and its pending client requests. A restart creates a new one."""
 
-    __slots__ = (
-        "_applied_term",
-        "_ledger",
-        "_next_context",
-        "_reads",
-        "_snapshot_entries",
-        "_snapshot_index",
-        "_waiting",
-        "_watch",
-        "machine",
-        "snapshot_pending",
-    )
-
     def __init__(
         self, watch: Watch, ledger: InvariantChecker, decoded: dict[bytes, Command], snapshot_entries: int
     ) -> None:

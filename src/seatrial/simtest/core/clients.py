@@ -24,8 +24,8 @@ SESSIONLESS: Final = 0.1  # fraction of writes without a session
 VALUES_A_CLIENT: Final = 10_000_000  # each client writes values from its own range of this size, so all are unique
 
 
-# One history event in a compact form: (time in µs, client, type, f, key, value, error, node).
-Event: TypeAlias = tuple[int, int, OpType, str, int, int | None, str | None, int | None]
+# One history event in a compact form: (time in µs, client, type, f, key, value, node).
+Event: TypeAlias = tuple[int, int, OpType, str, int, int | None, int | None]
 
 
 class Recorder:
@@ -33,8 +33,6 @@ class Recorder:
 
     As in Jepsen, a client continues under a new id after an operation with an unknown outcome (`info`).
     """
-
-    __slots__ = ("_next_number", "acknowledged", "counts", "events", "world")
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -49,32 +47,20 @@ class Recorder:
         self._next_number += 1
         return number
 
-    def add(
-        self, client: int, type_: OpType, f: str, key: int, value: int | None, error: str | None, node: int | None
-    ) -> None:
-        self.events.append((self.world.now_us, client, type_, f, key, value or None, error, node))
+    def add(self, client: int, type_: OpType, f: str, key: int, value: int, node: int | None) -> None:
+        self.events.append((self.world.now_us, client, type_, f, key, value or None, node))
 
     def history(self) -> History:
         return History(
-            Op(
-                index=index,
-                time_ns=time_us * 1000,
-                client=client,
-                type=type_,
-                f=f,
-                key=str(key),
-                value=value,
-                error=error,
-                node=node,
-            )
-            for index, (time_us, client, type_, f, key, value, error, node) in enumerate(self.events)
+            Op(index=index, time_ns=at_us * 1000, client=client, type=type_, f=f, key=str(key), value=value, node=node)
+            for index, (at_us, client, type_, f, key, value, node) in enumerate(self.events)
         )
 
 
 class Operation:
     """An operation in progress."""
 
-    __slots__ = ("ended", "key", "reads", "repeatable", "request", "resend_us", "sent", "until_us", "value")
+    __slots__ = ("key", "reads", "repeatable", "request", "resend_us", "sent", "until_us", "value")
 
     def __init__(self, key: int, value: int, until_us: int) -> None:
         self.key = key
@@ -84,32 +70,11 @@ class Operation:
         self.resend_us = 0
         self.repeatable = False
         self.sent = False
-        self.ended = False
         self.request: Request | None = None
 
 
 class Client:
     """A client that issues random operations sequentially, at its rate, until it is stopped."""
-
-    __slots__ = (
-        "_asks",
-        "_every_us",
-        "_hosts",
-        "_ids",
-        "_load",
-        "_next_us",
-        "_number",
-        "_operation",
-        "_random",
-        "_recorder",
-        "_sequence",
-        "_session",
-        "_take",
-        "_turns",
-        "_values",
-        "_world",
-        "stopped",
-    )
 
     def __init__(
         self,
@@ -183,14 +148,10 @@ class Client:
         key = int(random() * load.keys)
         reads = random() < load.reads
         operation = self._operation = Operation(key, 0 if reads else value, now + DEADLINE_US)
-        self._recorder.add(
-            self._number, OpType.INVOKE, "read" if reads else "write", key, operation.value or None, None, None
-        )
+        self._recorder.add(self._number, OpType.INVOKE, "read" if reads else "write", key, operation.value, None)
         data = b""
-        if reads:
-            operation.repeatable = True
-        else:
-            operation.repeatable = random() >= SESSIONLESS
+        operation.repeatable = reads or random() >= SESSIONLESS
+        if not reads:
             self._sequence += 1
             sequence = self._sequence if operation.repeatable else 0
             data = Command(self._session, sequence, key, value).encode(load.payload_bytes)
@@ -233,7 +194,6 @@ class Client:
 
     def _end(self, operation: Operation, type_: OpType, result: int | None, node: int | None) -> None:
         self._operation = None
-        operation.ended = True
         recorder = self._recorder
         recorder.counts[type_._value_] += 1  # `_value_` avoids the cost of the `value` property
         value = operation.value
@@ -243,7 +203,7 @@ class Client:
             else:
                 recorder.acknowledged.append((result, operation.key, operation.value))
         f = "read" if operation.reads else "write"
-        recorder.add(self._number, type_, f, operation.key, value or None, None, node)
+        recorder.add(self._number, type_, f, operation.key, value, node)
         if type_ is OpType.INFO:
             self._number = recorder.number()
         if self._next_us <= self._world.now_us:

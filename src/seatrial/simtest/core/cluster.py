@@ -55,14 +55,14 @@ class CoreCluster:
         self.case = case
         self._make_core = make_core
         self.world = World(case.seed)
-        self.digest = Digest(self.world)
+        self.digest = Digest()
         self.recorder = Recorder(self.world)
         self.trace = trace
         self.clients: list[Client] = []
         self.members = tuple(range(1, case.nodes + 1))
         self._operations_left = case.load.operations_max
         self._proposed = 0
-        self.filters = FilterSet(self._now_us, self._schedule)
+        self.filters = FilterSet(lambda: self.world.now_us, self._schedule)
         decoded: dict[bytes, Command] = {}
         configuration = Configuration([NodeId(i) for i in self.members])
         self.ledger = InvariantChecker(self.world, configuration)
@@ -74,9 +74,6 @@ class CoreCluster:
         for host in self.hosts.values():
             host.outbox = Outbox(host.watch, self.ledger, self.filters, self.network.links)
             host.start()
-
-    def _now_us(self) -> int:
-        return self.world.now_us
 
     def _schedule(self, delay_us: int, callback: Callable[[], None]) -> None:
         self.world.after(delay_us, lambda _: callback())
@@ -147,9 +144,10 @@ class CoreCluster:
 
     # -- inspection --------------------------------------------------------------------------------------------------
 
-    def leader(self) -> Host | None:
-        """Return the running leader with the highest term, if any."""
-        leading = [host for host in self.hosts.values() if host.up and host.node.is_leader]
+    def leader(self, among: Iterable[int] | None = None) -> Host | None:
+        """Return the running leader with the highest term, if any. A leader outside `among` may be stale."""
+        hosts = self.hosts.values() if among is None else (self.hosts[node_id] for node_id in among)
+        leading = [host for host in hosts if host.up and host.node.is_leader]
         return max(leading, key=lambda host: int(host.core.term), default=None)
 
     def describe(self) -> str:
@@ -205,10 +203,9 @@ class CoreCluster:
 
     def add_clients(self) -> None:
         """Start the clients of the case's workload."""
-        for name in range(1, self.case.load.clients + 1):
-            self.clients.append(
-                Client(self.world, name, self.hosts, self.case.load, self.recorder, self._take_operation)
-            )
+        load = self.case.load
+        for name in range(1, load.clients + 1):
+            self.clients.append(Client(self.world, name, self.hosts, load, self.recorder, self._take_operation))
 
     def _take_operation(self) -> bool:
         self._operations_left -= 1

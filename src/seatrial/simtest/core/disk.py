@@ -44,7 +44,7 @@ class Records:
     def last_index(self) -> int:
         return self.first + len(self.entries) - 1
 
-    def term(self, index: int) -> int | None:
+    def term(self, index: int) -> Term | None:
         at = index - self.first
         if 0 <= at < len(self.entries):
             return self.entries[at].term
@@ -120,34 +120,10 @@ class RecordDisk:
         fault: The next operation to fail ("read", "write", "sync" or "full"), or "".
     """
 
-    __slots__ = (
-        "_batch",
-        "_queue",
-        "_random",
-        "_seen",
-        "_settings",
-        "_stalled_batch",
-        "_stream",
-        "_sync_low",
-        "_sync_spread",
-        "_world",
-        "durable",
-        "failed",
-        "failures",
-        "fault",
-        "held_syncs",
-        "lost_records",
-        "slow_syncs",
-        "stalled",
-        "sync_more_us",
-        "syncs",
-    )
-
     def __init__(self, world: World, stream: Rng, settings: Disk) -> None:
         self._world = world
         self._stream = stream
         self._random = stream.random
-        self._settings = settings
         low, high = settings.sync_us
         self._sync_low = low
         self._sync_spread = high - low
@@ -182,12 +158,7 @@ class RecordDisk:
         return Index(self._seen.last_index())
 
     def term(self, index: Index) -> Term | None:
-        seen = self._seen
-        at = index - seen.first
-        if 0 <= at < len(seen.entries):
-            return seen.entries[at].term
-        meta = self.snapshot_meta
-        return meta.last_included_term if meta is not None and meta.last_included_index == index else None
+        return self._seen.term(index)
 
     def entries(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
         self._check_read()
@@ -234,14 +205,7 @@ class RecordDisk:
             seen.install(snapshot)
         if entries:
             seen.write_entries(entries)
-        if self.fault:
-            self._enqueue((hard_state, entries, snapshot, False, done))
-            return
-        # This inlines _enqueue, because it runs for every entry on every node.
-        if self._batch is None:
-            self._begin_sync([(hard_state, entries, snapshot, False, done)])
-        else:
-            self._queue.append((hard_state, entries, snapshot, False, done))
+        self._enqueue((hard_state, entries, snapshot, False, done))
 
     def save_snapshot(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
         """Save a snapshot of the local state machine. Reads see it once it is durable."""
@@ -256,10 +220,9 @@ class RecordDisk:
         self.durable.compact(first_kept)
 
     def _enqueue(self, save: Save) -> None:
-        if self.fault and self.fault != "sync" and self.fault != "read":
+        if self.fault and self.fault not in ("sync", "read"):
             self._fail("EIO" if self.fault == "write" else "ENOSPC")
-            return
-        if self._batch is None:
+        elif self._batch is None:
             self._begin_sync([save])
         else:
             self._queue.append(save)

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 FOR_EVER_US: Final = 1 << 50  # a fault without a duration lasts until the fault phase ends
 
 
+@dataclass
 class FaultEvidence:
-    """One fault's kind, and whether it took effect."""
-
-    __slots__ = ("bit", "kind")
-
-    def __init__(self, kind: str) -> None:
-        self.kind = kind
-        self.bit = False
+    kind: str
+    bit: bool = False  # whether the fault took effect

@@ -72,7 +72,6 @@ class Host:
         "paused",
         "service",
         "snapshot_entries",
-        "starts",
         "trace",
         "up",
         "watch",
@@ -101,10 +100,9 @@ class Host:
         self.ledger = ledger
         self.decoded = decoded
         self.filters = filters
-        self.outbox = Outbox(Watch(self.node_id, disk), ledger, filters, {})
         self.kept_down = 0  # the number of faults that prevent a restart
-        self.watch = Watch(self.node_id, disk)
-        ledger.watches[self.node_id] = self.watch
+        self.watch = ledger.watches[self.node_id] = Watch(self.node_id, disk)
+        self.outbox = Outbox(self.watch, ledger, filters, {})
         self.trace: Callable[[str], None] | None = None
         self.snapshot_entries = 0
         self.keep_entries = 0
@@ -119,7 +117,6 @@ class Host:
         self.up = False
         self.paused = False
         self.messages_while_out = 0
-        self.starts = 0
         self._make_core = make_core
         self._digest = digest
         self._record = digest.numbers.append
@@ -157,7 +154,6 @@ class Host:
         self._raft = self.node if isinstance(self.node, RaftNode) else None
         self.up = True
         self._out = self.paused = False
-        self.starts += 1
         self._armed_us = None
         self._log("starts")
         self._arm()
@@ -223,7 +219,9 @@ class Host:
     def receive(self, message: Any, filtered: bool = False) -> None:
         """Handle an incoming message. `filtered` means that it has already passed the receive filters."""
         if self._out:
-            self._receive_out(message)
+            self.messages_while_out += 1
+            if self.paused:
+                self._backlog.append((self.receive, message))
             return
         if self.filters.receiving and not filtered:
             self.filters.receive(0, message, self._receive_filtered)
@@ -246,11 +244,6 @@ class Host:
 
     def _receive_filtered(self, _: int, message: Any) -> None:
         self.receive(message, True)
-
-    def _receive_out(self, message: Any) -> None:
-        self.messages_while_out += 1
-        if self.paused:
-            self._backlog.append((self.receive, message))
 
     def _timer_fired(self, number: int) -> None:
         if number != self._timer:
@@ -336,12 +329,9 @@ class Host:
             self._arm()
 
     def _takes(self, again: Callable[[Any], None], request: Request) -> bool:
-        if not self.up:
-            return False
         if self.paused:
             self._backlog.append((again, request))
-            return False
-        return True
+        return not self._out
 
     # -- Ready processing --------------------------------------------------------------------------------------------
 

@@ -55,21 +55,6 @@ class Watch:
     wiped.
     """
 
-    __slots__ = (
-        "applied",
-        "commit",
-        "disk",
-        "last",
-        "node_id",
-        "role",
-        "saved_index",
-        "saved_term",
-        "settled",
-        "term",
-        "voted_for",
-        "votes",
-    )
-
     def __init__(self, node_id: int, disk: RecordDisk) -> None:
         self.node_id = node_id
         self.disk = disk
@@ -99,20 +84,6 @@ class InvariantChecker:
     Its per-entry lists are indexed by log index, with a placeholder at index 0.
     """
 
-    __slots__ = (
-        "_by_id",
-        "_world",
-        "chains",
-        "commit_terms",
-        "configuration",
-        "configuration_index",
-        "entries",
-        "leaders",
-        "snapshots",
-        "terms",
-        "watches",
-    )
-
     def __init__(self, world: World, configuration: Configuration) -> None:
         self._world = world
         self.configuration = configuration  # the newest applied on any node
@@ -131,12 +102,9 @@ class InvariantChecker:
         """The highest index ever committed on any node."""
         return len(self.terms) - 1
 
-    def broken(self, name: str, message: str, **detail: Any) -> SafetyViolation:
-        return SafetyViolation(
-            Violation(
-                name=name, message=message, at_us=self._world.now_us, detail={**detail, "leaders": len(self.leaders)}
-            )
-        )
+    def broken(self, name: str, message: str) -> SafetyViolation:
+        detail = {"leaders": len(self.leaders)}
+        return SafetyViolation(Violation(name=name, message=message, at_us=self._world.now_us, detail=detail))
 
     # -- after every step --------------------------------------------------------------------------------------------
 
@@ -190,29 +158,20 @@ class InvariantChecker:
             self._elected(node_id, core)
 
     def _elected(self, node_id: int, core: Any) -> None:
+        """Check that the term has no other leader, and that this one has every entry committed in an earlier term."""
         term = core.term
         before = self.leaders.setdefault(term, node_id)
         if before != node_id:
             raise self.broken("election-safety", f"nodes {before} and {node_id} both lead term {term}")
-        self.check_complete(node_id, core, "leader-completeness", term)
-
-    def check_complete(self, node_id: int, core: Any, name: str, term: int) -> None:
-        """Check that the node's log has every entry committed in a term before `term` (leader completeness).
-
-        `name` is the name under which a violation is reported.
-        """
         log = core.log
-        first = log.first_index
-        index = len(self.terms) - 1
-        while index >= first:
+        for index in range(self.committed, log.first_index - 1, -1):
             if self.commit_terms[index] < term and log.term(index) != self.terms[index]:
                 raise self.broken(
-                    name,
+                    "leader-completeness",
                     f"node {node_id} leads term {term} without entry {index} of term {self.terms[index]}, which was "
                     f"committed in term {self.commit_terms[index]}; the leader's entry at that index has term "
                     f"{log.term(index)}",
                 )
-            index -= 1
 
     def commit_seen(self, watch: Watch, core: Any, commit: int, term: int | None) -> None:
         """Check and record a node's new commit index, before the node applies the committed entries.

@@ -49,8 +49,6 @@ class RegisterMachine:
     of one simulation share.
     """
 
-    __slots__ = ("_decoded", "_registers", "_sessions", "applied_index", "chain")
-
     def __init__(self, decoded: dict[bytes, Command]) -> None:
         self._decoded = decoded
         self.applied_index = 0

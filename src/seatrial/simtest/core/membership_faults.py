@@ -7,7 +7,8 @@ count in any quorum that relies on them. It returns as a learner and is promoted
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, TypeAlias
+from functools import partial
+from typing import Any, Final, TypeAlias
 
 from seatrial.server.raft.errors import ProposalRefused
 from seatrial.server.raft.ids import NodeId
@@ -27,8 +28,8 @@ def change_members(cluster: CoreCluster, fault: FaultSpec, proof: FaultEvidence)
     This generator yields the time in µs to wait before each retry. It records in `proof` that the fault took effect.
     """
     until = cluster.world.now_us + (fault.duration_us or FOR_EVER_US)
-    for step in _PLANS[fault.mode](cluster, [NodeId(node_id) for node_id in fault.nodes]):
-        while not step(cluster):
+    for step in _PLANS[fault.mode]([NodeId(node_id) for node_id in fault.nodes]):
+        while not is_done(step, cluster):
             if cluster.world.now_us >= until:
                 return
             yield RETRY_US
@@ -40,8 +41,7 @@ def wipe(cluster: CoreCluster, fault: FaultSpec, proof: FaultEvidence) -> Steps:
     until = cluster.world.now_us + (fault.duration_us or FOR_EVER_US)
     node_id, host = NodeId(fault.nodes[0]), cluster.hosts[fault.nodes[0]]
     while cluster.is_member_anywhere(node_id):
-        for step in _remove(cluster, [node_id]):
-            step(cluster)
+        is_done(_remove(node_id), cluster)
         if cluster.world.now_us >= until:
             return
         yield RETRY_US
@@ -54,19 +54,19 @@ def wipe(cluster: CoreCluster, fault: FaultSpec, proof: FaultEvidence) -> Steps:
         yield RETRY_US
     finally:
         host.release()
-    for step in (*_add_learner(cluster, [node_id]), *_promote(cluster, [node_id])):
-        while not step(cluster):
+    for step in (_add_learner(node_id), _promote(node_id)):
+        while not is_done(step, cluster):
             yield RETRY_US
 
 
 def once_more(cluster: CoreCluster) -> list[Step]:
-    """Return steps that verify that the membership can still be changed. Each step is polled until it returns True.
+    """Return steps that verify that the membership can still be changed.
 
     The steps end any joint consensus that needs an explicit request to leave. Then they add an unused node id as a
     learner and remove it again.
     """
-    stranger = [NodeId(max(cluster.hosts) + 1)]
-    return [_not_joint, *_add_learner(cluster, stranger), *_remove(cluster, stranger)]
+    stranger = NodeId(max(cluster.hosts) + 1)
+    return [_not_joint, _add_learner(stranger), _remove(stranger)]
 
 
 def leaves_by_itself(configuration: Configuration) -> bool:
@@ -76,58 +76,40 @@ def leaves_by_itself(configuration: Configuration) -> bool:
 
 # -- steps: each returns whether it is done, and otherwise requests its change -----------------------------------------
 
-Step: TypeAlias = Callable[[CoreCluster], bool]
+Step: TypeAlias = Callable[[CoreCluster, Configuration], bool]
+
+
+def is_done(step: Step, cluster: CoreCluster) -> bool:
+    """Poll a step with the leader's committed configuration. Without a leader, no step is done."""
+    leader = cluster.leader()
+    return leader is not None and step(cluster, leader.node.committed_configuration)
+
+
+def _at_leader(cluster: CoreCluster, action: Callable[[Any, int], object], what: object) -> None:
+    if (leader := cluster.leader()) is not None:
+        try:
+            leader.call(action)
+        except ProposalRefused as refused:
+            cluster.log(f"node {leader.node_id} refuses {what}: {refused}")
 
 
 def _ask(cluster: CoreCluster, changes: Sequence[tuple[int, NodeId]], *, explicit: bool = False) -> None:
-    leader = cluster.leader()
-    if leader is None or leader.paused:
-        return
     change = ConfigurationChange(changes, explicit)
-    try:
-        leader.call(lambda node, now_us: node.propose_configuration(change, now_us))
-    except ProposalRefused as refused:
-        cluster.log(f"node {leader.node_id} refuses {change}: {refused}")
+    _at_leader(cluster, lambda node, now_us: node.propose_configuration(change, now_us), change)
 
 
-def _leave(cluster: CoreCluster) -> None:
-    leader = cluster.leader()
-    if leader is None or leader.paused:
-        return
-    try:
-        leader.call(lambda node, now_us: node.leave_joint(now_us))
-    except ProposalRefused as refused:
-        cluster.log(f"node {leader.node_id} refuses to leave joint consensus: {refused}")
+def _not_joint(cluster: CoreCluster, committed: Configuration, *, impatient: bool = False) -> bool:
+    """Ask the leader to leave joint consensus if it will not do so automatically, or if `impatient` is set."""
+    if committed.voters_outgoing and (impatient or not committed.auto_leave):
+        _at_leader(cluster, lambda node, now_us: node.leave_joint(now_us), "to leave joint consensus")
+    return not committed.voters_outgoing
 
 
-def _committed(cluster: CoreCluster) -> Configuration | None:
-    """Return the leader's committed configuration, or None if there is no leader."""
-    leader = cluster.leader()
-    return None if leader is None else leader.node.committed_configuration
+def _until(holds: Callable[[Configuration], bool], *changes: tuple[int, NodeId]) -> Step:
+    """Return a step that proposes `changes` until the committed configuration is not joint and `holds`."""
 
-
-def _not_joint(cluster: CoreCluster) -> bool:
-    """Return whether joint consensus has ended. If it will not end automatically, ask the leader to leave it."""
-    configuration = _committed(cluster)
-    if configuration is None:
-        return False
-    if configuration.voters_outgoing and not configuration.auto_leave:
-        _leave(cluster)
-    return not configuration.voters_outgoing
-
-
-def _until(holds: Callable[[Configuration], bool], changes: Sequence[tuple[int, NodeId]]) -> Step:
-    """Return a function to poll until a membership change is complete.
-
-    It returns True once the committed configuration is not joint and satisfies the predicate `holds`. Until then, each
-    call proposes `changes` to the leader and returns False.
-    """
-
-    def step(cluster: CoreCluster) -> bool:
-        configuration = _committed(cluster)
-        if configuration is None:
-            return False
-        if not configuration.voters_outgoing and holds(configuration):
+    def step(cluster: CoreCluster, committed: Configuration) -> bool:
+        if not committed.voters_outgoing and holds(committed):
             return True
         _ask(cluster, changes)
         return False
@@ -135,66 +117,35 @@ def _until(holds: Callable[[Configuration], bool], changes: Sequence[tuple[int, 
     return step
 
 
-def _add_learner(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    node = nodes[0]
-    return [_until(lambda c: node in c.learners or node in c.voters, [(ADD_LEARNER, node)])]
+def _add_learner(node: NodeId) -> Step:
+    return _until(lambda c: node in c.learners or node in c.voters, (ADD_LEARNER, node))
 
 
-def _promote(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    node = nodes[0]
-    return [_until(lambda c: node in c.voters, [(ADD_VOTER, node)])]
+def _promote(node: NodeId) -> Step:
+    return _until(lambda c: node in c.voters, (ADD_VOTER, node))
 
 
-def _add_voter(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    return [*_add_learner(cluster, nodes), *_promote(cluster, nodes)]
+def _remove(node: NodeId) -> Step:
+    return _until(lambda c: node not in c.voters and node not in c.learners, (REMOVE, node))
 
 
-def _remove(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    node = nodes[0]
-    return [_until(lambda c: node not in c.voters and node not in c.learners, [(REMOVE, node)])]
+def _swap(old: NodeId, new: NodeId) -> Step:
+    return _until(lambda c: new in c.voters and old not in c.voters, (REMOVE, old), (ADD_VOTER, new))
 
 
-def _replace(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    """Replace the first node with the second in one joint change."""
-    old, new = nodes[0], nodes[1]
-    swap = _until(lambda c: new in c.voters and old not in c.voters, [(REMOVE, old), (ADD_VOTER, new)])
-    return [*_add_learner(cluster, [new]), swap]
-
-
-def _joint_explicit(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    """Return steps that enter joint consensus and then leave it explicitly.
-
-    The change removes `nodes[0]` if that node is a member, and otherwise adds it as a learner.
-    """
-    node = nodes[0]
-
-    def enter(cluster: CoreCluster) -> bool:
-        configuration = _committed(cluster)
-        if configuration is None:
-            return False
-        if configuration.voters_outgoing:
-            return True
-        is_member = node in configuration.voters or node in configuration.learners
+def _enter_joint(node: NodeId, cluster: CoreCluster, committed: Configuration) -> bool:
+    """Enter joint consensus explicitly, by removing the node if it is a member, and else by adding it as a learner."""
+    if not committed.voters_outgoing:
+        is_member = node in committed.voters or node in committed.learners
         _ask(cluster, [(REMOVE if is_member else ADD_LEARNER, node)], explicit=True)
-        return False
-
-    def left(cluster: CoreCluster) -> bool:
-        configuration = _committed(cluster)
-        if configuration is None:
-            return False
-        if not configuration.voters_outgoing:
-            return True
-        _leave(cluster)
-        return False
-
-    return [enter, left]
+    return bool(committed.voters_outgoing)
 
 
-_PLANS: Final[dict[str, Callable[[CoreCluster, Sequence[NodeId]], list[Step]]]] = {
-    "add-learner": _add_learner,
-    "add-voter": _add_voter,
-    "promote": _promote,
-    "remove": _remove,
-    "replace": _replace,
-    "joint-explicit": _joint_explicit,
+_PLANS: Final[dict[str, Callable[[Sequence[NodeId]], list[Step]]]] = {
+    "add-learner": lambda nodes: [_add_learner(nodes[0])],
+    "add-voter": lambda nodes: [_add_learner(nodes[0]), _promote(nodes[0])],
+    "promote": lambda nodes: [_promote(nodes[0])],
+    "remove": lambda nodes: [_remove(nodes[0])],
+    "replace": lambda nodes: [_add_learner(nodes[1]), _swap(nodes[0], nodes[1])],
+    "joint-explicit": lambda nodes: [partial(_enter_joint, nodes[0]), partial(_not_joint, impatient=True)],
 }

@@ -7,6 +7,7 @@ randomness comes from a stream named after it. Membership changes and wipes are 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from seatrial.server.raft.errors import ProposalRefused
@@ -92,16 +93,11 @@ def _crash_at(cluster: CoreCluster, fault: FaultSpec, proof: FaultEvidence) -> S
     hosts = _hosts(cluster, fault)
     crashed: list[Host] = []
 
-    def armed(host: Host) -> None:
-        def crashed_here(point: str) -> None:
-            proof.bit = True
-            host.kept_down += 1
-            crashed.append(host)
-            cluster.world.after(int(fault.value), start_again, host)
-
-        if host.up:
-            host.crash_point = fault.mode
-            host.crashed_at = crashed_here
+    def crashed_here(host: Host, point: str) -> None:
+        proof.bit = True
+        host.kept_down += 1
+        crashed.append(host)
+        cluster.world.after(int(fault.value), start_again, host)
 
     def start_again(host: Host) -> None:
         if host in crashed:
@@ -109,7 +105,8 @@ def _crash_at(cluster: CoreCluster, fault: FaultSpec, proof: FaultEvidence) -> S
             host.release()
 
     for host in hosts:
-        armed(host)
+        if host.up:
+            host.crash_point, host.crashed_at = fault.mode, partial(crashed_here, host)
     try:
         yield _lasting(fault)
     finally:
@@ -276,9 +273,8 @@ class Nemesis:
 
     def _begin(self, number: int) -> None:
         fault = self._cluster.case.faults[number]
-        if self._cluster.trace is not None:
-            fields = repr(fault).removeprefix("FaultSpec")  # traces keep the name that released versions print
-            self._cluster.trace(f"{self._cluster.world.now_us:>10} fault Fault{fields}")
+        fields = repr(fault).removeprefix("FaultSpec")  # traces keep the name that released versions print
+        self._cluster.log(f"fault Fault{fields}")
         proof = self._proofs[number] = FaultEvidence(fault.kind)
         self._running[number] = CARRIED_OUT[fault.kind](self._cluster, fault, proof)
         self._step(number)
@@ -290,8 +286,7 @@ class Nemesis:
         wait_us = next(steps, None)
         if wait_us is None:
             del self._running[number]
-            if self._cluster.trace is not None:
-                self._cluster.trace(f"{self._cluster.world.now_us:>10} fault {number} ends")
+            self._cluster.log(f"fault {number} ends")
         else:
             self._cluster.world.after(wait_us, self._step, number)
 

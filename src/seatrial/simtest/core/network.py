@@ -37,21 +37,6 @@ class Effect:
 class Link:
     """The directed link from node `sender` to node `to`."""
 
-    __slots__ = (
-        "_arrival_us",
-        "_duplicate_below",
-        "_loss_below",
-        "_low",
-        "_random",
-        "_receive",
-        "_spread",
-        "_tail_below",
-        "_world",
-        "effects",
-        "sender",
-        "to",
-    )
-
     def __init__(self, world: World, sender: int, to: int, settings: Network, receive: Receive) -> None:
         self._world = world
         self.sender = sender
@@ -171,8 +156,6 @@ def size_of(message: Any) -> int:
 
 class CoreNetwork:
     """All links, indexed as `links[sender, to]`."""
-
-    __slots__ = ("links",)
 
     def __init__(self, world: World, settings: Network, receivers: dict[int, Receive]) -> None:
         self.links: dict[tuple[int, int], Link] = {

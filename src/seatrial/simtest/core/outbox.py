@@ -21,8 +21,6 @@ class Outbox:
     release a message that it had held back from another node.
     """
 
-    __slots__ = ("_all_links", "_filters", "_ledger", "_links", "_watch")
-
     def __init__(
         self, watch: Watch, ledger: InvariantChecker, filters: FilterSet, all_links: Mapping[tuple[int, int], Link]
     ) -> None:

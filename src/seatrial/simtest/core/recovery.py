@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from seatrial.history import OpType
-from seatrial.server.raft.messages import Configuration
 from seatrial.server.raft.quorum import majority_size
 from seatrial.simtest.core import membership_faults
 from seatrial.simtest.core.apply import Request
@@ -19,7 +18,7 @@ from seatrial.simtest.core.cluster import CoreCluster, NotReached
 from seatrial.simtest.core.host import Host
 from seatrial.simtest.core.machine import Command, decode
 
-PROBE_RETRY_US = 50_000
+PROBE_RETRY_US = 200_000
 _PROBE_SESSION = 1_000_000  # the first session id for probes; clients use small ids
 
 
@@ -39,34 +38,13 @@ def connected_core(cluster: CoreCluster) -> list[int]:
     """
     order = sorted(cluster.hosts)
     cluster.world.stream("core").shuffle(order)
-    groups: list[Sequence[int]] = []
-    for host in cluster.hosts.values():
-        if host.up:
-            groups += _groups(host.node.configuration)
+    configurations = [host.node.configuration for host in cluster.hosts.values() if host.up]
+    groups = [group for one in configurations for group in (one.voters, one.voters_outgoing)]
     core: list[int] = []
     for node_id in order:
-        wanted = any(node_id in group and not _has_majority(core, group) for group in groups)
-        if wanted:
+        if any(node_id in group and len({*core} & {*group}) < majority_size(len(group)) for group in groups):
             core.append(node_id)
     return sorted(core)
-
-
-def _groups(configuration: Configuration) -> list[Sequence[int]]:
-    groups: list[Sequence[int]] = [configuration.voters] if configuration.voters else []
-    return [*groups, configuration.voters_outgoing] if configuration.voters_outgoing else groups
-
-
-def _has_majority(nodes: Iterable[int], group: Sequence[int]) -> bool:
-    return sum(node in group for node in nodes) >= majority_size(len(group))
-
-
-def leader_among(cluster: CoreCluster, nodes: Iterable[int]) -> Host | None:
-    """Return the running leader with the highest term among `nodes`, or None.
-
-    Other nodes are ignored, because a leader that is partitioned from these nodes may be stale.
-    """
-    leading = [host for host in (cluster.hosts[node_id] for node_id in nodes) if host.up and host.node.is_leader]
-    return max(leading, key=lambda host: int(host.core.term), default=None)
 
 
 def members_in(cluster: CoreCluster, nodes: Iterable[int]) -> list[Host]:
@@ -74,7 +52,7 @@ def members_in(cluster: CoreCluster, nodes: Iterable[int]) -> list[Host]:
 
     These are the nodes in `nodes` that belong to that leader's configuration. Without a leader, the list is empty.
     """
-    leader = leader_among(cluster, nodes)
+    leader = cluster.leader(nodes)
     if leader is None:
         return []
     configuration = leader.node.configuration
@@ -84,7 +62,7 @@ def members_in(cluster: CoreCluster, nodes: Iterable[int]) -> list[Host]:
 
 def has_converged(cluster: CoreCluster, nodes: Iterable[int]) -> bool:
     """Return whether one of the nodes is leader and all members among them have applied its whole log."""
-    leader = leader_among(cluster, nodes)
+    leader = cluster.leader(nodes)
     if leader is None or leader.core.log.commit_index != leader.core.log.last_index:
         return False
     hosts = members_in(cluster, nodes)
@@ -128,15 +106,13 @@ def change_members_again(cluster: CoreCluster) -> None:
         return
     try:
         for step in membership_faults.once_more(cluster):
-            cluster.run_until(partial(step, cluster), within_us=patience_us(cluster))
+            cluster.run_until(partial(membership_faults.is_done, step, cluster), within_us=patience_us(cluster))
     except NotReached as late:
         raise NotReached(f"the cluster accepts no further membership change: {late}") from None
 
 
 class Probe:
     """One write or read that is retried until it succeeds, and is recorded in the history."""
-
-    __slots__ = ("_client", "_cluster", "_host", "_nodes", "_request", "_value", "done", "key", "writes")
 
     def __init__(self, cluster: CoreCluster, nodes: Sequence[int], host: Host, *, key: int, writes: bool) -> None:
         self._cluster = cluster
@@ -148,21 +124,16 @@ class Probe:
         recorder = cluster.recorder
         self._client = recorder.number()
         self._value = (_PROBE_SESSION + self._client) * 10_000_000 if writes else 0
-        data = b""
-        if writes:
-            data = Command(_PROBE_SESSION + self._client, 1, key, self._value).encode(0)
+        self._name = "write" if writes else "read"
+        data = Command(_PROBE_SESSION + self._client, 1, key, self._value).encode(0) if writes else b""
         self._request = Request(key, data, self._answered)
-        recorder.add(self._client, OpType.INVOKE, self._name, key, self._value, None, host.node_id)
+        recorder.add(self._client, OpType.INVOKE, self._name, key, self._value, host.node_id)
         self._ask()
-
-    @property
-    def _name(self) -> str:
-        return "write" if self.writes else "read"
 
     def _ask(self, _: object = None) -> None:
         if self.done:
             return
-        self._cluster.world.after(PROBE_RETRY_US * 4, self._ask)
+        self._cluster.world.after(PROBE_RETRY_US, self._ask)
         if self.writes:
             self._host.submit(self._request)
         else:
@@ -172,9 +143,7 @@ class Probe:
         if self.done:
             return
         if result is None:
-            self._host = (
-                leader_among(self._cluster, self._nodes) or self._host
-            )  # after a rejection, retry at the leader
+            self._host = self._cluster.leader(self._nodes) or self._host  # after a rejection, retry at the leader
             return
         self.done = True
         recorder = self._cluster.recorder
@@ -182,7 +151,7 @@ class Probe:
             recorder.acknowledged.append((result, self.key, self._value))
         recorder.counts["ok"] += 1
         value = self._value if self.writes else result
-        recorder.add(self._client, OpType.OK, self._name, self.key, value, None, node_id)
+        recorder.add(self._client, OpType.OK, self._name, self.key, value, node_id)
 
 
 # -- final state checks ------------------------------------------------------------------------------------------------

@@ -81,7 +81,6 @@ def run_case(
 
 def _violation_of(cluster: CoreCluster, nemesis: Nemesis) -> Violation | None:
     """Run all phases of the case and return the first violation, if any."""
-    name = "crash"
     try:
         cluster.add_clients()
         cluster.run_for(cluster.case.duration_us)
@@ -90,17 +89,14 @@ def _violation_of(cluster: CoreCluster, nemesis: Nemesis) -> Violation | None:
     except SafetyViolation as broken:
         return broken.violation
     except EventStorm as storm:
-        name, message = "event-storm", str(storm)
+        return Violation(name="event-storm", message=str(storm), at_us=cluster.world.now_us)
     except NotReached as late:
-        name, message = "liveness", str(late)
+        return Violation(name="liveness", message=str(late), at_us=cluster.world.now_us)
     except Exception as error:
+        detail = {"traceback": traceback.format_exc()}  # only for the reader, and excluded from the digest
         message = f"{type(error).__name__}: {error}"
-        # The traceback is only for the reader and is excluded from the digest.
-        detail = {"traceback": traceback.format_exc()}
-        return Violation(name=name, message=message, at_us=cluster.world.now_us, detail=detail)
-    else:
-        return None
-    return Violation(name=name, message=message, at_us=cluster.world.now_us)
+        return Violation(name="crash", message=message, at_us=cluster.world.now_us, detail=detail)
+    return None
 
 
 def _recover_all(cluster: CoreCluster) -> None:

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from seatrial.server.raft.describe import describe_message
 from seatrial.server.raft.messages import Message
-from seatrial.sim.world import World
 
 TIME_BITS: Final = 48
 _CHUNK: Final = 65_536
@@ -30,10 +29,7 @@ class Digest:
     `flush_if_large` periodically.
     """
 
-    __slots__ = ("_hash", "_world", "numbers")
-
-    def __init__(self, world: World) -> None:
-        self._world = world
+    def __init__(self) -> None:
         self.numbers: list[int] = []
         self._hash = hashlib.blake2b(digest_size=16)
 

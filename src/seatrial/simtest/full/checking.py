@@ -50,10 +50,7 @@ def judge(
         RaftInvariants(),
         ReplicaEquality(),
     )
-    found: list[Violation] = []
-    for verdict in Checks(checkers).judge(evidence):
-        found.extend(_violations(verdict, history))
-    return found
+    return [found for verdict in Checks(checkers).judge(evidence) for found in _violations(verdict, history)]
 
 
 def _violations(verdict: Verdict, history: History) -> list[Violation]:
@@ -63,9 +60,7 @@ def _violations(verdict: Verdict, history: History) -> list[Violation]:
         if verdict.crashed:
             return [Violation(name="checker-crash", message=f"{verdict.checker}: {verdict.reason}", at_us=0)]
         unseen = [anomaly for anomaly in verdict.anomalies if anomaly.name == "unseen"]
-        if not unseen:
-            return []
-        return [Violation(name="unseen", message=unseen[0].message, at_us=(unseen[0].time_ns or 0) // 1000)]
+        return [Violation(name="unseen", message=one.message, at_us=(one.time_ns or 0) // 1000) for one in unseen[:1]]
     first = verdict.anomalies[0]
     others = [f"{anomaly.name}: {anomaly.message}" for anomaly in verdict.anomalies[:ANOMALIES_SHOWN]]
     detail: dict[str, Any] = {

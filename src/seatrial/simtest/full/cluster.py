@@ -50,10 +50,10 @@ class Cluster:
         self.operator: SimHost = self.network.add_host("operator")
         self.workload_hosts: dict[str, SimHost] = {}  # keyed by the names from `workload_load`
 
-    def run(self, until_us: int, *, until: asyncio.Future[Any] | None = None) -> bool:
+    def run_for(self, duration_us: int, *, until: asyncio.Future[Any] | None = None) -> bool:
         """Run the simulation. Raises StopOnViolation if the observer is set to stop at the first violation."""
         self._raise_if_enough()
-        ended = run(self.world, until_us, until=until)
+        ended = run(self.world, self.world.now_us + duration_us, until=until)
         self._raise_if_enough()
         return ended
 
@@ -85,12 +85,8 @@ class Cluster:
 
     def sample(self) -> None:
         """Record every node's current status in the observer."""
-        self.observer.sample(
-            [
-                (server.node_id, server.node if server.host.is_up else None, server.host.incarnation)
-                for server in self.nodes.values()
-            ]
-        )
+        servers = self.nodes.values()
+        self.observer.sample([(s.node_id, s.node if s.host.is_up else None, s.host.incarnation) for s in servers])
 
     def logs(self) -> dict[str, list[str]]:
         """Return the last log lines of each node."""

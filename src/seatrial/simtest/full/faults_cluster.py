@@ -14,11 +14,11 @@ from seatrial.server.raft.ids import NodeId
 from seatrial.server.transport.filters.filter_set import ActiveFilter
 from seatrial.server.transport.filters.registry import named
 from seatrial.sim.case import FaultSpec
-from seatrial.simtest.full.active_fault import Carriers, FaultHandle
+from seatrial.simtest.full.active_fault import Carriers, Injected
 from seatrial.simtest.full.cluster import Cluster
 
 
-def _transfer(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _transfer(cluster: Cluster, fault: FaultSpec) -> Injected:
     """Transfer every group that another node leads to the target node."""
     asked: list[str] = []
     to = NodeId(cluster.nodes[fault.nodes[0]].node_id)
@@ -31,10 +31,10 @@ def _transfer(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
 
     for server in cluster.nodes.values():
         server.ask(ask)
-    return FaultHandle(bit=lambda: bool(asked))
+    yield lambda: bool(asked)
 
 
-def _snapshot(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _snapshot(cluster: Cluster, fault: FaultSpec) -> Injected:
     made: list[str] = []
 
     def make(node: Node) -> None:
@@ -45,10 +45,10 @@ def _snapshot(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
 
     for node in fault.nodes:
         cluster.nodes[node].ask(make)
-    return FaultHandle(bit=lambda: bool(made))
+    yield lambda: bool(made)
 
 
-def _filter(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _filter(cluster: Cluster, fault: FaultSpec) -> Injected:
     """Attach a message filter to the sending node of each of the fault's links.
 
     If such a node restarts during the fault, the filter is attached again.
@@ -71,15 +71,12 @@ def _filter(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
         cluster.nodes[source].ask(again)
         cluster.nodes[source].born.append(again)
         told.append((source, again))
-
-    def end() -> None:
-        for source, again in told:
-            cluster.nodes[source].born.remove(again)
-        for source, node, active in attached:
-            if cluster.nodes[source].node is node:
-                cluster.nodes[source].ask(partial(_remove, active))
-
-    return FaultHandle(bit=lambda: any(active.bit for _, _, active in attached), end=end)
+    yield lambda: any(active.bit for _, _, active in attached)
+    for source, at_birth in told:
+        cluster.nodes[source].born.remove(at_birth)
+    for source, node, active in attached:
+        if cluster.nodes[source].node is node:
+            cluster.nodes[source].ask(partial(_remove, active))
 
 
 def _remove(active: ActiveFilter, _: Node) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 from seatrial.harness.simulated.server_host import ServerHost
 from seatrial.sim.case import FaultSpec
 from seatrial.sim.fs.disk import SimDisk
-from seatrial.simtest.full.active_fault import Carriers, FaultHandle
+from seatrial.simtest.full.active_fault import Carriers, Injected
 from seatrial.simtest.full.cluster import Cluster
 from seatrial.simtest.full.faults_process import servers
 
@@ -26,62 +26,48 @@ def _more(disks: list[SimDisk], kind: str) -> Callable[[], bool]:
     return lambda: sum(disk.counts[kind] for disk in disks) > before
 
 
-def _slow_sync(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _slow_sync(cluster: Cluster, fault: FaultSpec) -> Injected:
     disks = [server.disk for server in servers(cluster, fault)]
     bit = _more(disks, "slow-sync")
     for disk in disks:
         disk.slow_sync_us += int(fault.value)
-
-    def end() -> None:
-        for disk in disks:
-            disk.slow_sync_us -= int(fault.value)
-
-    return FaultHandle(bit=bit, end=end)
+    yield bit
+    for disk in disks:
+        disk.slow_sync_us -= int(fault.value)
 
 
-def _stall_sync(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _stall_sync(cluster: Cluster, fault: FaultSpec) -> Injected:
     disks = [server.disk for server in servers(cluster, fault)]
     bit = _more(disks, "stall-sync")
     for disk in disks:
         disk.stall()
-
-    def end() -> None:
-        for disk in disks:
-            disk.release()
-
-    return FaultHandle(bit=bit, end=end)
+    yield bit
+    for disk in disks:
+        disk.release()
 
 
-def _io_error(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _io_error(cluster: Cluster, fault: FaultSpec) -> Injected:
     hit = servers(cluster, fault)
-    disks = [server.disk for server in hit]
-    bit = _more(disks, "io-error")
+    bit = _more([server.disk for server in hit], "io-error")
     for server in hit:
         server.disk.fail_next(fault.mode)
         if fault.mode == "read":
             cluster.observer.unreadable.add(server.node_id)
-
-    def end() -> None:
-        for server in hit:
-            server.disk.forget_failures()
-            server.start()
-
-    return FaultHandle(bit=bit, end=end)
+    yield bit
+    for server in hit:
+        server.disk.forget_failures()
+        server.start()
 
 
-def _disk_full(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _disk_full(cluster: Cluster, fault: FaultSpec) -> Injected:
     hit = servers(cluster, fault)
-    disks = [server.disk for server in hit]
-    bit = _more(disks, "disk-full")
-    for disk in disks:
-        disk.fills += 1
-
-    def end() -> None:
-        for server in hit:
-            server.disk.fills -= 1
-            server.start()
-
-    return FaultHandle(bit=bit, end=end)
+    bit = _more([server.disk for server in hit], "disk-full")
+    for server in hit:
+        server.disk.fills += 1
+    yield bit
+    for server in hit:
+        server.disk.fills -= 1
+        server.start()
 
 
 # ---- damage --------------------------------------------------------------------------------------------------------
@@ -93,12 +79,12 @@ def _damaged(cluster: Cluster, fault: FaultSpec) -> list[ServerHost]:
     return hit
 
 
-def _bit_rot(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _bit_rot(cluster: Cluster, fault: FaultSpec) -> Injected:
     flipped = [server.disk.rot(fault.value) for server in _damaged(cluster, fault)]
-    return FaultHandle(bit=lambda: any(flipped))
+    yield lambda: any(flipped)
 
 
-def _silent_write(cluster: Cluster, fault: FaultSpec, *, lost: bool) -> FaultHandle:
+def _silent_write(cluster: Cluster, fault: FaultSpec, *, lost: bool) -> Injected:
     disks = [server.disk for server in _damaged(cluster, fault)]
     bit = _more(disks, "silent-write")
     for disk in disks:
@@ -106,22 +92,19 @@ def _silent_write(cluster: Cluster, fault: FaultSpec, *, lost: bool) -> FaultHan
             disk.lose_next_write()
         else:
             disk.misdirect_next_write(fault.value)
-    return FaultHandle(bit=bit)
+    yield bit
 
 
-def _damage_in_a_crash(cluster: Cluster, fault: FaultSpec, *, damage: Callable[[SimDisk, float], bool]) -> FaultHandle:
+def _damage_in_a_crash(cluster: Cluster, fault: FaultSpec, *, damage: Callable[[SimDisk, float], bool]) -> Injected:
     hit = _damaged(cluster, fault)
     done = []
     for server in hit:
         server.hold()
         server.crash(power=False)
         done.append(damage(server.disk, fault.value))
-
-    def end() -> None:
-        for server in hit:
-            server.release()
-
-    return FaultHandle(bit=lambda: any(done), end=end)
+    yield lambda: any(done)
+    for server in hit:
+        server.release()
 
 
 CARRIERS: Final[Carriers] = {

@@ -20,7 +20,7 @@ import msgspec
 from seatrial.harness.simulated.server_host import HTTP_PORT, host_name
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.sim.case import FaultSpec
-from seatrial.simtest.full.active_fault import Carriers, FaultHandle
+from seatrial.simtest.full.active_fault import Carriers, Injected
 from seatrial.simtest.full.cluster import Cluster
 
 ASK_AGAIN_S: Final = 0.25
@@ -33,15 +33,13 @@ Ask = tuple[str, str, Mapping[str, Any] | None]  # method, path, body
 class Request:
     """A sequence of HTTP requests, each retried until it is accepted. `agreed` counts the accepted ones."""
 
-    def __init__(self, cluster: Cluster, parts: Callable[[], list[Ask]]) -> None:
+    def __init__(self, cluster: Cluster, parts: Callable[[], list[Ask]], give_up_s: float) -> None:
         self._cluster = cluster
         self._parts = parts
         self._chance = cluster.world.stream("operator")
         self.given_up = False
         self.agreed = 0
-
-    def begin(self, give_up_s: float) -> None:
-        self._cluster.operator.spawn(self._ask_until_agreed(give_up_s))
+        cluster.operator.spawn(self._ask_until_agreed(give_up_s))
 
     async def _ask_until_agreed(self, give_up_s: float) -> None:
         loop = asyncio.get_running_loop()
@@ -72,22 +70,19 @@ def _urls(cluster: Cluster) -> tuple[str, ...]:
     return tuple(f"http://{host_name(n)}:{HTTP_PORT}" for n in range(1, cluster.case.nodes + 1))
 
 
-def _membership(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _membership(cluster: Cluster, fault: FaultSpec) -> Injected:
     leaves, comes = fault.nodes[0], fault.nodes[-1]
     if fault.mode == "add-voter":
         joined = cluster.nodes[comes]
         fresh = not joined.enabled
         joined.bring_in(_urls(cluster))
-        return FaultHandle(bit=lambda: fresh)
+        yield lambda: fresh
+        return
     if fault.mode in ("add-learner", "replace"):
         cluster.nodes[comes].bring_in(())
-    request = Request(cluster, lambda: _parts(cluster, fault.mode, leaves, comes))
-    request.begin(fault.duration_us / 1e6 or GIVE_UP_S)
-
-    def end() -> None:
-        request.given_up = True
-
-    return FaultHandle(bit=lambda: request.agreed > 0, end=end)
+    request = Request(cluster, lambda: _parts(cluster, fault.mode, leaves, comes), fault.duration_us / 1e6 or GIVE_UP_S)
+    yield lambda: request.agreed > 0
+    request.given_up = True
 
 
 def _parts(cluster: Cluster, mode: str, leaves: int, comes: int) -> list[Ask]:
@@ -117,7 +112,7 @@ def _parts(cluster: Cluster, mode: str, leaves: int, comes: int) -> list[Ask]:
             ]
 
 
-def _wipe(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _wipe(cluster: Cluster, fault: FaultSpec) -> Injected:
     requests: list[Request] = []
     for slot in fault.nodes:
         server = cluster.nodes[slot]
@@ -126,15 +121,10 @@ def _wipe(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
         cluster.observer.damaged.update((lost, server.node_id))
         where = {"node_id": server.node_id, **server.addresses()}
         replace: Ask = ("POST", f"/api/v1/members/{lost}/replace", where)
-        request = Request(cluster, lambda replace=replace: [replace])  # type: ignore[misc]
-        request.begin(WIPE_GIVE_UP_S)
-        requests.append(request)
-
-    def end() -> None:
-        for slot in fault.nodes:
-            cluster.nodes[slot].release()
-
-    return FaultHandle(bit=lambda: any(request.agreed for request in requests), end=end, late=True)
+        requests.append(Request(cluster, [replace].copy, WIPE_GIVE_UP_S))
+    yield lambda: any(request.agreed for request in requests)
+    for slot in fault.nodes:
+        cluster.nodes[slot].release()
 
 
 CARRIERS: Final[Carriers] = {"membership": _membership, "wipe": _wipe}

@@ -10,7 +10,7 @@ from typing import Final
 
 from seatrial.harness.simulated.server_host import ServerHost
 from seatrial.sim.case import FaultSpec
-from seatrial.simtest.full.active_fault import Carriers, FaultHandle
+from seatrial.simtest.full.active_fault import Carriers, Injected
 from seatrial.simtest.full.cluster import Cluster
 
 
@@ -18,85 +18,59 @@ def servers(cluster: Cluster, fault: FaultSpec) -> list[ServerHost]:
     return [cluster.nodes[node] for node in fault.nodes]
 
 
-def _crash(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _crash(cluster: Cluster, fault: FaultSpec) -> Injected:
     hit = servers(cluster, fault)
     for server in hit:
         server.hold()
     fell = [server.crash(power=fault.mode == "power") for server in hit]
-
-    def end() -> None:
-        for server in hit:
-            server.release()
-
-    return FaultHandle(bit=lambda: any(fell), end=end)
+    yield lambda: any(fell)
+    for server in hit:
+        server.release()
 
 
-def _crash_at(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _crash_at(cluster: Cluster, fault: FaultSpec) -> Injected:
     hit = servers(cluster, fault)
     fell: list[ServerHost] = []
-    done: list[bool] = []
 
     def reached(server: ServerHost) -> None:
         fell.append(server)
         server.hold()
-        cluster.world.after(int(fault.value), back, server)
-
-    def back(server: ServerHost) -> None:
-        if not done:
-            server.release()
+        cluster.world.after(int(fault.value), ServerHost.release, server)
 
     for server in hit:
         server.arm(fault.mode, partial(reached, server))
-
-    def end() -> None:
-        for server in hit:
-            server.disarm(fault.mode)
-
-    def bit() -> bool:
-        return bool(fell)
-
-    return FaultHandle(bit=bit, end=end)
+    yield lambda: bool(fell)
+    for server in hit:
+        server.disarm(fault.mode)
 
 
-def _pause(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _pause(cluster: Cluster, fault: FaultSpec) -> Injected:
     hit = servers(cluster, fault)
     stood = [server.pause() for server in hit]
-
-    def end() -> None:
-        for server in hit:
-            server.resume()
-
-    return FaultHandle(bit=lambda: any(stood), end=end)
+    yield lambda: any(stood)
+    for server in hit:
+        server.resume()
 
 
-def _clock_drift(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _clock_drift(cluster: Cluster, fault: FaultSpec) -> Injected:
     hit = servers(cluster, fault)
     before = {server.slot: server.host.clock.now_us() - cluster.world.now_us for server in hit}
     for server in hit:
         server.drift_by(int(fault.value))
-
-    def bit() -> bool:
-        return any(s.host.clock.now_us() - cluster.world.now_us != before[s.slot] for s in hit)
-
-    def end() -> None:
-        for server in hit:
-            server.drift_by(-int(fault.value))
-
-    return FaultHandle(bit=bit, end=end)
+    yield lambda: any(s.host.clock.now_us() - cluster.world.now_us != before[s.slot] for s in hit)
+    for server in hit:
+        server.drift_by(-int(fault.value))
 
 
-def _clock_jump(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
+def _clock_jump(cluster: Cluster, fault: FaultSpec) -> Injected:
     hit = servers(cluster, fault)
     before = [server.host.clock.wall_ms() for server in hit]
     for server in hit:
         server.host.clock.jump_wall(int(fault.value))
     jumped = [server.host.clock.wall_ms() for server in hit] != before
-
-    def end() -> None:
-        for server in hit:
-            server.host.clock.jump_wall(-int(fault.value))
-
-    return FaultHandle(bit=lambda: jumped, end=end)
+    yield lambda: jumped
+    for server in hit:
+        server.host.clock.jump_wall(-int(fault.value))
 
 
 CARRIERS: Final[Carriers] = {

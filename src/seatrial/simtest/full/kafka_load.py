@@ -72,14 +72,7 @@ class KafkaLoad:
     """
 
     def __init__(
-        self,
-        load: Load,
-        servers: Sequence[str],
-        record: Recorder,
-        rng: Rng,
-        payload: Payload,
-        *,
-        replication: int,
+        self, load: Load, servers: Sequence[str], record: Recorder, rng: Rng, payload: Payload, *, replication: int
     ) -> None:
         self.keys = [f"t{topic}/{part}" for topic in range(load.topics) for part in range(load.partitions)]
         self.stop = asyncio.Event()
@@ -162,17 +155,17 @@ class KafkaLoad:
             if self.stop.is_set() or burst <= 0:
                 return
             key = rng.choice(self.keys)
-            unknown = await self.append(clients[:burst], key)
+            unknown = await self.append(clients[:burst], key) or ()
             clients = [self._record.new_client() if client in unknown else client for client in clients]
 
-    async def append(self, clients: Sequence[int], key: str) -> set[int]:
+    async def append(self, clients: Sequence[int], key: str) -> set[int] | None:
         """Append one record per client to the partition `key` ("topic/partition"), concurrently and without retries.
 
-        Return the clients for which the outcome of the append is unknown.
+        Return the clients for which the outcome of the append is unknown, or None if no producer could start.
         """
         producer = await self._started_producer()
         if producer is None:
-            return set()
+            return None
         topic, _, partition = key.rpartition("/")
         values: dict[int, int] = {}
         sent: dict[int, asyncio.Future[Any]] = {}
@@ -225,10 +218,9 @@ class KafkaLoad:
             return producer
 
     def _replace_producer(self, failed: AIOKafkaProducer | None) -> None:
-        if failed is not None and failed is self._producer:
-            stopping: Any = failed
+        if failed is self._producer and failed is not None:
             self._producer = None
-            self._leave(stopping.stop())
+            self._leave(failed.stop())
 
     def _leave(self, closing: Coroutine[Any, Any, Any]) -> None:
         """Close a client in the background, with a timeout."""
@@ -287,7 +279,9 @@ class KafkaLoad:
             try:
                 async with asyncio.timeout(TRY_S):
                     await consumer.start()
-                self._seek(consumer, following)
+                consumer.assign([_place(key) for key in following])
+                for key, offset in following.items():
+                    consumer.seek(_place(key), offset)
                 await self._poll_until_error(consumer, following)
             except (KafkaError, TimeoutError, OSError) as error:
                 self.last_error = f"poll: {error!r}"
@@ -298,11 +292,6 @@ class KafkaLoad:
         return AIOKafkaConsumer(
             **settings(self._servers, name), group_id=None, auto_offset_reset="earliest", fetch_max_wait_ms=POLL_MS
         )
-
-    def _seek(self, consumer: AIOKafkaConsumer, following: dict[str, int]) -> None:
-        consumer.assign([_place(key) for key in following])
-        for key, offset in following.items():
-            consumer.seek(_place(key), offset)
 
     async def _poll_until_error(self, consumer: AIOKafkaConsumer, following: dict[str, int]) -> None:
         clients = {key: self._record.new_client() for key in self.keys}
@@ -356,12 +345,10 @@ class KafkaLoad:
         return completion.type is OpType.OK
 
     def _pairs(self, records: Sequence[Any]) -> list[list[Any]]:
-        """Convert records to [offset, value] pairs."""
         return [[record.offset, self._payload.read(record.value or b"")] for record in records]
 
 
 def _retention(load: Load) -> dict[str, str]:
-    """Return the topic configuration for the workload's retention settings."""
     wanted = {"retention.bytes": load.retention_bytes, "retention.ms": load.retention_ms}
     return {name: str(value) for name, value in wanted.items() if value >= 0} | ANY_TIME
 

@@ -7,7 +7,8 @@ fault is active, and the timers that would have ended faults do nothing.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from seatrial.harness.simulated.budget import over_budget
@@ -15,7 +16,7 @@ from seatrial.server.raft.quorum import majority_size
 from seatrial.sim.case import FaultSpec
 from seatrial.sim.faults import KINDS
 from seatrial.simtest.full import faults_cluster, faults_disk, faults_members, faults_network, faults_process
-from seatrial.simtest.full.active_fault import Carriers, FaultHandle
+from seatrial.simtest.full.active_fault import Carriers, Injected
 from seatrial.simtest.full.cluster import Cluster
 
 
@@ -52,13 +53,16 @@ CARRIERS: Final[Carriers] = {
 }
 
 
+@dataclass(eq=False)
 class ActiveFault:
-    __slots__ = ("carried", "fault", "over")
+    fault: FaultSpec
+    steps: Injected
+    bit: Callable[[], bool]
+    over: bool = False
 
-    def __init__(self, fault: FaultSpec, carried: FaultHandle) -> None:
-        self.fault = fault
-        self.carried = carried
-        self.over = False
+    def end(self) -> None:
+        self.over = True
+        next(self.steps, None)
 
 
 class Nemesis:
@@ -89,7 +93,8 @@ class Nemesis:
             return  # skip damage that Raft cannot tolerate now, because a violation would not be a bug
         self._done[fault.kind] += 1
         self._cluster.log(f"fault begins: {describe_fault(fault)}")
-        under_way = ActiveFault(fault, CARRIERS[fault.kind](self._cluster, fault))
+        steps = CARRIERS[fault.kind](self._cluster, fault)
+        under_way = ActiveFault(fault, steps, bit=next(steps))
         self._under_way.append(under_way)
         if fault.duration_us:
             self._cluster.world.after(fault.duration_us, self._end, under_way)
@@ -97,19 +102,17 @@ class Nemesis:
     def _end(self, under_way: ActiveFault) -> None:
         if under_way.over:
             return
-        under_way.over = True
         self._cluster.log(f"fault ends: {describe_fault(under_way.fault)}")
-        under_way.carried.end()
-        if not under_way.carried.late:
+        under_way.end()
+        if under_way.fault.kind != "wipe":  # Its effect can appear later, so it is checked at the end of the run.
             self._under_way.remove(under_way)
-            self._bit[under_way.fault.kind] += under_way.carried.bit()
+            self._bit[under_way.fault.kind] += under_way.bit()
 
     def heal(self) -> None:
         """End all active faults and clear their residual effects. Corruption remains."""
         self._healed = True
         for under_way in [one for one in self._under_way if not one.over]:
-            under_way.over = True
-            under_way.carried.end()
+            under_way.end()
         self._cluster.network.clear()
         # Disable baseline loss too. A lost segment blocks all later ones until it is retransmitted, which can take
         # longer than an election timeout.
@@ -120,7 +123,7 @@ class Nemesis:
     def evidence(self) -> dict[str, tuple[int, int]]:
         """Return (times injected, times with evidence of an effect) for each fault kind."""
         for under_way in self._under_way:
-            self._bit[under_way.fault.kind] += under_way.carried.bit()
+            self._bit[under_way.fault.kind] += under_way.bit()
         self._under_way.clear()
         return {kind: (count, self._bit[kind]) for kind, count in sorted(self._done.items())}
 

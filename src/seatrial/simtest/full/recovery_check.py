@@ -12,14 +12,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
+from itertools import starmap
 from typing import Any, Final
 
 from seatrial.harness.simulated.server_host import ServerHost
 from seatrial.server.broker import role_name
 from seatrial.server.replication.replica import Replica
 from seatrial.server.state.metadata import NodeState
-from seatrial.sim.case import Case
 from seatrial.sim.hosts import SimHost
 from seatrial.simtest.full.cluster import Cluster
 from seatrial.simtest.full.kafka_load import KafkaLoad
@@ -35,25 +36,13 @@ SERVE_S: Final = 20.0
 JOINED: Final = frozenset({NodeState.VOTER, NodeState.JOINING, NodeState.LEARNER})
 
 
+@dataclass
 class RecoveryCheck:
-    """The recovery phase of one run."""
-
-    def __init__(
-        self,
-        case: Case,
-        cluster: Cluster,
-        kafka: KafkaLoad,
-        kv: KvLoad,
-        workloads: Mapping[str, WorkloadLoad],
-        loads: Sequence[asyncio.Task[None]],
-    ) -> None:
-        self._case = case
-        self._cluster = cluster
-        self._kafka = kafka
-        self._kv = kv
-        self._workloads = workloads
-        self._loads = loads
-        self._world = cluster.world
+    _cluster: Cluster
+    _kafka: KafkaLoad
+    _kv: KvLoad
+    _workloads: Mapping[str, WorkloadLoad]
+    _loads: Sequence[asyncio.Task[None]]
 
     def carry_out(self) -> None:
         self._end_load()
@@ -72,13 +61,13 @@ class RecoveryCheck:
         `complaint` returns None if the condition holds, and otherwise a description of the problem. On timeout, a
         liveness violation is reported with `otherwise` followed by that description.
         """
-        deadline_us = self._world.now_us + RECOVER_US + TIMEOUTS * self._case.raft.election_timeout_us
+        deadline_us = self._cluster.world.now_us + RECOVER_US + TIMEOUTS * self._cluster.case.raft.election_timeout_us
         while (missing := complaint()) is not None:
-            if self._world.now_us >= deadline_us:
+            if self._cluster.world.now_us >= deadline_us:
                 self._cluster.observer.report("liveness", f"{otherwise}: {missing}")
                 self._cluster.sample()
                 return False
-            self._cluster.run(self._world.now_us + POLL_US)
+            self._cluster.run_for(POLL_US)
         return True
 
     def _lose_one(self) -> bool:
@@ -91,7 +80,7 @@ class RecoveryCheck:
             return True
         if not self._becomes(self._not_converged, "the cluster did not recover after the faults ended"):
             return False
-        lost = self._cluster.nodes[self._world.stream("lost in the end").choice(expected)]
+        lost = self._cluster.nodes[self._cluster.world.stream("lost in the end").choice(expected)]
         lost.hold()
         lost.crash(power=False)
         led = self._becomes(self._not_led, f"node {lost.node_id} was stopped, and the others made no progress")
@@ -109,9 +98,9 @@ class RecoveryCheck:
 
     def _end_load(self) -> None:
         """Wait for in-flight operations, with the nodes in the state that the faults left them in."""
-        deadline_us = self._world.now_us + FLUSH_US
-        while self._world.now_us < deadline_us and not all(load.done() for load in self._loads):
-            self._cluster.run(self._world.now_us + POLL_US)
+        deadline_us = self._cluster.world.now_us + FLUSH_US
+        while self._cluster.world.now_us < deadline_us and not all(load.done() for load in self._loads):
+            self._cluster.run_for(POLL_US)
         for load in self._loads:
             if not load.done():
                 load.cancel()
@@ -122,7 +111,7 @@ class RecoveryCheck:
         self._cluster.observer.unreadable.clear()
         for server in self._cluster.nodes.values():
             server.crash(power=True)
-        self._cluster.run(self._world.now_us + POWER_OFF_US)
+        self._cluster.run_for(POWER_OFF_US)
         self._cluster.start()
 
     # ---- converging ------------------------------------------------------------------------------------------------
@@ -138,31 +127,24 @@ class RecoveryCheck:
         ]
 
     def _members(self) -> set[int]:
-        """Return the members according to the node with the newest metadata, or the initial members if no node has
-        any.
-        """
+        """Return the members according to the newest metadata, or the initial members if no node has any."""
         brokers = [server.node.broker for server in self._cluster.nodes.values() if server.node is not None]
         known = [broker for broker in brokers if broker.metadata.nodes]
         if not known:
-            return set(range(1, self._case.nodes + 1))
+            return set(range(1, self._cluster.case.nodes + 1))
         metadata = max(known, key=lambda broker: broker.metadata_replica.last_applied).metadata
         return {int(n) for n, node in metadata.nodes.items() if node.state in JOINED}
 
     def _not_converged(self) -> str | None:
         """Describe what has not converged, or return None if every group has one leader and equal replicas."""
         for slot in self._expected():
-            complaint = self._not_well(self._cluster.nodes[slot])
-            if complaint is not None:
+            if complaint := self._not_well(self._cluster.nodes[slot]):
                 return complaint
         groups = self._groups()
         missing = [name for name in ("metadata", "kv", *self._topics()) if name not in groups]
         if missing:
             return f"no replica of {', '.join(missing)} is open"
-        for name, replicas in sorted(groups.items()):
-            complaint = self._not_equal(name, replicas)
-            if complaint is not None:
-                return complaint
-        return None
+        return next(filter(None, starmap(self._not_equal, sorted(groups.items()))), None)
 
     def _not_well(self, server: ServerHost) -> str | None:
         node, who = server.node, f"node {server.node_id}"
@@ -209,7 +191,7 @@ class RecoveryCheck:
 
     def _keeps_too_little(self) -> str | None:
         """Describe a partition from which retention deleted too much, or return None if there is none."""
-        least = self._case.load.retention_bytes
+        least = self._cluster.case.load.retention_bytes
         for name, replicas in sorted(self._groups().items()):
             for node_id, replica in sorted(replicas.items()):
                 machine: Any = replica.machine
@@ -237,7 +219,7 @@ class RecoveryCheck:
         deadline = loop.time() + SERVE_S
         client = self._kafka.new_client()
         for key in self._kafka.keys:
-            while await self._kafka.append([client], key):
+            while await self._kafka.append([client], key) != set():
                 client = self._kafka.new_client()
                 if loop.time() > deadline:
                     missing.append(f"an append to {key}")
@@ -251,7 +233,7 @@ class RecoveryCheck:
 
     def _within(self, host: SimHost, work: Coroutine[Any, Any, list[str]], who: str, last: Any) -> None:
         task = host.spawn(work, name=who)
-        in_time = self._cluster.run(self._world.now_us + int(3 * SERVE_S * 1e6), until=task)
+        in_time = self._cluster.run_for(int(3 * SERVE_S * 1e6), until=task)
         missing = task.result() if in_time else ["a response"]
         if missing:
             self._cluster.observer.report(

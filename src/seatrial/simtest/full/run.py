@@ -125,7 +125,7 @@ class FullRun:
         ]
         for name, load in self.workloads.items():
             self._loads.append(cluster.workload_hosts[name].spawn(load.run(), name=f"{name} load"))
-        self.cluster.run(self.case.duration_us)
+        cluster.run_for(self.case.duration_us - self.world.now_us)
 
     def _sample(self, _: None = None) -> None:
         self.cluster.sample()
@@ -133,11 +133,10 @@ class FullRun:
 
     def _liveness(self) -> None:
         self.nemesis.heal()
-        self.kafka.stop.set()
-        self.kv.stop.set()
-        for load in self.workloads.values():
+        loads: list[KafkaLoad | KvLoad | WorkloadLoad] = [self.kafka, self.kv, *self.workloads.values()]
+        for load in loads:
             load.stop.set()
-        RecoveryCheck(self.case, self.cluster, self.kafka, self.kv, self.workloads, self._loads).carry_out()
+        RecoveryCheck(self.cluster, self.kafka, self.kv, self.workloads, self._loads).carry_out()
 
 
 def _record_sizes(load: Load, rng: Rng) -> Callable[[int], int]:

@@ -15,8 +15,7 @@ import signal
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial, reduce
 from itertools import starmap, takewhile
-from types import FrameType
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -24,6 +23,7 @@ from seatrial.env import RealClock
 from seatrial.harness.trial.process_pool import in_batches
 from seatrial.sim.case import Case, Level, Outcome, Violation
 from seatrial.sim.source_check import SourcesChanged, fingerprint
+from seatrial.sim.zygote import Died, crashed, run_many
 from seatrial.simtest.search.batches import outcomes_on
 from seatrial.simtest.search.corpus import Corpus, Line, child_of
 from seatrial.simtest.search.swarm import DURATION_US, draw_case
@@ -33,14 +33,10 @@ REPLAY_ONE_IN: Final = 100
 # Violations that indicate a problem in the simulator rather than in the cluster.
 OF_THE_SIMULATOR: Final = frozenset({"simulator-crash", "not-deterministic"})
 Run = Callable[[Case], Outcome]
-Trace = Callable[[str], None]
 
 
 class Draw(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters with which a search generates a case from a seed.
-
-    The `case` method generates the case, and `command` returns the command line that replays it.
-    """
+    """The parameters with which a search generates a case from a seed. `command` replays that case."""
 
     level: Level
     duration_us: int | None = None
@@ -127,8 +123,7 @@ def run_case_of(level: Level) -> Callable[..., Outcome]:
         return core.run_case
     from seatrial.simtest import full
 
-    run_case: Callable[..., Outcome] = full.run_case
-    return run_case
+    return full.run_case
 
 
 def run_quietly(case: Case) -> Outcome:
@@ -235,12 +230,8 @@ def _not_deterministic(first: Outcome, second: Outcome, sources: object) -> Viol
         f"the {word} time {outcome.violations[0].name if outcome.violations else 'VALID'}, digest {outcome.digest}"
         for word, outcome in (("first", first), ("second", second))
     )
-    return Violation(
-        name="not-deterministic",
-        message=f"two runs of this case differ: {said}",
-        at_us=0,
-        detail={"first": first.digest},
-    )
+    message = f"two runs of this case differ: {said}"
+    return Violation(name="not-deterministic", message=message, at_us=0, detail={"first": first.digest})
 
 
 def outcomes_here(seeds: Iterable[tuple[int, Line]], draw: Draw, run: Run, jobs: int) -> Iterator[tuple[int, Outcome]]:
@@ -256,42 +247,27 @@ def outcomes(cases: Iterable[Case], level: Level, run: Run, jobs: int) -> Iterat
     """Yield each case with its outcome as it finishes."""
     run_case_of(level)  # import it before forking
     if level == "full":
-        from seatrial.sim.zygote import run_many
-
         yield from run_many(cases, run, jobs, timeout_s=CASE_SECONDS_MAX, warm=[run_case_of(level)])
         return
-    for case, outcome in in_batches(cases, _Watched(run), jobs):
-        yield case, outcome if isinstance(outcome, Outcome) else _died(outcome)
-
-
-def _died(reason: str) -> Outcome:
-    violation = Violation(name="simulator-crash", message=reason, at_us=0)
-    return Outcome(violations=(violation,), digest="", events=0, virtual_us=0, operations={}, bit={}, marks={})
+    for case, outcome in in_batches(cases, partial(_with_time_limit, run), jobs):
+        yield case, outcome if isinstance(outcome, Outcome) else crashed(Died(outcome))
 
 
 class CaseTimeout(BaseException):
     """A case exceeded its real-time limit. This is not an Exception, so that the simulation cannot catch it."""
 
 
-class _Watched:
-    """A wrapper that limits the real time of a case with SIGALRM.
+def _with_time_limit(run: Run, case: Case) -> Outcome:
+    """Limit a case's real time, because the limit on events cannot detect an infinite loop within one event."""
 
-    The simulator's limit on events cannot detect an infinite loop within one event.
-    """
+    def on_alarm(number: int, frame: object) -> None:
+        raise CaseTimeout
 
-    def __init__(self, run: Run) -> None:
-        self._run = run
-
-    def __call__(self, case: Case) -> Outcome:
-        signal.signal(signal.SIGALRM, _on_alarm)
-        signal.alarm(CASE_SECONDS_MAX)
-        try:
-            return self._run(case)
-        except CaseTimeout:
-            return _died(f"the case did not finish within {CASE_SECONDS_MAX} s of real time")
-        finally:
-            signal.alarm(0)
-
-
-def _on_alarm(signum: int, frame: FrameType | None) -> Any:
-    raise CaseTimeout
+    signal.signal(signal.SIGALRM, on_alarm)
+    signal.alarm(CASE_SECONDS_MAX)
+    try:
+        return run(case)
+    except CaseTimeout:
+        return crashed(Died(f"the case did not finish within {CASE_SECONDS_MAX} s of real time"))
+    finally:
+        signal.alarm(0)

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from seatrial.env import Clock, RealClock
+from seatrial.env import RealClock
 from seatrial.harness.rundir import write_whole
 from seatrial.simtest.search.campaign import Draw, Report
 from seatrial.simtest.search.corpus import Corpus
@@ -27,18 +27,15 @@ class Unreadable(ValueError):
 
 
 class Checkpoint:
-    """The saved progress of a search.
+    """The saved progress of a search, separate for each combination of level, duration and cluster size."""
 
-    Progress is stored separately for each combination of simulation level, duration and cluster size.
-    """
-
-    def __init__(self, directory: Path, draw: Draw, *, clock: Clock | None = None) -> None:
+    def __init__(self, directory: Path, draw: Draw) -> None:
         self._path = directory / NAME
         self._corpora = directory / CORPUS_NAME
         self._corpus: Corpus | None = None
         self._draw = draw
         self._key = draw.command(0).replace(" --seed 0", "")
-        self._clock = clock or RealClock()
+        self._clock = RealClock()
         self._written_us = 0
         self._kept: set[tuple[int, str]] = set()
         self.saved: list[str] = []

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.exit_status import EXIT_STATUS, UNKNOWN, print_error
+from seatrial.exit_status import EXIT_STATUS, print_error
 from seatrial.harness.simulated.budget import malformed, over_budget
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.sim.case import Case, Level, Violation
@@ -89,7 +89,10 @@ def sim_command(asked: SimOptions) -> int:
     except (OSError, ImportError, ZygoteFailed, SourcesChanged) as error:
         if isinstance(error, OSError) and error.filename is not None:
             raise  # the caller reports errors about a named file or standard output
-        return _could_not_run(f"could not run at level {asked.level}: {error}", json=asked.json)
+        reason = f"could not run at level {asked.level}: {error}"
+        if asked.json:
+            print(json_library.dumps({"validity": "UNKNOWN", "reason": reason}))
+        return print_error(reason)
     finally:
         console.close()
 
@@ -104,12 +107,14 @@ def _refuse_nonsense(asked: SimOptions) -> None:
         raise BadCase("--trace shows one run; give --seed N or a case file")
     if asked.bred_from and asked.seed is None:
         raise BadCase("--bred-from replays a case that --breed generated; also give its --seed N")
-    if asked.breed and (one or asked.mutant):
-        raise BadCase("--breed applies to a search over many seeds; omit --seed, the case file and --mutant")
-    if asked.coverage and (one or asked.mutant):
-        raise BadCase("--coverage applies to a search over many seeds; omit --seed, the case file and --mutant")
-    if asked.budget_s is not None and (one or asked.mutant):
-        raise BadCase("--budget applies to a search over many seeds; omit --seed, the case file and --mutant")
+    for option, is_given in (
+        ("--breed", asked.breed),
+        ("--coverage", asked.coverage),
+        ("--budget", asked.budget_s is not None),
+        ("--on", asked.on is not None),
+    ):
+        if is_given and (one or asked.mutant):
+            raise BadCase(f"{option} applies to a search over many seeds; omit --seed, the case file and --mutant")
     if asked.budget_s is not None and asked.budget_s <= 0:
         raise BadCase("--budget must be more than 0; write for example 30m")
     if asked.save is not None and not (asked.shrink or one or asked.mutant or asked.budget_s):
@@ -119,8 +124,6 @@ def _refuse_nonsense(asked: SimOptions) -> None:
         )
     if asked.mutant is not None and (one or asked.shrink):
         raise BadCase("--mutant can be combined only with --seeds, --first-seed, --jobs, --save and --json")
-    if asked.on is not None and (one or asked.mutant):
-        raise BadCase("--on applies to a search over many seeds; omit --seed, the case file and --mutant")
     if asked.seeds < 1 or asked.jobs < 1 or asked.first_seed < 0:
         raise BadCase("--seeds and --jobs must be 1 or more, and --first-seed must be 0 or more")
     if asked.nodes is not None and not 1 <= asked.nodes <= 9:
@@ -139,8 +142,7 @@ def load_case(path: Path) -> Case:
         raise BadCase(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
         raise BadCase(f"{path}: {error}") from error
-    complaint = malformed(case)
-    if complaint is not None:
+    if (complaint := malformed(case)) is not None:
         raise BadCase(f"{path}: {complaint}")
     return case
 
@@ -159,23 +161,17 @@ def _one_case(asked: SimOptions, console: Console) -> int:
     with single_runner(case.level) as runner:
         outcome = runner.run(case, trace_to=(sys.stderr if asked.json else sys.stdout) if asked.trace else None)
         validity = validity_of(outcome.violations)
-        result: dict[str, Any] = {
-            "validity": validity,
-            "replay": replay,
-            "case": msgspec.to_builtins(case),
-            "outcome": msgspec.to_builtins(outcome),
-        }
+        result: dict[str, Any] = {"validity": validity, "replay": replay, "case": case, "outcome": outcome}
         if not asked.json:
             print(describe_outcome(case, outcome))
-        if outcome.violations and asked.shrink:
-            case, violation = _shrunk(runner, case, asked, console)
-            result["shrunk"] = {"case": msgspec.to_builtins(case), "violation": msgspec.to_builtins(violation)}
-        elif outcome.violations:
+        if outcome.violations:
             violation = outcome.violations[0]
-        if outcome.violations and asked.save is not None:
-            result["saved"] = _saved(case, violation, asked, replay)
+            if asked.shrink:
+                case, violation = _shrunk(runner, case, asked, console)
+                result["shrunk"] = {"case": case, "violation": violation}
+            result |= _saved(case, violation, asked, replay)
     if asked.json:
-        print(json_library.dumps(result))
+        print(json_library.dumps(msgspec.to_builtins(result)))
     return EXIT_STATUS[validity]
 
 
@@ -203,12 +199,14 @@ def _shrunk(runner: Runner, case: Case, asked: SimOptions, console: Console) -> 
     return smaller, violation
 
 
-def _saved(case: Case, violation: Violation, asked: SimOptions, replay: str) -> str:
-    assert asked.save is not None
+def _saved(case: Case, violation: Violation, asked: SimOptions, replay: str) -> dict[str, str]:
+    """Save the case if --save was given, and return the entry for the JSON output."""
+    if asked.save is None:
+        return {}
     path = save(case, violation, asked.save, found_by=replay)
     if not asked.json:
         print(f"saved {path}")
-    return str(path)
+    return {"saved": str(path)}
 
 
 def _hunt(asked: SimOptions, console: Console) -> int:
@@ -248,7 +246,8 @@ def _hunt(asked: SimOptions, console: Console) -> int:
             checkpoint.record(so_far[0], last=True)
     console.close()
     missed = never_reached(report.level, report.marks) if asked.coverage else []
-    result = _as_json(report) | ({"never_reached": missed} if asked.coverage else {})
+    result = {"validity": validity_of(one.violation for one in report.failing), **msgspec.to_builtins(report)}
+    result |= {"never_reached": missed} if asked.coverage else {}
     if checkpoint is not None:
         result["saved"] = checkpoint.saved
     if not asked.json:
@@ -261,7 +260,7 @@ def _hunt(asked: SimOptions, console: Console) -> int:
     if report.failing and asked.shrink:
         result["shrunk"] = [_shrink_found(one, draw, asked, console) for one in _one_of_each(report.failing)]
     if asked.json:
-        print(json_library.dumps(result))
+        print(json_library.dumps(msgspec.to_builtins(result)))
     return EXIT_STATUS["INVALID" if missed else result["validity"]]
 
 
@@ -278,14 +277,8 @@ def _shrink_found(failing: Failing, draw: Draw, asked: SimOptions, console: Cons
     case = draw.case(failing.seed, failing.bred_from)
     with single_runner(case.level) as runner:
         smaller, violation = _shrunk(runner, case, asked, console)
-    result = {"seed": failing.seed, "case": msgspec.to_builtins(smaller), "violation": msgspec.to_builtins(violation)}
-    if asked.save is not None:
-        result["saved"] = _saved(smaller, violation, asked, failing.replay)
-    return result
-
-
-def _as_json(report: Report) -> dict[str, Any]:
-    return {"validity": validity_of(one.violation for one in report.failing), **msgspec.to_builtins(report)}
+    saved = _saved(smaller, violation, asked, failing.replay)
+    return {"seed": failing.seed, "case": smaller, "violation": violation, **saved}
 
 
 def _mutants(asked: SimOptions, console: Console) -> int:
@@ -309,10 +302,3 @@ def _mutants(asked: SimOptions, console: Console) -> int:
     if asked.save is not None:
         save_page(results, asked.save)
     return EXIT_STATUS["VALID" if all(result.found for result in results) else "INVALID"]
-
-
-def _could_not_run(reason: str, *, json: bool) -> int:
-    print_error(reason)
-    if json:
-        print(json_library.dumps({"validity": "UNKNOWN", "reason": reason}))
-    return UNKNOWN

@@ -13,7 +13,7 @@ import rich.console
 from rich.live import Live
 from rich.text import Text
 
-from seatrial.env import Clock, RealClock
+from seatrial.env import RealClock
 from seatrial.inputs.wording import plural
 from seatrial.sim.case import Case, Outcome, Violation
 from seatrial.simtest.search.campaign import Failing, Report, validity_of
@@ -30,9 +30,9 @@ GLYPHS: Final = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?"}
 class Console:
     """Prints progress to a stream, unless `quiet` is set."""
 
-    def __init__(self, stream: TextIO, *, quiet: bool = False, clock: Clock | None = None) -> None:
+    def __init__(self, stream: TextIO, *, quiet: bool = False) -> None:
         self._rich = rich.console.Console(file=stream, quiet=quiet, highlight=False)
-        self._clock = clock or RealClock()
+        self._clock = RealClock()
         self._live: Live | None = None
         self._next_us = 0
         self._shown = ""
@@ -49,7 +49,6 @@ class Console:
         self._show(hunt_line(report), last=report.done == report.seeds)
 
     def shrinking(self, progress: Progress) -> None:
-        """Show the progress of shrinking."""
         self._show(shrink_line(progress), last=False)
 
     def print_line(self, text: str) -> None:

@@ -80,7 +80,7 @@ def draw_fault(
     links: tuple[Link, ...] = ()
     nodes: tuple[int, ...] = ()
     if kind.scope == "links":
-        links = _cut(rng, mode, population.everyone) if name == "cut" else _some_links(rng, population.everyone)
+        links = _CUTS[mode](rng, population.everyone) if name == "cut" else _some_links(rng, population.everyone)
     else:
         nodes = _nodes(rng, name, mode, population)
     if name == "filter" and level == "full":
@@ -163,11 +163,7 @@ def _one_way(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
     """Cut either the outgoing or the incoming links of a group of nodes."""
     group = frozenset(rng.sample(nodes, rng.integer(1, max(1, len(nodes) // 2))))
     mute = rng.chance(0.5)
-    return tuple(
-        (one, other)
-        for one, other in all_links(nodes)
-        if (one in group and other not in group if mute else other in group and one not in group)
-    )
+    return tuple((one, other) for one, other in all_links(nodes) if (one in group, other in group) == (mute, not mute))
 
 
 def _bridge(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
@@ -182,11 +178,8 @@ def _majorities_ring(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
     ring = _shuffled(rng, nodes)
     count = len(ring)
     near = (count // 2 + 1) // 2  # the neighbours on each side that give a node a majority
-    apart = []
-    for place in range(count):
-        for step in range(near + 1, count - near):
-            apart.append((ring[place], ring[(place + step) % count]))
-    return both_ways(apart)
+    steps = range(near + 1, count - near)
+    return both_ways([(ring[place], ring[(place + step) % count]) for place in range(count) for step in steps])
 
 
 def _link(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
@@ -203,10 +196,6 @@ _CUTS: Final[Mapping[str, Callable[[Rng, Sequence[int]], tuple[Link, ...]]]] = {
     "majorities-ring": _majorities_ring,
     "link": _link,
 }
-
-
-def _cut(rng: Rng, mode: str, nodes: Sequence[int]) -> tuple[Link, ...]:
-    return _CUTS[mode](rng, nodes)
 
 
 def _some_links(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
@@ -244,9 +233,7 @@ def _members(rng: Rng, mode: str, population: Population) -> tuple[int, ...]:
     comes = rng.choice(may_come)
     if mode in ("add-learner", "add-voter", "promote"):
         return (comes,)
-    may_leave = tuple(node for node in population.may_leave + population.spares if node != comes)
-    if mode == "remove":
-        may_leave = population.may_leave + population.spares
+    may_leave = tuple(node for node in population.may_leave + population.spares if mode == "remove" or node != comes)
     if not may_leave:
         return ()
     leaves = rng.choice(may_leave)
@@ -289,5 +276,4 @@ _VALUES: Final[Mapping[str, Callable[[Rng], float]]] = {
 def _value(rng: Rng, name: str, mode: str) -> float:
     if name == "filter":
         return round(RULES[mode].draw(rng), 3)
-    make = _VALUES.get(name)
-    return make(rng) if make is not None else 0
+    return _VALUES[name](rng) if name in _VALUES else 0

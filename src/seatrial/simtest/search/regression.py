@@ -49,14 +49,8 @@ def save(case: Case, violation: Violation, directory: Path, *, found_by: str) ->
 def pasteable_test(case: Case, violation: Violation) -> str:
     """Return the source of a pytest function, with its imports, that fails until the bug is fixed."""
     # Use comment lines instead of a docstring, so that no message can break out of them.
-    about = "\n".join(
-        textwrap.wrap(
-            f"{violation.name}: {' '.join(violation.message.split())}",
-            COMMENT_COLUMNS,
-            initial_indent="    # ",
-            subsequent_indent="    # ",
-        )
-    )
+    said = f"{violation.name}: {' '.join(violation.message.split())}"
+    about = textwrap.fill(said, COMMENT_COLUMNS, initial_indent="    # ", subsequent_indent="    # ")
     return (
         f"from seatrial.sim.case import {', '.join(sorted(_names(case)))}\n"
         f"from seatrial.simtest.{case.level} import run_case\n"
@@ -74,12 +68,8 @@ def _word(name: str) -> str:
 
 def _given(settings: msgspec.Struct) -> dict[str, Any]:
     """Return the fields that are required or differ from their defaults."""
-    given = {}
-    for field in msgspec.structs.fields(type(settings)):
-        value = getattr(settings, field.name)
-        if field.required or value != field.default:
-            given[field.name] = value
-    return given
+    pairs = zip(msgspec.structs.fields(settings), msgspec.structs.astuple(settings), strict=True)
+    return {field.name: value for field, value in pairs if field.required or value != field.default}
 
 
 def _names(settings: msgspec.Struct) -> set[str]:

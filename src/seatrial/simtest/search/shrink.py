@@ -12,12 +12,13 @@ Invariant: a smaller case is well formed, fails with a violation of the same nam
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
-from typing import Final, Generic, TypeVar
+from typing import Final, TypeVar
 
-import msgspec
+from msgspec.structs import replace
 
 from seatrial.env import Clock, RealClock
 from seatrial.harness.simulated.budget import malformed, over_budget
@@ -107,22 +108,16 @@ def _without_chunks(items: Sequence[T], first_failing: Callable[[Iterator[list[T
         start: int | None = 0
         while start is not None and start < len(kept):
             starts = range(start, len(kept), chunk)
-            found = first_failing(map(_Without(kept, chunk), starts))
+            found = first_failing(map(partial(_without, kept, chunk), starts))
             start = None if found is None else starts[found]
             if start is not None:
-                kept = kept[:start] + kept[start + chunk :]
+                kept = _without(kept, chunk, start)
         chunk = min(chunk // 2, len(kept)) if chunk > 1 else 0
     return kept
 
 
-class _Without(Generic[T]):
-    """A callable that takes a start index and returns `items` without the `chunk` items that begin there."""
-
-    def __init__(self, items: list[T], chunk: int) -> None:
-        self._items, self._chunk = items, chunk
-
-    def __call__(self, start: int) -> list[T]:
-        return self._items[:start] + self._items[start + self._chunk :]
+def _without(items: list[T], count: int, start: int) -> list[T]:
+    return items[:start] + items[start + count :]
 
 
 class _Shrinker:
@@ -151,10 +146,10 @@ class _Shrinker:
         passes: tuple[tuple[str, Callable[[], None]], ...] = (
             ("cut the end", self._cut_end),
             ("remove faults", self._remove_faults),
-            ("merge faults", self._merge_faults),
+            ("merge faults", partial(self._repeatedly, merged_faults)),
             ("close gaps", self._close_gaps),  # run early, because shorter cases run faster
-            ("simplify settings", self._simplify_settings),
-            ("remove nodes", self._remove_nodes),
+            ("simplify settings", partial(self._repeatedly, plainer_settings)),
+            ("remove nodes", partial(self._repeatedly, fewer_nodes)),
             ("simplify faults", self._simplify_faults),
             ("try other seeds", self._try_seeds),
         )
@@ -173,23 +168,13 @@ class _Shrinker:
 
     def _report_progress(self) -> None:
         self._on_progress(
-            Progress(
-                doing=self._doing,
-                runs=self._runs,
-                case=self.case,
-                violation=self.violation,
-                is_late=self._late(),
-            )
+            Progress(doing=self._doing, runs=self._runs, case=self.case, violation=self.violation, is_late=self._late())
         )
 
-    def _fails(self, candidate: Case) -> bool:
-        """Return whether the candidate violates the same invariant. If it does, it becomes the smallest case so far."""
-        return self._first_that_fails(iter((candidate,)))
-
-    def _first_that_fails(self, candidates: Iterator[Case]) -> bool:
+    def _first_that_fails(self, candidates: Iterable[Case]) -> bool:
         return self._first_failing(candidates) is not None
 
-    def _first_failing(self, candidates: Iterator[Case]) -> int | None:
+    def _first_failing(self, candidates: Iterable[Case]) -> int | None:
         """Return the index of the first candidate that violates the same invariant, or None.
 
         That candidate becomes the smallest case so far.
@@ -228,24 +213,15 @@ class _Shrinker:
         for end_us in (seen_us + AFTER_US, over_us + AFTER_US):
             if end_us < self.case.duration_us:
                 kept = tuple(fault for fault in faults if fault.at_us < end_us)
-                if self._fails(msgspec.structs.replace(self.case, duration_us=end_us, faults=kept)):
+                if self._first_that_fails([replace(self.case, duration_us=end_us, faults=kept)]):
                     return
 
     def _remove_faults(self) -> None:
         def first_failing(several: Iterator[list[FaultSpec]]) -> int | None:
             case = self.case
-            return self._first_failing(msgspec.structs.replace(case, faults=tuple(faults)) for faults in several)
+            return self._first_failing(replace(case, faults=tuple(faults)) for faults in several)
 
         _without_chunks(self.case.faults, first_failing)
-
-    def _simplify_settings(self) -> None:
-        self._repeatedly(plainer_settings)
-
-    def _remove_nodes(self) -> None:
-        self._repeatedly(fewer_nodes)
-
-    def _merge_faults(self) -> None:
-        self._repeatedly(merged_faults)
 
     def _try_seeds(self) -> None:
         """Try removing one fault while changing the seed, because another order of events may fail with fewer faults.
@@ -254,16 +230,14 @@ class _Shrinker:
         """
         while self.case.faults and self._fewer_under_another_seed():
             pass
-        self._first_that_fails(
-            msgspec.structs.replace(self.case, seed=seed) for seed in range(min(self.case.seed, SEEDS_TRIED))
-        )
+        self._first_that_fails(replace(self.case, seed=seed) for seed in range(min(self.case.seed, SEEDS_TRIED)))
 
     def _fewer_under_another_seed(self) -> bool:
         faults = self.case.faults
         without = [faults[:place] + faults[place + 1 :] for place in range(len(faults))]
         case = self.case
         if self._first_that_fails(
-            msgspec.structs.replace(case, seed=seed, faults=kept) for seed in range(SEEDS_TRIED) for kept in without
+            replace(case, seed=seed, faults=kept) for seed in range(SEEDS_TRIED) for kept in without
         ):
             self._remove_faults()
             return True
@@ -271,9 +245,9 @@ class _Shrinker:
 
     def _simplify_faults(self) -> None:
         for number in range(len(self.case.faults)):
-            self._repeatedly(lambda case, number=number: plainer_fault(case, number))  # type: ignore[misc]
-            self._repeatedly(lambda case, number=number: fewer_links(case, number))  # type: ignore[misc]
+            self._repeatedly(partial(plainer_fault, number=number))
+            self._repeatedly(partial(fewer_links, number=number))
 
     def _close_gaps(self) -> None:
         for number in range(len(self.case.faults)):
-            self._repeatedly(lambda case, number=number: without_gap(case, number))  # type: ignore[misc]
+            self._repeatedly(partial(without_gap, number=number))

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Any, Final
 
-import msgspec
+from msgspec.structs import replace
 
 from seatrial.sim.case import Case, Disk, FaultSpec, Load, Network, Raft
 
@@ -17,7 +17,6 @@ CALM: Final = Network(tail=0.0)
 OPERATIONS: Final = (0, 1, 2, 5, 10, 20, 50, 100, 200, 500)
 KAFKA: Final = ("kafka_rate", "topics", "partitions")
 DURATION_MIN_US: Final = 1_000
-replace = msgspec.structs.replace
 
 
 def plainer_settings(case: Case) -> Iterator[Case]:

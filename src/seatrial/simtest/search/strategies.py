@@ -95,15 +95,8 @@ def _one_fault(draw: st.DrawFn, at_us: int, nodes: int, kinds: Sequence[str], la
 def _links(draw: st.DrawFn, node: int, nodes: int) -> tuple[tuple[int, int], ...]:
     """Generate one link, both links of a pair, or all links of a node."""
     other = draw(st.integers(1, nodes).filter(lambda other: other != node))
-    return draw(
-        st.sampled_from(
-            (
-                ((node, other),),
-                both_ways([(node, other)]),
-                tuple(link for link in all_links(range(1, nodes + 1)) if node in link),
-            )
-        )
-    )
+    of_node = tuple(link for link in all_links(range(1, nodes + 1)) if node in link)
+    return draw(st.sampled_from((((node, other),), both_ways([(node, other)]), of_node)))
 
 
 @st.composite

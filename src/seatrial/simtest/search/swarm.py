@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from seatrial.env import Rng
 from seatrial.harness.simulated import budget
@@ -76,11 +76,7 @@ def draw_case(
     rng = Rng(seed).child("swarm")
     size = nodes if nodes is not None else weighted(rng.child("nodes"), SIZES[level])
     possible = _possible_kinds(level, size)
-    enabled = (
-        _enabled_kinds(rng, possible)
-        if kinds is None
-        else dict.fromkeys((kind for kind in possible if kind in frozenset(kinds)), 1.0)
-    )
+    enabled = _enabled_kinds(rng, possible) if kinds is None else {kind: 1.0 for kind in possible if kind in kinds}
     spares = rng.child("spares").integer(1, 2) if "membership" in enabled else 0
     duration = duration_us if duration_us is not None else DURATION_US
     case = Case(
@@ -97,15 +93,9 @@ def draw_case(
         load=_load(rng.child("load"), level),
     )
     if level == "full":
-        load = _with_deletions(rng.child("deletions"), case.load)
-        load = _with_group(rng.child("group"), _with_large_values(rng.child("large"), load))
-        load = _with_pipelining(rng.child("pipelining"), load)
-        load = _with_transactions(rng.child("transactions"), load)
-        load = _with_raw_producers(rng.child("raw producers"), load)
-        load = _with_compaction(rng.child("compaction"), load)
-        case = msgspec.structs.replace(case, load=load)
+        case = replace(case, load=_with_features(rng, _with_deletions(rng.child("deletions"), case.load)))
     case = _within_budget(case)
-    return _with_honest_clocks(msgspec.structs.replace(case, faults=_faults(rng, case, enabled)))
+    return _with_honest_clocks(replace(case, faults=_faults(rng, case, enabled)))
 
 
 def _sometimes(rng: Rng, probability: float, low: float, high: float) -> int:
@@ -141,12 +131,8 @@ def _faults(rng: Rng, case: Case, enabled: dict[str, float]) -> tuple[FaultSpec,
     first = everyone[: case.nodes]
     damaging = any(KINDS[name].damaging for name in enabled)
     fragile = tuple(sorted(rng.child("fragile").sample(first, (case.nodes - 1) // 2))) if damaging else ()
-    population = Population(
-        first=first,
-        spares=everyone[case.nodes :],
-        fragile=fragile,
-        may_leave=fragile if damaging else first,
-    )
+    may_leave = fragile if damaging else first
+    population = Population(first=first, spares=everyone[case.nodes :], fragile=fragile, may_leave=may_leave)
     pace = log_uniform(rng.child("pace"), *PACE[case.level])
     count = min(FAULTS_MAX, max(1, round(pace * case.duration_us / SECOND_US)))
     # This seed's median fault duration is scaled by the election timeout, because most bugs appear when a leader is
@@ -235,54 +221,31 @@ def _with_deletions(rng: Rng, load: Load) -> Load:
     """In some cases, enable one kind of record deletion: by size, by age or on request."""
     way = rng.random()
     if way < DELETING / 3:
-        return msgspec.structs.replace(load, retention_bytes=round(log_uniform(rng, 500, 20_000)))
+        return replace(load, retention_bytes=round(log_uniform(rng, 500, 20_000)))
     if way < DELETING * 2 / 3:
-        return msgspec.structs.replace(load, retention_ms=round(log_uniform(rng, 500, 10_000)))
+        return replace(load, retention_ms=round(log_uniform(rng, 500, 10_000)))
     if way < DELETING:
-        return msgspec.structs.replace(load, deletions=round(log_uniform(rng, 0.3, 3), 2))
+        return replace(load, deletions=round(log_uniform(rng, 0.3, 3), 2))
     return load
 
 
-def _with_large_values(rng: Rng, load: Load) -> Load:
-    if not rng.chance(LARGE):
-        return load
-    return msgspec.structs.replace(load, large_bytes=round(log_uniform(rng, *LARGE_BYTES)))
-
-
-def _with_pipelining(rng: Rng, load: Load) -> Load:
-    if not rng.chance(PIPELINING):
-        return load
-    return msgspec.structs.replace(load, pipelined_bytes=round(log_uniform(rng, *PIPELINED_BYTES)))
-
-
-def _with_group(rng: Rng, load: Load) -> Load:
-    if not rng.chance(GROUPING):
-        return load
-    members, rate = rng.integer(1, 3), round(log_uniform(rng, 10, 60), 1)
-    return msgspec.structs.replace(load, members=members, group_rate=rate, consumers=rng.integer(0, members))
-
-
-def _with_transactions(rng: Rng, load: Load) -> Load:
-    if not rng.chance(TRANSACTING):
-        return load
-    rate = round(log_uniform(rng, 10, 40), 1)
-    return msgspec.structs.replace(load, transformers=rng.integer(1, 2), transaction_rate=rate)
-
-
-def _with_raw_producers(rng: Rng, load: Load) -> Load:
-    if not rng.chance(RAW):
-        return load
-    rate, spare = round(log_uniform(rng, 15, 100), 1), rng.choice((0, 0, 1))
-    return msgspec.structs.replace(
-        load, raw_producers=rng.integer(1, 3), raw_rate=rate, spare_producers=spare, raw_compacted=rng.chance(0.3)
-    )
-
-
-def _with_compaction(rng: Rng, load: Load) -> Load:
-    if not rng.chance(COMPACTING):
-        return load
-    rate = round(log_uniform(rng, 15, 60), 1)
-    return msgspec.structs.replace(load, compacted_writers=rng.integer(1, 3), compacted_rate=rate)
+def _with_features(swarm: Rng, load: Load) -> Load:
+    """Enable each optional workload of the full level in some cases."""
+    if (rng := swarm.child("large")).chance(LARGE):
+        load = replace(load, large_bytes=round(log_uniform(rng, *LARGE_BYTES)))
+    if (rng := swarm.child("pipelining")).chance(PIPELINING):
+        load = replace(load, pipelined_bytes=round(log_uniform(rng, *PIPELINED_BYTES)))
+    if (rng := swarm.child("group")).chance(GROUPING):
+        members, rate = rng.integer(1, 3), round(log_uniform(rng, 10, 60), 1)
+        load = replace(load, members=members, group_rate=rate, consumers=rng.integer(0, members))
+    if (rng := swarm.child("transactions")).chance(TRANSACTING):
+        load = replace(load, transaction_rate=round(log_uniform(rng, 10, 40), 1), transformers=rng.integer(1, 2))
+    if (rng := swarm.child("raw producers")).chance(RAW):
+        load = replace(load, raw_rate=round(log_uniform(rng, 15, 100), 1), spare_producers=rng.choice((0, 0, 1)))
+        load = replace(load, raw_producers=rng.integer(1, 3), raw_compacted=rng.chance(0.3))
+    if (rng := swarm.child("compaction")).chance(COMPACTING):
+        load = replace(load, compacted_rate=round(log_uniform(rng, 15, 60), 1), compacted_writers=rng.integer(1, 3))
+    return load
 
 
 def _within_budget(case: Case) -> Case:
@@ -294,18 +257,16 @@ def _within_budget(case: Case) -> Case:
     least = budget.ROUNDS_IN_A_TIMEOUT * budget.round_us(case)
     if raft.election_timeout_us < least:
         stretch = least / raft.election_timeout_us
-        raft = msgspec.structs.replace(
-            raft, election_timeout_us=least + 1, heartbeat_us=round(raft.heartbeat_us * stretch)
-        )
+        raft = replace(raft, election_timeout_us=least + 1, heartbeat_us=round(raft.heartbeat_us * stretch))
     entries = max(1, raft.max_message_bytes // (load.payload_bytes + budget.ENTRY_OVERHEAD_BYTES))
     messages = budget.CATCH_UP_FACTOR * load.rate * budget.round_us(case) / SECOND_US / entries
     state_bytes = load.keys * max(load.payload_bytes, load.large_bytes) + load.clients * budget.ENTRY_OVERHEAD_BYTES
-    raft = msgspec.structs.replace(
+    raft = replace(
         raft,
         max_inflight_messages=max(raft.max_inflight_messages, int(messages) + 1),
         snapshot_chunk_bytes=max(raft.snapshot_chunk_bytes, state_bytes // 16),
     )
-    return msgspec.structs.replace(case, raft=raft)
+    return replace(case, raft=raft)
 
 
 def _with_honest_clocks(case: Case) -> Case:
@@ -314,9 +275,7 @@ def _with_honest_clocks(case: Case) -> Case:
         return case
     most = budget.LEASE_DRIFT_PPM // 5  # baseline plus fault drift on two nodes stays below the limit
     faults = tuple(
-        msgspec.structs.replace(fault, value=max(-most, min(most, fault.value)))
-        if fault.kind == "clock-drift"
-        else fault
+        replace(fault, value=max(-most, min(most, fault.value))) if fault.kind == "clock-drift" else fault
         for fault in case.faults
     )
-    return msgspec.structs.replace(case, drift_ppm=min(case.drift_ppm, most), faults=faults)
+    return replace(case, drift_ppm=min(case.drift_ppm, most), faults=faults)
