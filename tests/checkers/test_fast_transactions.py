@@ -7,6 +7,7 @@ import io
 import json
 import random
 import threading
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from seatrial.checkers.formats.loader import load, load_suspects
 from seatrial.checkers.formats.records import read_records
 from seatrial.checkers.txn.levels import LEVELS
 from seatrial.harness.trial import check_progress
-from seatrial.history import History
+from seatrial.history import History, OpType
 
 COUNTS = {"anomalies": 0, "consequences": 0}  # these depend on which of several equally short cycles is found
 
@@ -80,6 +81,30 @@ def test_most_of_a_long_history_is_left_out(stale: float, validity: Validity, fo
     assert {(one.name, one.ops) for one in quick.anomalies} == {(one.name, one.ops) for one in full.anomalies}
 
 
+@pytest.mark.parametrize("damage", ["aborted", "unanswered", "lost", "reversed", "repeated", "invented", "shortened"])
+def test_a_key_with_wrong_reads_is_examined_whole(damage: str, tmp_path: Path) -> None:
+    ops = [*long_history(120, "append", clients=3)]
+    name = "append" if damage in ("aborted", "unanswered") else "r"
+    op = next(
+        op
+        for op in ops[100 if name == "r" else 0 :]
+        if op.type is OpType.OK and [step[0] for step in op.value] == [name]
+    )
+    if name == "append":
+        ops[op.index] = replace(op, type=OpType.FAIL if damage == "aborted" else OpType.INFO)
+    else:
+        read = op.value[0][2]
+        wrong = {"lost": read[1:], "reversed": read[::-1], "repeated": read * 2, "invented": [*read, 9999]}
+        op.value[0][2] = wrong.get(damage, [*read[:-1], read[-1] // 10])
+    path = write(tmp_path / "history", History(ops), "json")
+    suspects = load_suspects(path)
+    assert suspects is not None and suspects.whole is not None
+    assert len(suspects.whole.irregular_keys) == (damage != "unanswered")
+    quick, full = judge(suspects, "list-append"), judge(load(path), "list-append")
+    assert quick.validity is (Validity.VALID if damage == "unanswered" else Validity.INVALID)
+    assert (quick.stats, quick.examined) == (full.stats, full.examined)
+
+
 def test_a_long_check_draws_a_bar_on_a_terminal_and_erases_it(monkeypatch: pytest.MonkeyPatch) -> None:
     drawn = threading.Event()
 
@@ -97,7 +122,7 @@ def test_a_long_check_draws_a_bar_on_a_terminal_and_erases_it(monkeypatch: pytes
     assert "] checking, " in terminal.getvalue() and terminal.getvalue().endswith("\r\x1b[K")
 
 
-@pytest.mark.parametrize("read", [[12], [1, 2, 2], [1.5], ["1"], [[1]], [1, 3], "1", 1, {}, [True]])
+@pytest.mark.parametrize("read", [[1.5], ["1"], [[1]], "1", 1, {}, [True]])
 def test_a_read_that_only_resembles_the_list_is_left_to_the_general_reader(read: Any, tmp_path: Path) -> None:
     writes = [["append", "x", 1], ["append", "x", 2]]
     assert load_suspects(transactions(tmp_path / "good", writes, [["r", "x", [1, 2]]]))

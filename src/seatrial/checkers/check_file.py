@@ -97,7 +97,7 @@ def _configured(known: Model, stored: StoredHistory, consistency: str | None, in
     checker = known.checker() if initial is None else starting_at(known.checker(), initial)
     if isinstance(checker, Transactional):
         if stored.whole is not None:
-            checker = replace(checker, objects=partial(ListAppend, is_excerpt=True))
+            checker = replace(checker, objects=partial(ListAppend, whole_keys=stored.whole.irregular_keys))
         default = checker.consistency if stored.has_invocations else "strong-session-serializable"
         return replace(checker, consistency=consistency or default, has_real_time=stored.has_real_time)
     return checker

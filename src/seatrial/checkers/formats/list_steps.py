@@ -13,6 +13,7 @@ import json
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import chain, count
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias
 
@@ -27,7 +28,7 @@ from seatrial.checkers.formats.ordering import is_coarse
 Column: TypeAlias = np.ndarray[Any, Any]
 _NEMESIS: Final = ("nemesis", ":nemesis")
 _NULL: Final = msgspec.Raw(b"null")
-_COLUMNS: Final = ("lines", "begins", "sessions", "acknowledged")
+_COLUMNS: Final = ("lines", "begins", "sessions", "acknowledged", "aborted")
 _AROUND: Final = b"[], \t\r"  # what may surround a record in an array
 _KEYWORD_MAX: Final = 11
 _IN_KEYWORD: Final = np.array([code < 128 and (chr(code).isalnum() or chr(code) in "-_?") for code in range(256)])
@@ -35,9 +36,15 @@ _AS_JSON: Final = bytes.maketrans(b" :", b',"')
 
 
 class _Step(msgspec.Struct, gc=False, array_like=True, forbid_unknown_fields=True):
-    name: Literal["r", "append"]
     key: int | str
+
+
+class _Read(_Step, tag="r"):
     value: msgspec.Raw
+
+
+class _Append(_Step, tag="append"):
+    value: int
 
 
 class _Event(msgspec.Struct, gc=False, tag_field="type"):
@@ -58,7 +65,7 @@ class _Invoke(_Event, tag="invoke"):
 
 
 class _Ok(_Event, tag="ok"):
-    value: list[_Step] | None = None
+    value: list[_Read | _Append] | None = None
 
 
 class _Fail(_Event, tag="fail"): ...
@@ -68,7 +75,7 @@ class _Info(_Event, tag="info"): ...
 
 
 _decoder: Final = msgspec.json.Decoder(_Invoke | _Ok | _Fail | _Info)
-_steps_of: Final = msgspec.json.Decoder(list[_Step]).decode
+_steps_of: Final = msgspec.json.Decoder(list[_Read | _Append]).decode
 _integers_of: Final = msgspec.json.Decoder(list[int]).decode
 
 
@@ -85,13 +92,15 @@ class ListSteps:
         sessions: The transaction that the same client had last committed before each one, or -1.
         steps: The columns transaction, key, whether it is a read, and the value appended or the length read.
         lengths: The length of the longest read of each key. `elements` has these reads, end to end.
+        forked: The keys with a read that is not a prefix of the longest one. The lengths of their reads mean nothing.
+        aborted: The transactions that aborted. `undone` has the columns transaction and key of their appends.
     """
 
     def __init__(self, path: Path) -> None:
         """Read the file. Raises OSError or NotPlain."""
         self.keys: dict[int | str, int] = defaultdict(count().__next__)
         self.finals: list[int] = []
-        self.aborted = 0
+        self.forked: set[int] = set()
         self._longest: dict[int | str, bytes] = defaultdict(bytes)  # the text of each longest read, without its bracket
         self._in_flight: dict[Any, tuple[int, _Event]] = {}
         self._last_of: dict[Any, int] = {}
@@ -100,9 +109,10 @@ class ListSteps:
         self._time = self._index = -1
         try:
             self._read(StoredText(path))
-            self.lines, self.begins, self.sessions, self.acknowledged = map(self._column, _COLUMNS)
+            self.lines, self.begins, self.sessions, self.acknowledged, self.aborted = map(self._column, _COLUMNS)
             self.ends = np.full(len(self.begins), -1, np.int32)
             self.ends[self._column("completed")] = self._column("ends")
+            self.undone = self._column("undone"), self._column("undone_key")
             self.steps = [*map(self._column, ("transaction", "key", "is_read", "number"))]
             self._count_elements(*self.steps[1:])
         except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError) as error:
@@ -145,7 +155,7 @@ class ListSteps:
 
     def _pair(self, events: Sequence[_Event]) -> None:
         in_flight, last_of, number = self._in_flight, self._last_of, self._transactions
-        begins, sessions, completed, ends, acknowledged, values, unanswered = [], [], [], [], [], [], []
+        begins, sessions, completed, ends, acknowledged, values, unanswered, aborted = [], [], [], [], [], [], [], []
         for position, event in enumerate(events, self._events):
             client = event.process if event.client is None else event.client
             if type(event) is _Invoke:
@@ -172,18 +182,19 @@ class ListSteps:
             elif type(event) is _Info:
                 unanswered.append((own, request))
             else:
-                _steps_of(request.value)  # it must be well formed
-                self.aborted += 1
+                aborted.append((own, request))
         if any(client in last_of or client in in_flight for client in (None, *_NEMESIS)):
             raise NotPlain
         self._events, self._transactions = self._events + len(events), number
         self._store(begins=begins, sessions=sessions, completed=completed, ends=ends, acknowledged=acknowledged)
         self._add_steps(acknowledged, values)
         self._add_unanswered(unanswered)
+        undone = [(own, self.keys[step.key]) for own, request in aborted for step in _appends(request)]
+        self._store(aborted=(own for own, _ in aborted), undone=(own for own, _ in undone))
+        self._store(undone_key=(key for _, key in undone))
 
     def _add_unanswered(self, requests: Sequence[tuple[int, _Event]]) -> None:
-        appends = [[step for step in _steps_of(event.value) if step.name == "append"] for _, event in requests]
-        self._add_steps([number for number, _ in requests], appends)
+        self._add_steps([number for number, _ in requests], [_appends(event) for _, event in requests])
 
     def _add_steps(self, transactions: Sequence[int], values: Sequence[Any]) -> None:
         """Record the steps of some transactions. For now, the length of a read is that of its text."""
@@ -191,10 +202,11 @@ class ListSteps:
             return
         keys, longest = self.keys, self._longest
         steps = [*chain.from_iterable(values)]
-        is_read, numbers = np.array([step.name == "r" for step in steps]), np.zeros(len(steps), np.int64)
-        numbers[~is_read] = _integers_of(b"[%b]" % b",".join([step.value for step in steps if step.name != "r"]))
-        sizes = []
-        for step in [step for step in steps if step.name == "r"]:
+        numbers = []
+        for step in steps:
+            if type(step) is _Append:
+                numbers.append(step.value)
+                continue
             text = bytes(step.value)[:-1]
             if not longest[step.key].startswith(text):
                 if text == b"nul":
@@ -202,11 +214,14 @@ class ListSteps:
                 elif text.startswith(longest[step.key]):
                     longest[step.key] = text
                 else:
-                    raise NotPlain
-            sizes.append(len(text))
-        numbers[is_read] = sizes
+                    _integers_of(step.value)  # it must be well formed
+                    self.forked.add(keys[step.key])
+                    text = b"["
+            numbers.append(len(text))
         transaction = np.repeat(np.array(transactions, np.int32), [*map(len, values)])
-        self._store(transaction=transaction, key=[keys[step.key] for step in steps], is_read=is_read, number=numbers)
+        self._store(transaction=transaction, key=map(keys.__getitem__, map(attrgetter("key"), steps)))
+        self._store(np.int64, number=numbers)
+        self._store(bool, is_read=[type(step) is _Read for step in steps])
 
     def _count_elements(self, keys: Column, is_read: Column, numbers: Column) -> None:
         """Parse the longest reads, and replace the size of each read's text by its number of elements."""
@@ -217,10 +232,15 @@ class ListSteps:
         # A read must end where an element of the longest one does, or right after the opening bracket.
         joined = np.frombuffer(b",".join(texts) + b",", np.uint8)
         commas, sizes, start = np.flatnonzero(joined == ord(",")), numbers[is_read], starts[keys[is_read]]
-        if not (sizes > 0).all() or not ((joined[start + sizes] == ord(",")) | (sizes == 1)).all():
+        if not (sizes > 0).all():
             raise NotPlain
+        self.forked.update(keys[is_read][(joined[start + sizes] != ord(",")) & (sizes > 1)].tolist())
         counts = np.searchsorted(commas, start + sizes) - np.searchsorted(commas, starts)[keys[is_read]] + 1
         numbers[is_read] = np.where(sizes == 1, 0, np.minimum(counts, self.lengths[keys[is_read]]))
+
+
+def _appends(request: _Event) -> list[_Append]:
+    return [step for step in _steps_of(request.value) if type(step) is _Append]
 
 
 def _events(block: bytes, numbers: range, *, is_edn: bool) -> tuple[list[_Event], Sequence[int]]:

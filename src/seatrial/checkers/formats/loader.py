@@ -134,6 +134,7 @@ class Whole(NamedTuple):
     events: int
     transactions: int
     aborted: int
+    irregular_keys: frozenset[int | str]  # all of their transactions were loaded
     lossy_keys: frozenset[int | str]  # no other key can have lost a write
     acknowledged: int  # the appends that are followed by a final read of their key
 
@@ -205,7 +206,7 @@ def load_suspects(path: Path) -> StoredHistory | None:
         for op in () if steps.has_indexes else records.ops:
             op.index = positions[op.line]
         stored = _load_any(records, (TRANSACTION,), needs_invocations=False, trusts_times=True)
-        whole = Whole(len(steps.lines), len(steps.begins), steps.aborted, chosen.lossy_keys, chosen.acknowledged)
+        whole = Whole(len(steps.lines), len(steps.begins), len(steps.aborted), *chosen[1:])
         return dataclasses.replace(stored, whole=whole)
     return None
 

@@ -58,9 +58,9 @@ class ListAppend(TransactionObjects[_List]):
 
     operations = frozenset({APPEND, READ})
 
-    def __init__(self, history: Transactions, find: Find, *, is_excerpt: bool = False) -> None:
-        """Analyze a history. In an excerpt, an element without a writer was appended by an omitted transaction."""
-        self._is_excerpt = is_excerpt
+    def __init__(self, history: Transactions, find: Find, *, whole_keys: Collection[Identity] | None = None) -> None:
+        """Analyze a history, or an excerpt that may omit the writers of all keys except `whole_keys`."""
+        self._whole_keys = whole_keys
         super().__init__(history, find, _List)
         self._unanswered = {number for number, one in enumerate(self._all) if one.end is None}
 
@@ -136,7 +136,7 @@ class ListAppend(TransactionObjects[_List]):
                 prefixes.add(id(read))
             else:
                 self._incompatible(here, number, read)
-        if NOBODY in here.order and not self._is_excerpt:
+        if NOBODY in here.order and (self._whole_keys is None or here.key in self._whole_keys):
             self._sources(here, here.reader, longest)
         else:
             for writer in {*here.order} - {NOBODY}:

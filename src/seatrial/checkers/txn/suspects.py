@@ -4,12 +4,16 @@ The general checker then examines only those. Each transaction gets the latest i
 it, and the earliest completion among those that must follow it. Every cycle that needs real time lies in the periods
 where the first is later than the second. On any other cycle, both values are the same for all transactions.
 
+A key is irregular if its reads disagree, or if one of its values has no single writer that may have committed. All
+transactions that use such a key are selected, and each of them is assumed to depend on all the others.
+
 Invariant: the general checker finds the same anomalies in the selected transactions as in the whole history. If that
-cannot be guaranteed, as for a read of an aborted write, NotPlain is raised and it gets the whole history.
+cannot be guaranteed, NotPlain is raised and it gets the whole history.
 """
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -25,6 +29,7 @@ class Selection(NamedTuple):
     """The transactions to examine, and what the check for lost writes needs to know about the others."""
 
     transactions: list[int]
+    irregular_keys: frozenset[int | str]  # all of their transactions are selected
     lossy_keys: frozenset[int | str]  # no other key can have lost a write
     acknowledged: int  # the appends that are followed by a final read of their key
 
@@ -34,6 +39,7 @@ def select(history: ListSteps) -> Selection:
     lists = _Lists(history)
     suspect = _on_cycles(*lists.dependencies(), lists.begins, lists.ends)
     suspect[lists.inconsistent()] = True
+    suspect[lists.transaction[lists.irregular[lists.key]]] = True
     # The writers of what they read, and the longest read of each key that they use, show the order of their appends.
     steps = np.flatnonzero(suspect[lists.transaction])
     reads = steps[lists.is_read[steps] & (lists.place[steps] > lists.first[lists.key[steps]])]
@@ -48,8 +54,9 @@ def select(history: ListSteps) -> Selection:
     suspect[[0, lists.transaction[longest[0]]]] = True  # so that there is something to examine
     involved, lossy, acknowledged = lists.losses(history)
     suspect[involved] = True
-    keys = frozenset(key for key, is_lossy in zip(history.keys, lossy.tolist(), strict=True) if is_lossy)
-    return Selection(np.flatnonzero(suspect).tolist(), keys, acknowledged)
+    suspect[history.undone[0][lists.irregular[history.undone[1]]]] = True
+    irregular, lossy_keys = (frozenset(compress(history.keys, flags)) for flags in (lists.irregular, lossy))
+    return Selection(np.flatnonzero(suspect).tolist(), irregular, lossy_keys | irregular, acknowledged)
 
 
 class _Lists:
@@ -57,7 +64,8 @@ class _Lists:
 
     The longest reads of all keys are laid end to end, and key k begins at `first[k]`. `writers` has the transaction
     that appended each element. The `place` of an append is that of its element, and the `place` of a read is that of
-    the first element that it misses. Where there is no such element, the place is the end of the key.
+    the first element that it misses. Where there is no such element, the place is the end of the key. An
+    irregular key is treated as empty.
     """
 
     def __init__(self, history: ListSteps) -> None:
@@ -66,13 +74,15 @@ class _Lists:
         self.begins, self._sessions, self._never = history.begins, history.sessions, len(history.lines)
         self.ends = np.full(len(self.begins), self._never, np.int32)
         self.ends[history.acknowledged] = history.ends[history.acknowledged]
-        lengths = history.lengths
-        self.first = np.concatenate(([0], np.cumsum(lengths))).astype(np.int32)
-        self._end = self.first[self.key + 1]
-        self.place = np.where(self.is_read, self.first[self.key] + numbers, self._end).astype(np.int32)
         appends = np.flatnonzero(~self.is_read)
-        keys = np.repeat(np.arange(len(lengths)), lengths)
-        owners = appends[_matches(self.key[appends], numbers[appends], keys, history.elements)]
+        keys = np.repeat(np.arange(len(history.lengths)), history.lengths)
+        found, ambiguous = _matches(self.key[appends], numbers[appends], keys, history.elements)
+        self.irregular = np.isin(np.arange(len(history.lengths)), [*history.forked, *ambiguous.tolist()])
+        owners = appends[found[~self.irregular[keys]]]
+        self.first = np.concatenate(([0], np.cumsum(history.lengths * ~self.irregular))).astype(np.int32)
+        self._end = self.first[self.key + 1]
+        has_place = self.is_read & ~self.irregular[self.key]
+        self.place = np.where(has_place, self.first[self.key] + numbers, self._end).astype(np.int32)
         self.place[owners] = np.arange(len(owners))
         self.writers = self.transaction[owners]
         self.is_at_end = self.place == self._end
@@ -84,8 +94,9 @@ class _Lists:
         missing = is_read & ~self.is_at_end
         # A committed append that no read contains follows the last element of its key, and the reads of that.
         committed = self.ends < self._never
-        committed[writers] = True
-        unread = ~is_read & self.is_at_end & committed[transaction]
+        irregular = self.irregular[self.key]
+        committed[writers] = committed[transaction[irregular]] = True
+        unread = ~is_read & self.is_at_end & committed[transaction] & ~irregular
         after_last = unread & (place > self.first[self.key])
         last_reads = np.flatnonzero(is_read & self.is_at_end)
         begin, end = (np.searchsorted(self.key[unread], self.key[last_reads], side) for side in ("left", "right"))
@@ -93,7 +104,10 @@ class _Lists:
         if counts.sum() > 4 * len(place) + 1000:
             raise NotPlain
         overwriters = np.arange(counts.sum()) + np.repeat(begin - np.cumsum(counts) + counts, counts)
+        hubs = transaction[np.searchsorted(self.key, self.key[irregular])]
         edges = (
+            (hubs, transaction[irregular]),
+            (transaction[irregular], hubs),
             (writers[place[follows | after_last] - 1], transaction[follows | after_last]),
             (transaction[missing], writers[place[missing]]),
             (np.repeat(transaction[last_reads], counts), transaction[unread][overwriters]),
@@ -133,8 +147,10 @@ class _Lists:
         return self.transaction[missed | final], lossy, int(due.sum())
 
 
-def _matches(keys: Column, values: Column, read_keys: Column, read_values: Column) -> Column:
-    """Return the index of the (key, value) that equals each one that was read. Raises NotPlain unless it is unique."""
+def _matches(keys: Column, values: Column, read_keys: Column, read_values: Column) -> tuple[Column, Column]:
+    """Return the index of the (key, value) that equals each one that was read, and the keys without unique matches."""
+    if not len(values):
+        return np.zeros(len(read_keys), int), np.unique(read_keys)
     distinct = np.sort(values)
     codes, wanted = (
         some.astype(np.int64) * (len(values) + 1) + np.searchsorted(distinct, numbers)
@@ -142,13 +158,10 @@ def _matches(keys: Column, values: Column, read_keys: Column, read_values: Colum
     )
     order = np.argsort(codes)
     codes = codes[order]
-    places = np.searchsorted(codes, wanted)
-    if (codes[1:] == codes[:-1]).any() or (places == len(codes)).any():
-        raise NotPlain
-    found: Column = order[places]
-    if (keys[found] != read_keys).any() or (values[found] != read_values).any() or (np.bincount(found) > 1).any():
-        raise NotPlain
-    return found
+    found = order[np.minimum(np.searchsorted(codes, wanted), len(codes) - 1)]
+    is_wrong = (keys[found] != read_keys) | (values[found] != read_values)
+    is_wrong |= np.bincount(found[~is_wrong], minlength=len(keys))[found] > 1
+    return found, np.union1d(read_keys[is_wrong], keys[order[1:][codes[1:] == codes[:-1]]])
 
 
 def _on_cycles(sources: Column, targets: Column, begins: Column, ends: Column) -> Column:
