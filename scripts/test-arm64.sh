@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 python=${PYTHON:-.venv/bin/python}
-cache=${XDG_CACHE_HOME:-$HOME/.cache}/seatrial/arm64-$(cat "$0" requirements.lock | sha256sum | cut -c1-16)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/seatrial/arm64-$(cat "$0" pyproject.toml requirements.lock | sha256sum | cut -c1-16)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -53,6 +53,8 @@ chmod +x "$work/top/init"
 mkdir "$work/top/bin"
 [ -z "$(cpio --quiet -t usr/bin/busybox < "$cache/base.cpio")" ] || ln -s /usr/bin/busybox "$work/top/bin"
 { cat "$cache/base.cpio"; archive "$work/top"; } > "$work/initrd"
-timeout --foreground 2h qemu-system-aarch64 -M virt -cpu cortex-a53 -m 2G -nographic -nic none -no-reboot \
+# With -icount, the guest's clock counts instructions, so its deadlines do not depend on the speed or load of the host.
+timeout --foreground 4h qemu-system-aarch64 -M virt -cpu cortex-a53 -m 2G -nographic -nic none -no-reboot \
+  -icount shift=0,sleep=off \
   -kernel "$cache/kernel" -initrd "$work/initrd" -append 'quiet panic=-1 mitigations=off' < /dev/null | tee "$work/log"
 grep -q "arm64: all checks passed" "$work/log"
