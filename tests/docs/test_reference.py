@@ -33,7 +33,6 @@ from seatrial.harness.cluster import spec
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.local.machine_faults import TAKES
 from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.systems import toml_driver
@@ -241,6 +240,15 @@ def workloads_page() -> Iterator[str]:
 OF_SQL = {
     **dict.fromkeys(("request-error", "drop-response"), "system `own`, or a SQL database"),
     "drop-request": "a SQL database",
+}
+
+
+TAKES = {
+    **dict.fromkeys(("disks", "calls", "power"), "Linux 5.19"),
+    **dict.fromkeys(("output", "clocks"), "Linux, x86-64"),
+    "files": "yes",
+    "limits": "Linux",
+    "images": "Linux, root",
 }
 
 

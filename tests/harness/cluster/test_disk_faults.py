@@ -27,7 +27,7 @@ from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux import ptrace as held
 from seatrial.harness.local.linux import seccomp_attach
 from seatrial.harness.local.linux.disk_faults import NAME, unavailable
-from seatrial.harness.local.linux.seccomp_supervisor import SYNCS, WRITE
+from seatrial.harness.local.linux.seccomp_exec import SYNCS, WRITES
 from seatrial.harness.local.machine_faults import needed_at_start
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.scenario.waiting import eventually
@@ -98,7 +98,7 @@ def test_a_slow_disk_delays_syncs_and_lets_them_go_at_its_end() -> None:
             assert time.monotonic() - began >= 0.3
         began = time.monotonic()
         async with cluster.machines.slow_disk(1, 60_000, slowed):
-            held = await held_put(cluster, SYNCS)
+            held = await held_put(cluster, set(SYNCS.values()))
             assert not held.done()
         assert await held == ""
         assert time.monotonic() - began < 30
@@ -143,7 +143,7 @@ def test_a_write_that_waits_is_lost_with_its_process() -> None:
         notes = cluster.data_directory(1) / "notes"
         assert await put(cluster) == ""
         async with injected(DelayCall(delay_ms=60_000), cluster, [1], Rng(1)) as injection:
-            waiting = await held_put(cluster, {WRITE})
+            waiting = await held_put(cluster, {WRITES["write"]})
             await cluster.restart(1)
             with pytest.raises(httpx.HTTPError):
                 await waiting
@@ -158,7 +158,7 @@ def test_a_write_that_waits_is_lost_with_its_process() -> None:
 def test_a_node_that_is_held_in_a_call_can_be_killed() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         async with cluster.machines.slow_disk(1, 60_000, Counter()):
-            held = await held_put(cluster, SYNCS)
+            held = await held_put(cluster, set(SYNCS.values()))
             await cluster.kill(1)
             with pytest.raises(httpx.HTTPError):
                 await held

@@ -5,6 +5,7 @@ import errno
 import os
 import signal
 import sys
+from collections import Counter
 from contextlib import asynccontextmanager
 
 import pytest
@@ -161,7 +162,7 @@ assert error(os.write, f, b'a') == error(os.posix_fallocate, f, 0, 9000) == {err
     async def run():
         async with opened(tmp_path) as bench:
             await bench.run("")
-            async with bench.disks.hit(1, "write", error=error):
+            async with bench.disks.hit(1, Counter(), on="write", error=error):
                 await bench.run(program)
 
     asyncio.run(run())

@@ -27,16 +27,13 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.local.bypass import has_foreign_listener
 from seatrial.harness.local.linux import disk_faults
-from seatrial.harness.local.machine_faults import LocalMachines
 from seatrial.harness.local.netns.client import Network
 from seatrial.harness.local.nodes import ANSWER_S, Nodes, http_client
-from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.local.process_tree import family
 from seatrial.harness.node import Node
 from seatrial.harness.rundir import RunDirectory
 from seatrial.history import Assertion
 from seatrial.inputs import cancellation
-from seatrial.inputs.cancellation import run_shielded
 
 LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
 
@@ -45,24 +42,14 @@ class ProcessCluster(Nodes, Cluster):
     """A cluster of processes, with the proxies between them."""
 
     def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, Node]) -> None:
-        Nodes.__init__(self, driver, run, places, start_timeout=spec.start_timeout)
+        Nodes.__init__(self, spec, driver, run, places)
         Cluster.__init__(self)
-        self.spec = spec
-        self._local = LocalMachines(
-            spec.needs,
-            self.processes,
-            run.root / "disks",
-            data=self.data_directory,
-            pid=self._pid,
-            kill=self.kill,
-        )
-        self._local.configuration = self.configuration.paths
         self.machines = self._local
         self.record_files = self._local.record_files
         # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
         self.make_place: Callable[[int], Awaitable[Node]] | None = None
-        self._proxies: Links | None = None
-        self._network: Network | None = None
+        self.proxies: Links | None = None  # The proxies between the nodes.
+        self.network: Network | None = None
         self._filters: list[NodeFilters] = []  # filters of the active faults
         # For each node, the task that tells the proxies of its last exit.
         self._refusing: dict[int, asyncio.Task[None]] = {}
@@ -71,17 +58,12 @@ class ProcessCluster(Nodes, Cluster):
         self._restarts: dict[int, asyncio.Task[None]] = {}
         self._closing = False
 
-    def _pid(self, node: int) -> int:
-        """Return the node's pid, or 0 if the node is down. Its old pid may belong to another process by then."""
-        state = self.node_state(node)
-        return 0 if state.state == "down" else state.pid
-
     async def close(self) -> None:
         self._closing = True
         async with AsyncExitStack() as stack:
             stack.push_async_callback(cancellation.cancel_or_abandon, self._refusing.values())
-            if self._network is not None:
-                stack.callback(self._network.close)
+            if self.network is not None:
+                stack.callback(self.network.close)
             stack.callback(self._local.close)
             stack.push_async_callback(super().close)
             await cancellation.cancel_or_abandon(self._restarts.values())
@@ -100,7 +82,7 @@ class ProcessCluster(Nodes, Cluster):
 
     def attach(self, links: Links) -> None:
         """Attach the running proxies, which enables network faults."""
-        self._links = self._proxies = links
+        self._links = self.proxies = links
 
     def attach_router(self, router: LinkControl) -> None:
         """Attach the router of a `RoutedDriver`, which then applies the network faults."""
@@ -108,7 +90,7 @@ class ProcessCluster(Nodes, Cluster):
 
     def attach_network(self, network: Network) -> None:
         """Attach the network namespaces. Nodes then start in them, and network faults act on packets."""
-        self._links = self._network = network
+        self._links = self.network = network
         self.has_packets = True
 
     def filtered(
@@ -144,11 +126,6 @@ class ProcessCluster(Nodes, Cluster):
         for filters in list(self._filters):
             await filters.started(node)
 
-    async def wipe(self, node: int) -> None:
-        if self._local.images is not None and self.node_state(node).state == "down":
-            await self._local.images.release(self.data_directory(node))
-        await super().wipe(node)
-
     async def _end(self, node: int, number: signal.Signals, timeout: float) -> ExitReport:
         if self.node_state(node).state == "running":
             for filters in list(self._filters):
@@ -163,7 +140,7 @@ class ProcessCluster(Nodes, Cluster):
 
     @property
     def client_proxies(self) -> Links | None:
-        return self._proxies if self._network is None else self._network.clients
+        return self.proxies if self.network is None else self.network.clients
 
     async def _set_down(self, node: int, *, down: bool) -> None:
         if (links := self.client_proxies) is not None:
@@ -177,7 +154,7 @@ class ProcessCluster(Nodes, Cluster):
     def still_serving(self, node: int) -> bool:
         state = self.node_state(node)
         # A stopped node has no process through which its namespace could be inspected.
-        if self._network is not None and state.state == "down":
+        if self.network is not None and state.state == "down":
             return False
         pids = family(self._pid(node))
         listen, foreign = self._node(node).place.ports, self.driver.companion_ports
@@ -201,17 +178,7 @@ class ProcessCluster(Nodes, Cluster):
         await ask(self._http, self.driver.form, self.places)
 
     async def sent_messages(self) -> list[Message]:
-        return [] if self._proxies is None else await self._proxies.sent_messages()
-
-    @property
-    def network(self) -> Network | None:
-        """The network namespaces, or None if the cluster has none."""
-        return self._network
-
-    @property
-    def proxies(self) -> Links | None:
-        """The proxies between the nodes, or None if there are none."""
-        return self._proxies
+        return [] if self.proxies is None else await self.proxies.sent_messages()
 
     async def add_node(self, node: int) -> str:
         """Add a stopped node with an empty directory that will wait to be made a member, and return its peer address.
@@ -234,26 +201,12 @@ class ProcessCluster(Nodes, Cluster):
             return False
         return node in (self.connected_majority() or ())
 
-    def _wrapped(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
-        return self._local.wrap(node, argv)
-
     def _namespace(self, node: int) -> Sequence[int]:
-        return () if self._network is None else self._network.namespace(node)
-
-    async def _configured(self, node: int) -> None:
-        if self._local.images is not None:
-            await run_shielded(self._local.images.mount(self.data_directory(node)))
+        return () if self.network is None else self.network.namespace(node)
 
     async def _spawned(self, node: int, pids: Sequence[int]) -> None:
-        if self._proxies is not None:
-            await self._proxies.set_caller(node, pids)
-
-    async def resume(self, node: int) -> None:
-        with self._local.exposures[node].stopping():
-            await super().resume(node)
-
-    def _harness_cause(self, node: int, exited: NodeExited, process: NodeProcess) -> str | None:
-        return self._local.explain_exit(node, exited, process.quiet_s())
+        if self.proxies is not None:
+            await self.proxies.set_caller(node, pids)
 
     def allow_late_exit(self, node: int, fault: str) -> None:
         until = asyncio.get_running_loop().time() + LATE_EXIT_S

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final, Literal
+from typing import Any, Final
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailable
@@ -42,17 +42,6 @@ from seatrial.inputs.cancellation import run_shielded
 WATCHED: Final = {"disks", "calls", "power"}  # The capabilities that need the seccomp supervisor.
 ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being attached.
 
-# The requirements of each capability, for the documentation, which is independent of the host.
-TAKES: Final = {
-    "disks": "Linux 5.19",
-    "calls": "Linux 5.19",
-    "files": "yes",
-    "limits": "Linux",
-    "output": "Linux, x86-64",
-    "clocks": "Linux, x86-64",
-    "power": "Linux 5.19",
-    "images": "Linux, root",
-}
 _UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {
     "disks": disk_faults.unavailable,
     "calls": disk_faults.unavailable,
@@ -102,6 +91,7 @@ class LocalMachines(Machines):
             from its start. Otherwise, tracking begins only shortly before a power failure.
         data: Returns a node's data directory.
         pid: Returns a node's pid, or 0 if it is down.
+        configuration: The files that no fault may damage.
     """
 
     def __init__(
@@ -113,8 +103,9 @@ class LocalMachines(Machines):
         data: Callable[[int], Path],
         pid: Callable[[int], int],
         kill: Callable[[int], Awaitable[object]],
+        configuration: Collection[Path],
     ) -> None:
-        self.configuration: Collection[Path] = ()  # The files that no fault may damage.
+        self._configuration = configuration
         self._data = data
         self._pid = pid
         self._kill = kill
@@ -157,8 +148,8 @@ class LocalMachines(Machines):
             self._disks = self._open_disks()
         return self._disks
 
-    async def _watch(self, node: int, *, lasting: bool = False) -> None:
-        """Attach the seccomp filter to every process of the node. If `lasting` is true, also track its unsynced writes.
+    async def _watch(self, node: int) -> None:
+        """Attach the seccomp filter to every process of the node.
 
         Nothing is attached on a host that cannot attach to running processes, because nodes start with the filter
         there.
@@ -174,10 +165,8 @@ class LocalMachines(Machines):
             for _ in range(0 if disk_faults.cannot_attach() else ATTACH_ROUNDS):
                 if not (unattached := [pid for pid in family(self._pid(node)) if pid not in attached]):
                     break
-                await self._calls().watch(node, self._data(node), unattached, lasting=False)
+                await self._calls().watch(node, self._data(node), unattached)
                 attached.update(unattached)
-        if lasting:
-            await self._calls().track(node, self._data(node))
 
     async def record_files(
         self, node: int, *, history: Sequence[Operation] = (), phase: str = "", hold_s: float = 0, reads: bool = True
@@ -203,46 +192,30 @@ class LocalMachines(Machines):
             )
         return machine_lacks(need)
 
-    @asynccontextmanager
-    async def full_disk(self, node: int, counted: Counter[str]) -> AsyncIterator[None]:
-        async with self._hit(node, counted, "writes_refused", "write", error=errno.ENOSPC):
-            yield
+    def full_disk(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
+        return self._hit(node, counted, "writes_refused", on="write", error=errno.ENOSPC)
 
-    @asynccontextmanager
-    async def slow_disk(self, node: int, delay_ms: float, counted: Counter[str]) -> AsyncIterator[None]:
-        async with self._hit(node, counted, "syncs_slowed", "sync", delay_s=delay_ms / 1000):
-            yield
+    def slow_disk(self, node: int, delay_ms: float, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
+        return self._hit(node, counted, "syncs_slowed", on="sync", delay_s=delay_ms / 1000)
 
-    @asynccontextmanager
-    async def failing_disk(self, node: int, on: Literal["write", "sync"], counted: Counter[str]) -> AsyncIterator[None]:
-        async with self._hit(node, counted, "calls_failed", on, error=errno.EIO, times=1):
-            yield
+    def failing_disk(self, node: int, on: CallKind, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
+        return self._hit(node, counted, "calls_failed", on=on, error=errno.EIO, times=1)
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
-        return damaged(self._data(node), files, rng, cut=cut, spared=self.configuration)
+        return damaged(self._data(node), files, rng, cut=cut, spared=self._configuration)
 
-    @asynccontextmanager
-    async def hit_calls(
-        self,
-        node: int,
-        on: CallKind,
-        counted: Counter[str],
-        *,
-        files: str = "*",
-        nth: int = 1,
-        times: int = 0,
-        delay_ms: float = 0,
-        error: str = "",
-    ) -> AsyncIterator[None]:
-        how: dict[str, float | str] = {"files": files, "nth": nth, "times": times}
-        how |= {"error": getattr(errno, error)} if error else {"delay_s": delay_ms / 1000}
-        async with self._hit(node, counted, "calls_failed" if error else "calls_delayed", on, **how):
-            yield
+    def hit_calls(
+        self, node: int, on: CallKind, counted: Counter[str], *, delay_ms: float = 0, error: str = "", **selector: Any
+    ) -> AbstractAsyncContextManager[None]:
+        if error:
+            return self._hit(node, counted, "calls_failed", on=on, error=getattr(errno, error), **selector)
+        return self._hit(node, counted, "calls_delayed", on=on, delay_s=delay_ms / 1000, **selector)
 
     @asynccontextmanager
     async def held_call(self, node: int, call: FileCall, *, files: str = "*", nth: int = 1) -> AsyncIterator[HeldCall]:
         self.check("calls")
-        async with self._calls().hold(node, call, files=files, nth=nth) as held:
+        kind = {} if call == "any" else {"on": call} if call in ("write", "sync") else {"kind": call}
+        async with self._calls().hit(node, Counter(), action="hold", files=files, nth=nth, times=1, **kind) as held:
             await self._watch(node)
             yield held
 
@@ -256,7 +229,8 @@ class LocalMachines(Machines):
         try:
             if "power" not in self._needs:
                 for node in nodes:
-                    await self._watch(node, lasting=True)
+                    await self._watch(node)
+                    await disks.track(node, self._data(node))
                 await asyncio.sleep(written_back_s)
                 self._reject_asynchronous_io(nodes)
             notes = [
@@ -314,11 +288,10 @@ class LocalMachines(Machines):
                 yield
 
     @asynccontextmanager
-    async def _hit(
-        self, node: int, counted: Counter[str], count: str, on: CallKind, **how: float | str
-    ) -> AsyncIterator[None]:
+    async def _hit(self, node: int, counted: Counter[str], count: str, **rule: Any) -> AsyncIterator[None]:
         self.check("disks")
-        async with self._calls().hit(node, on, **how) as found:
+        found: Counter[str] = Counter()
+        async with self._calls().hit(node, found, **rule):
             await self._watch(node)
             yield
         counted[count] += found["hit"]

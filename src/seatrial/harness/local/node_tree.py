@@ -86,7 +86,6 @@ class NodeTree(NodeProcess):
         self._unread = b""
         self._main_status: int | None = None
         self._crashed = False
-        self._how: str | None = None
         self._held: dict[int, None] = {}
         self._critical: list[ProcessInfo] = []
         main = int(os.read(reports, 10))
@@ -198,13 +197,6 @@ class NodeTree(NodeProcess):
     def _crash(self, status: int) -> None:
         self._main_status, self._crashed = status, True
         self._kill([member.pid for member in self.members()])
-
-    def how_it_ended(self) -> str:
-        return self._how if self._how and not self.alive else super().how_it_ended()
-
-    def exit_error(self) -> NodeExited:
-        assert self.exit_status is not None
-        return NodeExited(self.name, self.exit_status, self.log_tail(), how=self._how)
 
     def _watch(self) -> None:
         os.set_blocking(self._reports, False)

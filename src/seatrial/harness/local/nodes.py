@@ -12,8 +12,10 @@ import shlex
 import shutil
 import signal
 import ssl
+from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Literal, NamedTuple, TypeVar
@@ -27,7 +29,9 @@ from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut, Unavailable
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
+from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.containers.container import create_command, stop_signal
+from seatrial.harness.local.machine_faults import LocalMachines
 from seatrial.harness.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.local.process import NodeProcess, Processes
 from seatrial.harness.node import Node
@@ -66,25 +70,26 @@ class Command(NamedTuple):
     environment: Mapping[str, str]
 
 
+@dataclass
 class _Node:
     """One node's directory, addresses and current process."""
 
-    def __init__(self, place: Node) -> None:
-        self.place = place
-        self.process: NodeTree | None = None
-        self.configured = False
-        self.next_command: Command | None = None
-        self.starting = False
-        self.overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
-        self.incarnation = 0
-        self.assertion_file = Path()
-        self.stop_signal = signal.SIGTERM
+    place: Node
+    process: NodeTree | None = None
+    configured: bool = False
+    next_command: Command | None = None
+    starting: bool = False
+    overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
+    incarnation: int = 0
+    assertion_file: Path = Path()
+    stop_signal: signal.Signals = signal.SIGTERM
 
 
 class Nodes(NodeGroup):
     """The processes of the nodes. `nodes` holds their sorted IDs. All are initially down."""
 
-    def __init__(self, driver: Driver, run: RunDirectory, places: Mapping[int, Node], *, start_timeout: float) -> None:
+    def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, Node]) -> None:
+        self.spec = spec
         self.driver = driver
         self.service_names: dict[str, str] = {}  # The addresses of containers that are not nodes.
         self.next_environment: dict[int, Mapping[str, str]] = {}
@@ -98,8 +103,17 @@ class Nodes(NodeGroup):
         self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers
         self._http = http_client(ANSWER_S, self.http_headers)
         self._ready_http = http_client(READY_TIMEOUT_S, self.http_headers)
-        self._start_timeout = start_timeout * max(1, len(places) / 9)  # The nodes share the host's processors.
+        self._start_timeout = spec.start_timeout * max(1, len(places) / 9)  # The nodes share the host's processors.
         self._nodes = {node: _Node(place) for node, place in sorted(places.items())}
+        self._local = LocalMachines(
+            spec.needs,
+            self.processes,
+            run.root / "disks",
+            data=self.data_directory,
+            pid=self._pid,
+            kill=self.kill,
+            configuration=self.configuration.paths,
+        )
 
     async def close(self) -> None:
         """Kill every process."""
@@ -151,19 +165,14 @@ class Nodes(NodeGroup):
             )
         return process
 
-    def _wrapped(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
-        """Return the command that starts the node, and the descriptors that it must inherit.
+    def _pid(self, node: int) -> int:
+        """Return the node's pid, or 0 if the node is down. Its old pid may belong to another process by then."""
+        state = self.node_state(node)
+        return 0 if state.state == "down" else state.pid
 
-        A subclass can override this to run `argv` under a wrapper, such as the seccomp filter.
-        """
-        return argv, ()
-
+    @abstractmethod
     def _namespace(self, node: int) -> Sequence[int]:
-        """Return the descriptors of the network and user namespaces to start the node in. By default there are none."""
-        return ()
-
-    async def _configured(self, node: int) -> None:
-        """Called when the node's directory is ready for its start."""
+        """Return the descriptors of the network and user namespaces to start the node in, if it has any."""
 
     async def _spawned(self, node: int, pids: Sequence[int]) -> None:
         """Hook that runs after a node was spawned, before the wait for it to become ready.
@@ -179,14 +188,11 @@ class Nodes(NodeGroup):
 
     def _harness_cause(self, node: int, exited: NodeExited, process: NodeProcess) -> str | None:
         """Explain how the harness caused the exit of a node, or return None if it did not."""
-        return None
+        return self._local.explain_exit(node, exited, process.quiet_s())
 
+    @abstractmethod
     def _can_serve(self, node: int) -> bool:
-        """Return whether enough peers are up for the node to become ready.
-
-        If this is False, `start` waits only until the node responds at all.
-        """
-        return True
+        """Return whether enough peers are up for the node to become ready. If not, `start` awaits any response."""
 
     # -- node state
 
@@ -205,12 +211,10 @@ class Nodes(NodeGroup):
         return {node: this.overdue for node, this in self._nodes.items() if this.overdue}
 
     def process_state(self, node: int) -> str:
-        """Return the kernel's state of the node's process, such as "running", "sleeping", "stopped" or "gone"."""
         process = self._node(node).process
         return process.state() if process is not None else "gone"
 
     def addresses(self, node: int) -> Node:
-        """Return the node's client addresses."""
         return self.driver.client_view(self._node(node).place)
 
     def command(self, node: int) -> Command:
@@ -235,7 +239,6 @@ class Nodes(NodeGroup):
         self.nodes = (*self.nodes, place.id)
 
     def data_directory(self, node: int) -> Path:
-        """Return the directory in which the node stores its data."""
         return self._node(node).place.directory
 
     def log_tail(self, node: int) -> str:
@@ -256,7 +259,8 @@ class Nodes(NodeGroup):
             raise ClusterError(f"node {node} is already {self.node_state(node).describe()}")
         command, this.next_command = this.next_command or self.command(node), None
         logs = self.run.node(node)
-        await self._configured(node)
+        if self._local.images is not None:
+            await cancellation.run_shielded(self._local.images.mount(this.place.directory))
         with suppress(OSError):  # A failure is harmless, because only the report reads this file.
             self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
         this.assertion_file = self.new_assertion_file(logs)
@@ -264,7 +268,7 @@ class Nodes(NodeGroup):
         command = command._replace(environment={**command.environment, **added})
         if container := self.driver.container_of(this.place):
             command = self._in_container(this, container, command)
-        argv, inherited = self._wrapped(node, command.argv)
+        argv, inherited = self._local.wrap(node, command.argv)
         process = spawn_tree(
             self.processes,
             f"node {node}",
@@ -393,9 +397,10 @@ class Nodes(NodeGroup):
 
     async def resume(self, node: int) -> None:
         """Send SIGCONT to every process of the node, and wait until the node is no longer stopped."""
-        process = self._process(node)
-        process.resume()
-        await self._until(node, "SIGCONT", lambda: process.paused or process.state() != "stopped")
+        with self._local.exposures[node].stopping():
+            process = self._process(node)
+            process.resume()
+            await self._until(node, "SIGCONT", lambda: process.paused or process.state() != "stopped")
 
     async def _until(self, node: int, sent: str, reached: Callable[[], bool]) -> None:
         process = self._process(node)
@@ -410,11 +415,12 @@ class Nodes(NodeGroup):
             await asyncio.sleep(SIGNAL_POLL_S)
 
     async def wipe(self, node: int) -> None:
-        """Delete all of the node's data. The node must be down and stays down."""
         if self.node_state(node).state != "down":
             raise ClusterError(f"node {node} is {self.node_state(node).describe()}; kill it before wiping its data")
         directory = self._node(node).place.directory
-        await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=False)
+        if self._local.images is not None:
+            await self._local.images.release(directory)
+        await asyncio.to_thread(shutil.rmtree, directory)
 
     def _seen(self, node: int) -> str:
         """Describe the process, with the end of its log if it exited unexpectedly."""

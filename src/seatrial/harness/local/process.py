@@ -22,7 +22,7 @@ from pathlib import Path
 
 from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailable
 from seatrial.harness.local import reaper
-from seatrial.harness.local.netns.unshare import enter_network, enter_user
+from seatrial.harness.local.netns.unshare import enter
 from seatrial.inputs import process_lifetime
 from seatrial.inputs.terminal import without_colors
 
@@ -39,20 +39,10 @@ def die_with_parent(parent: int, namespace: Sequence[int] = ()) -> Callable[[], 
     """
 
     def prepare() -> None:
-        for user in namespace[1:]:
-            enter_user(user)
-        for network in namespace[:1]:
-            enter_network(network)
+        enter(*reversed(namespace))
         process_lifetime.die_with_parent(parent)
 
     return prepare
-
-
-def _has_exited(popen: subprocess.Popen[bytes]) -> bool:
-    """Return whether a child has exited. If Python has `waitid`, the child stays a zombie."""
-    if not hasattr(os, "waitid"):
-        return popen.poll() is not None
-    return os.waitid(os.P_PID, popen.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
 
 class NodeProcess:
@@ -74,6 +64,7 @@ class NodeProcess:
         self.exit_status: int | None = None
         self.paused = False
         self.end_requested = False
+        self._how: str | None = None  # How it ended, if the exit status does not show that.
         self._popen = popen
         self._on_exit = on_exit
         self._exited = asyncio.Event()
@@ -105,6 +96,8 @@ class NodeProcess:
     def how_it_ended(self) -> str:
         if self.exit_status is None:
             return "running"
+        if self._how:
+            return self._how
         if self.exit_status < 0:
             return f"ended by {signal.Signals(-self.exit_status).name}"
         return f"exited with status {self.exit_status}"
@@ -127,7 +120,7 @@ class NodeProcess:
     def exit_error(self) -> NodeExited:
         """Describe the exit, with the end of the log."""
         assert self.exit_status is not None
-        return NodeExited(self.name, self.exit_status, self.log_tail())
+        return NodeExited(self.name, self.exit_status, self.log_tail(), how=self._how)
 
     def check_alive(self) -> None:
         """Raise NodeExited if the process has exited."""
@@ -147,7 +140,7 @@ class NodeProcess:
         self._reap()
 
     def _reap(self) -> None:
-        if self.exit_status is not None or not _has_exited(self._popen):
+        if not self.alive or os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
             return
         # Kill the rest of its process group too, as if the host had failed. The group ID cannot be reused until the
         # exit status is collected below.
@@ -158,18 +151,13 @@ class NodeProcess:
     def _finish(self, status: int) -> None:
         self.exit_status = status
         self.paused = False
-        self._stop_watching()
-        self._exited.set()
-        self._on_exit(self)
-
-    def _stop_watching(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
         if self._descriptor is not None:
             self._loop.remove_reader(self._descriptor)
             os.close(self._descriptor)
-            self._descriptor = None
+        self._exited.set()
+        self._on_exit(self)
 
 
 class Processes:
@@ -195,14 +183,12 @@ class Processes:
         cwd: Path,
         logs: Path,
         inherited: Sequence[int] = (),
-        namespace: Sequence[int] = (),
     ) -> NodeProcess:
         """Start `argv` with exactly this environment, appending its output to stdout.log and stderr.log in `logs`.
 
-        `inherited` lists extra descriptors to pass to the process. `namespace` holds the descriptors of the network and
-        user namespaces to run it in. Raises Unavailable if the program does not exist.
+        `inherited` lists extra descriptors to pass to the process. Raises Unavailable if the program does not exist.
         """
-        prepare = die_with_parent(os.getpid(), namespace)
+        prepare = die_with_parent(os.getpid())
         popen, log_starts = self.popen(name, argv, environment, cwd, logs, inherited, prepare)
         process = NodeProcess(name, popen, log_starts, self.on_exit)
         self.add(process)
@@ -270,8 +256,6 @@ class Processes:
         await self.kill_all()
         for directory in sorted(self._directories):
             shutil.rmtree(directory, ignore_errors=True)
-            if not directory.exists():
-                self._tell_guardian(f"k {directory}")
         if self._guardian.stdin is not None:
             self._guardian.stdin.close()
         self._guardian.wait(CLOSE_TIMEOUT_S)

@@ -1,8 +1,8 @@
 """A helper process that kills the harness's children and removes its temporary directories after the harness exits.
 
 It runs as a separate process with a pipe as its standard input. The harness writes one line per item: `+ PID` for a
-child, `- PID` when it has exited, `d PATH` for a directory to remove, and `k PATH` to keep it after all. However the
-harness ends, even by SIGKILL, the pipe closes and everything still listed is removed.
+child, `- PID` when it has exited, and `d PATH` for a directory to remove. However the harness ends, even by SIGKILL,
+the pipe closes and everything still listed is removed.
 
 It imports only the standard library, so that it starts in a few milliseconds with `python -I -S`.
 
@@ -23,19 +23,6 @@ PARENT_POLL_S = 0.5
 EXIT_TIMEOUT_S = 5.0
 
 
-def obey(line: str, groups: set[int], directories: set[str]) -> None:
-    """Apply one command from the harness to the sets of process groups to kill and directories to remove."""
-    verb, _, argument = line.partition(" ")
-    if verb == "+":
-        groups.add(int(argument))
-    elif verb == "-":
-        groups.discard(int(argument))
-    elif verb == "d":
-        directories.add(argument)
-    elif verb == "k":
-        directories.discard(argument)
-
-
 def listen(descriptor: int, parent: int) -> tuple[set[int], set[str]]:
     """Read the harness's commands until the pipe closes or the harness exits.
 
@@ -53,7 +40,13 @@ def listen(descriptor: int, parent: int) -> tuple[set[int], set[str]]:
             break
         *lines, pending = (pending + data).split(b"\n")
         for line in lines:
-            obey(line.decode(), groups, directories)
+            match line.decode().split(" ", 1):
+                case "+", pid:
+                    groups.add(int(pid))
+                case "-", pid:
+                    groups.discard(int(pid))
+                case "d", path:
+                    directories.add(path)
     return groups, directories
 
 
@@ -71,7 +64,7 @@ def is_running(pid: int) -> bool:
         return False
 
 
-def main() -> int:
+def main() -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     groups, directories = listen(sys.stdin.fileno(), int(sys.argv[1]))
@@ -84,8 +77,7 @@ def main() -> int:
         # A dying process may still create a file during the removal, so repeat it.
         for _ in range(3):
             shutil.rmtree(directory, ignore_errors=True)
-    return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -39,11 +39,11 @@ class TemporaryWorkspace:
         self._marker.close()
 
 
-def sweep(parent: Path | None = None) -> list[Path]:
+def sweep() -> list[Path]:
     """Remove the directories whose owners are gone, and return them."""
     swept = []
     now = time.time()
-    for root in sorted((parent or Path(tempfile.gettempdir())).glob(f"{PREFIX}*")):
+    for root in sorted(Path(tempfile.gettempdir()).glob(f"{PREFIX}*")):
         try:
             if now - root.stat().st_mtime < SWEEP_AGE_S:
                 continue

@@ -32,6 +32,7 @@ from seatrial.harness.local.linux import deadlines
 from seatrial.harness.local.linux.host import unsupported_host
 from seatrial.harness.local.linux.vdso import NO_ROOM, image, mapped, symbols, unused
 from seatrial.harness.local.process_tree import briefly_stopped, family, kept_up
+from seatrial.harness.local.subreaper import list_proc, read_proc
 from seatrial.inputs.cancellation import run_shielded
 
 # The assembled `clock_patch.S`. Its last four numbers are the settings.
@@ -160,18 +161,16 @@ class ClockPatch:
                     memory.write(content)
             return True
 
-    def _threads(self, file: str) -> list[str]:
-        found = []
-        for thread in Path(f"/proc/{self.pid}/task").iterdir():
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the thread has just exited
-                found.append((thread / file).read_text())
-        return found
+    def _threads(self, file: str) -> list[bytes]:
+        """Return the content of a file in /proc for each thread that has not exited."""
+        threads = list_proc(f"{self.pid}/task")
+        return [content for thread in threads if (content := read_proc(f"{self.pid}/task/{thread}/{file}"))]
 
     def _is_stopped(self) -> bool:
-        return all(line.rpartition(")")[2].split()[0] == "T" for line in self._threads("stat"))
+        return all(line.rpartition(b")")[2].split()[0] == b"T" for line in self._threads("stat"))
 
     def _is_inside_a_jump(self) -> bool:
-        places = [int(line.split()[-1], 16) - self._start for line in self._threads("syscall") if line != "running\n"]
+        places = [int(line.split()[-1], 16) - self._start for line in self._threads("syscall") if line != b"running\n"]
         return any(at < place < at + JUMP_BYTES for at in _functions().values() for place in places)
 
 

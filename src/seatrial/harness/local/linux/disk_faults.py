@@ -16,7 +16,6 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -26,7 +25,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.machine_faults import CallKind, FileCall, HeldCall, PowerCut
+from seatrial.harness.cluster.machine_faults import HeldCall, PowerCut
 from seatrial.harness.containers.paths import mounts_of
 from seatrial.harness.local.interruptions import Interruption
 from seatrial.harness.local.linux import ptrace, seccomp_attach, seccomp_exec, seccomp_supervisor
@@ -250,11 +249,8 @@ class DiskCalls:
         scope = self._scopes.get(node, "faults")
         return _filtered_command(self._socket, node, directory, argv, lasting=lasting, scope=scope)
 
-    async def watch(self, node: int, directory: Path, processes: Sequence[int], *, lasting: bool) -> None:
-        """Install the seccomp filter in the running processes of a node. Raises ClusterError if that fails.
-
-        If `lasting` is true, also start to track the node's unsynced writes.
-        """
+    async def watch(self, node: int, directory: Path, processes: Sequence[int]) -> None:
+        """Install the seccomp filter in the running processes of a node. Raises ClusterError if that fails."""
         registration = _registration(node, directory, lasting=False, starts=False).encode()
 
         # Passing the listener to the supervisor must not be cancelled, or the node's syscalls would fail.
@@ -272,8 +268,6 @@ class DiskCalls:
                 # The process has exited, or it already has the filter.
                 if error.errno not in (errno.ESRCH, errno.EBUSY):
                     raise ClusterError(f"cannot intercept the calls of node {node}: {error.strerror}") from error
-        if lasting:
-            await self.track(node, directory)
 
     async def track(self, node: int, directory: Path) -> None:
         """Track a node's unsynced writes until `lose_writes` is called.
@@ -293,11 +287,9 @@ class DiskCalls:
     def last_interruption(self, node: int) -> Interruption:
         """Return when a signal last interrupted a filtered call of the node's current incarnation."""
         layout = seccomp_supervisor.INTERRUPTION
-        published = (
-            b""
-            if self._interruptions.closed
-            else os.pread(self._interruptions.fileno(), layout.size, node * layout.size)
-        )
+        if self._interruptions.closed:
+            return Interruption()
+        published = os.pread(self._interruptions.fileno(), layout.size, node * layout.size)
         at, continued = layout.unpack(published.ljust(layout.size, b"\0"))
         return Interruption(at, continued) if at else Interruption()
 
@@ -308,13 +300,6 @@ class DiskCalls:
         poll = select.poll()
         poll.register(self._memory, select.POLLHUP)
         return bool(poll.poll(0))
-
-    async def power_off(self, node: int, written_back_s: float) -> int:
-        """Simulate a power failure of a node that has exited, and return the number of writes that were lost.
-
-        Only the unsynced writes of the last `written_back_s` seconds are lost. Older ones count as written back.
-        """
-        return (await self.lose_writes(node, time.monotonic() - written_back_s)).counted["writes_lost"]
 
     async def lose_writes(self, node: int, written_back_at: float | None) -> PowerCut:
         """Discard the unsynced writes that a node made after the monotonic time `written_back_at`.
@@ -336,32 +321,14 @@ class DiskCalls:
         return PowerCut(counted, bool(counted["writes_seen"]) and not response["asynchronous"], notes, is_idle)
 
     @asynccontextmanager
-    async def hit(self, node: int, on: CallKind, **how: float | str) -> AsyncIterator[Counter[str]]:
-        """Delay or fail matching system calls of a node during the block. Raises ClusterError.
+    async def hit(self, node: int, found: Counter[str], **fields: Any) -> AsyncIterator[HeldCall]:
+        """Delay, fail or hold matching system calls of a node during the block. Raises ClusterError.
 
-        `on` and `how` are the fields of a `seccomp_supervisor.Rule`, which selects the calls and the fault. After the
-        block, the yielded counter holds the number of calls that were affected ("hit") and the number that could not be
-        inspected ("unexamined").
+        `fields` are those of a `seccomp_supervisor.Rule`, which selects the calls and the fault. Yields an async
+        function that describes the held call, or returns None if there is none yet. After the block, `found` holds the
+        number of calls that were affected ("hit") and the number that could not be inspected ("unexamined").
         """
-        number = next(self._numbers)
-        found: Counter[str] = Counter()
-        await self.ask(node, "add", id=number, on=on, **how)
-        self._hit[number] = node
-        try:
-            yield found
-        finally:
-            del self._hit[number]
-            found.update(await self.ask(node, "remove", rule=number))
-
-    @asynccontextmanager
-    async def hold(self, node: int, call: FileCall, *, files: str, nth: int) -> AsyncIterator[HeldCall]:
-        """Block the node's `nth` matching system call, and all its later file operations, until the context exits.
-
-        A call matches if it is of the kind `call` and its path matches the glob pattern `files`. Yields an async
-        function that describes the blocked call, or returns None if no call is blocked yet. Raises ClusterError.
-        """
-        selector = {} if call == "any" else {"on": call} if call in ("write", "sync") else {"kind": call}
-        number = await self.add_rule(node, action="hold", files=files, nth=nth, times=1, **selector)
+        number = await self.add_rule(node, **fields)
         self._hit[number] = node
 
         async def held() -> str | None:
@@ -371,7 +338,7 @@ class DiskCalls:
             yield held
         finally:
             del self._hit[number]
-            await self.ask(node, "remove", rule=number)
+            found.update(await self.ask(node, "remove", rule=number))
 
     async def record(
         self,
@@ -459,21 +426,21 @@ class CallFault:
             raise ValueError(f"unknown action {self.action!r}; use an errno name such as EIO, or {', '.join(ACTIONS)}")
 
 
+@dataclass(eq=False)
 class Recording:
     """The growing log of one node's file operations. Every method can raise ClusterError."""
 
-    def __init__(self, disks: DiskCalls, node: int, transfer: Path) -> None:
-        self._disks = disks
-        self.node = node
-        self.transfer = transfer  # The log is too large for a message, so it is passed through this file.
+    disks: DiskCalls
+    node: int
+    transfer: Path  # The log is too large for a message, so it is passed through this file.
 
     async def position(self) -> int:
         """Return the number of file operations logged so far, which includes every system call that has completed."""
-        return int((await self._disks.ask(self.node, "position"))["position"])
+        return int((await self.disks.ask(self.node, "position"))["position"])
 
     async def set_phase(self, phase: str) -> int:
         """Label the following operations with this phase, and return the position at which it begins."""
-        return int((await self._disks.ask(self.node, "position", phase=phase))["position"])
+        return int((await self.disks.ask(self.node, "position", phase=phase))["position"])
 
     async def inject(self, trigger: CallFault) -> int:
         """Schedule a fault for a future file operation.
@@ -483,19 +450,19 @@ class Recording:
         fields = asdict(trigger)
         if trigger.action not in ACTIONS:
             fields["error"] = getattr(errno, fields.pop("action"))
-        return await self._disks.add_rule(self.node, times=1, **fields)
+        return await self.disks.add_rule(self.node, times=1, **fields)
 
     async def fired(self, trigger: int) -> bool:
-        return bool((await self._disks.ask(self.node, "hits", rule=trigger))["hit"])
+        return bool((await self.disks.ask(self.node, "hits", rule=trigger))["hit"])
 
     async def problems(self) -> list[str]:
         """Return the reasons why the log may be incomplete."""
-        return list((await self._disks.ask(self.node, "status"))["problems"])
+        return list((await self.disks.ask(self.node, "status"))["problems"])
 
     async def finish(self) -> list[Operation]:
         """Return the log of a node that is down, stop recording and remove the triggers."""
-        await self._disks.ask(self.node, "dump", path=str(self.transfer.resolve()))
+        await self.disks.ask(self.node, "dump", path=str(self.transfer.resolve()))
         operations = [Operation(*fields) for fields in marshal.loads(self.transfer.read_bytes())]
         self.transfer.unlink()
-        await self._disks.stop_recording(self.node)
+        await self.disks.stop_recording(self.node)
         return operations

@@ -10,6 +10,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+from seatrial.harness.local.linux.host import call_libc
+
 SUBMISSION_ENTRIES: Final = b"10000000"  # IORING_OFF_SQES, as an offset in /proc/PID/maps
 ENTRY_BYTES: Final = 64
 UNUSED: Final = 0
@@ -21,9 +23,7 @@ PARAMETERS_BYTES: Final = 120
 @contextmanager
 def polling_ring() -> Iterator[None]:
     """Give this process a ring that looks like that of libuv. Raises OSError if the host has no io_uring."""
-    ring = ctypes.CDLL(None, use_errno=True).syscall(SETUP, 1, ctypes.create_string_buffer(PARAMETERS_BYTES))
-    if ring < 0:
-        raise OSError(ctypes.get_errno(), "io_uring_setup failed")
+    ring = call_libc("syscall", SETUP, 1, ctypes.create_string_buffer(PARAMETERS_BYTES))
     with ExitStack() as stack:
         stack.callback(os.close, ring)
         stack.enter_context(mmap.mmap(ring, ENTRY_BYTES, offset=int(SUBMISSION_ENTRIES, 16)))[0] = EPOLL_CTL

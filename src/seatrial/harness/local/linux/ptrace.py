@@ -23,7 +23,7 @@ from typing import Final, TypeVar
 
 import psutil
 
-from seatrial.harness.local.linux.host import unsupported_host
+from seatrial.harness.local.linux.host import call_libc, unsupported_host
 from seatrial.harness.local.linux.vdso import image, mapped, unused
 
 T = TypeVar("T")
@@ -169,12 +169,4 @@ def _stopped(pid: int) -> int:
 
 
 def _trace(request: int, pid: int, address: int = 0, data: int = 0) -> None:
-    arguments = (ctypes.c_long(value) for value in (request, pid, address, data))
-    if int(_libc().ptrace(*arguments)) < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
-@cache
-def _libc() -> ctypes.CDLL:
-    return ctypes.CDLL(None, use_errno=True)
+    call_libc("ptrace", request, pid, address, data)

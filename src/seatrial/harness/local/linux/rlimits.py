@@ -6,7 +6,6 @@ Only the soft limit is changed, so that an unprivileged user can restore it.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 import platform
 import subprocess
@@ -18,6 +17,7 @@ from pathlib import Path
 from typing import Literal
 
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.local.linux.host import call_libc
 from seatrial.harness.local.process_tree import family, kept_up, unless_gone
 from seatrial.harness.systems.unprivileged import NOBODY
 
@@ -129,8 +129,7 @@ def _prlimit(pid: int, limit: int, values: tuple[int, int] | None = None) -> tup
 
     def set_real_ids(*ids: int) -> None:
         for number, value in zip(SET_IDS[platform.machine()], ids, strict=True):
-            if ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, (number, value, -1, -1))):
-                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+            call_libc("syscall", number, value, -1, -1)
 
     own = os.getuid(), os.getgid()
     try:

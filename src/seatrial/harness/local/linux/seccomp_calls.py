@@ -20,6 +20,7 @@ from typing import Final, TypeAlias
 
 from seatrial.harness.containers.paths import mounts_of
 from seatrial.harness.local.linux import seccomp_exec
+from seatrial.harness.local.linux.host import call_libc
 from seatrial.harness.local.persistence import INSPECTIONS, is_modelled
 
 CALL_NAMES: Final = {number: name for name, number in seccomp_exec.SCOPES["reads"][0].items()}
@@ -60,18 +61,12 @@ def read_proc(path: str) -> str:
 
 
 def copy_descriptor(pid: int, descriptor: int) -> int:
-    """Duplicate a descriptor of another process. Raises OSError.
-
-    This does not rely on `os.pidfd_open`, which some builds of Python lack.
-    """
-    libc = ctypes.CDLL(None, use_errno=True)
-    copy = process = int(libc.syscall(PIDFD_OPEN, pid, 0))
-    if process >= 0:
-        copy = int(libc.syscall(PIDFD_GETFD, process, descriptor, 0))
+    """Duplicate a descriptor of another process. Raises OSError."""
+    process = call_libc("syscall", PIDFD_OPEN, pid, 0)  # Some builds of Python lack `os.pidfd_open`.
+    try:
+        return call_libc("syscall", PIDFD_GETFD, process, descriptor, 0)
+    finally:
         os.close(process)
-    if copy < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return copy
 
 
 class Request:

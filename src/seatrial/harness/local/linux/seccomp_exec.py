@@ -65,14 +65,12 @@ LOOKUPS = _native({
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
 FOR_RECORDING = FOR_FAULTS | ATTRIBUTES | _native({"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206})
 MAP_SHARED = 1
+CREATING = {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT)}
 # The syscalls that each scope intercepts. Some are intercepted only if the argument at a given index matches a bit
 # mask.
 SCOPES = {
-    "faults": (FOR_FAULTS, {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT)}),
-    "changes": (
-        FOR_RECORDING,
-        {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT), "mmap": (3, MAP_SHARED)},
-    ),
+    "faults": (FOR_FAULTS, CREATING),
+    "changes": (FOR_RECORDING, {**CREATING, "mmap": (3, MAP_SHARED)}),
     "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),
 }
 WITHOUT_RINGS = "without-rings"

@@ -42,8 +42,6 @@ from seatrial.harness.local.persistence import INSPECTIONS, Operation, label_of
 RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104  # SECCOMP_IOCTL_NOTIF_*
 SYNC_WAKE_UP = 1
 CONTINUE = 1
-WRITE = seccomp_exec.WRITES["write"]
-SYNCS = {seccomp_exec.SYNCS[name] for name in ("fsync", "fdatasync", "sync_file_range")}
 MESSAGE_BYTES = 1 << 16
 ASYNCHRONOUS: Final = {
     "io_uring_setup": "io_uring",
@@ -67,7 +65,6 @@ class Rule:
     """
 
     id: int
-    node: int
     on: str = ""
     kind: str = ""
     label: str = ""
@@ -254,7 +251,7 @@ class Supervisor:
                     node.tracker.start()
 
     def _do_add(self, node: Node, **fields: Any) -> None:
-        node.rules[fields["id"]] = Rule(node=node.number, **fields)
+        node.rules[fields["id"]] = Rule(**fields)
 
     def _do_hits(self, node: Node, rule: int) -> dict[str, Any]:
         return {"hit": node.rules[rule].hit, "held": node.rules[rule].held}

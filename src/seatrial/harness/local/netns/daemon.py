@@ -20,7 +20,7 @@ from typing import Any
 from seatrial.harness.local.netns.netlink import Listeners, Netlink
 from seatrial.harness.local.netns.packet_relay import PacketRelay
 from seatrial.harness.local.netns.port_forwarder import PortForwarder
-from seatrial.harness.local.netns.unshare import enter_network, explained, new_network, own_network
+from seatrial.harness.local.netns.unshare import enter, explained, new_network, own_network
 from seatrial.inputs.process_lifetime import die_with_parent
 
 MESSAGE_BYTES = 1 << 18
@@ -49,14 +49,19 @@ def _tried() -> int:
         own_network()
         here = os.open("/proc/self/ns/net", os.O_RDONLY)
         relay = PacketRelay(0)
-        namespace = new_network()
-        netlink, listeners = Netlink(), Listeners()
-        enter_network(here)
-        relay.add_node(1, "127.64.0.1", namespace, netlink)
-        listeners.ports()
+        _add_node(relay, here, 1, "127.64.0.1")[1].ports()
     except OSError as error:
         print(explained(error))
     return 0
+
+
+def _add_node(relay: PacketRelay, here: int, node: int, address: str) -> tuple[int, Listeners]:
+    """Create a node's namespace, return to the namespace `here`, and connect the two."""
+    namespace = new_network()
+    netlink, listeners = Netlink(), Listeners()
+    enter(here)
+    relay.add_node(node, address, namespace, netlink)
+    return namespace, listeners
 
 
 class _Network:
@@ -111,10 +116,7 @@ class _Network:
         """
         match request:
             case {"add": node, "address": address}:
-                namespace = new_network()
-                netlink, listeners = Netlink(), Listeners()
-                enter_network(self._here)
-                self._relay.add_node(node, address, namespace, netlink)
+                namespace, listeners = _add_node(self._relay, self._here, node, address)
                 socket.send_fds(self._to_forwarder, [b"room"], [namespace, listeners.fileno(), *entrances])
                 given += [namespace] if self._user < 0 else [namespace, self._user]
             case {"apply": fault, "kind": kind, "attributes": attributes, "links": links}:
@@ -134,7 +136,7 @@ def _serve_forwarder(orders: socket.socket) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     forwarder = PortForwarder()
 
-    def take(_: int) -> None:
+    def take() -> None:
         message, descriptors, _, _ = socket.recv_fds(orders, MESSAGE_BYTES, DESCRIPTORS_MAX)
         if not message:
             os._exit(0)

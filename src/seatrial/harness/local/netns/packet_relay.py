@@ -110,9 +110,8 @@ class PacketRelay:
 
     def clean(self) -> None:
         """End all faults. Their counters are kept, so a later call to `undo` still returns them."""
-        for made in self._faults.values():
-            for link, rule in made:
-                self._end(link, rule)
+        for link, rule in itertools.chain(*self._faults.values()):
+            self._end(link, rule)
 
     def _end(self, link: Link, rule: Rule) -> None:
         rules = self._rules[link]

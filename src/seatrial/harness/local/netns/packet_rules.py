@@ -181,9 +181,7 @@ class Reset(Rule):
 class Latency(Rule):
     """A rule that delays every packet and preserves their order."""
 
-    def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
-        super().__init__(attributes, rng)
-        self._last = 0.0
+    _last = 0.0
 
     def times(self, packet: bytes, at: float) -> Sequence[float]:
         self._count("delayed", packet)
@@ -196,9 +194,7 @@ class Latency(Rule):
 class Bandwidth(Rule):
     """A rule that limits the rate in kilobytes per second and drops packets when the queue is full."""
 
-    def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
-        super().__init__(attributes, rng)
-        self._free_at = 0.0
+    _free_at = 0.0
 
     def times(self, packet: bytes, at: float) -> Sequence[float]:
         begin = max(self._free_at, at)

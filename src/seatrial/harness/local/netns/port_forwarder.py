@@ -12,12 +12,13 @@ import select
 import socket
 import struct
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic
 from typing import Final
 
 from seatrial.harness.local.netns.netlink import Listeners
-from seatrial.harness.local.netns.unshare import enter_network
+from seatrial.harness.local.netns.unshare import enter
 
 PIECE_BYTES = 1 << 16
 BACKLOG = 1024
@@ -25,23 +26,19 @@ BACKLOG = 1024
 LOOK_S, LOOK_S_MAX, LOOK_GROWTH = 0.01, 0.1, 1.1
 _RESET_AT_CLOSE: Final = struct.pack("ii", 1, 0)
 
-Ready = Callable[[int], None]  # receives the epoll events
+Ready = Callable[[], None]
 
 
+@dataclass
 class _Room:
-    """The forwarding state of one node.
+    """The forwarding state of one node."""
 
-    `namespace` is the node's network namespace. `entrances` maps each port to the socket outside that namespace on
-    which clients connect.
-    """
-
-    def __init__(self, namespace: int, listeners: Listeners, entrances: dict[int, socket.socket]) -> None:
-        self.namespace = namespace
-        self.listeners = listeners
-        self.entrances = entrances
-        self.open: set[int] = set()
-        self.look_at = 0.0
-        self.pause = LOOK_S
+    namespace: int
+    listeners: Listeners
+    entrances: dict[int, socket.socket]  # For each port, the socket outside the namespace on which clients connect.
+    open: set[int] = field(default_factory=set)
+    look_at: float = 0.0
+    pause: float = LOOK_S
 
 
 class PortForwarder:
@@ -60,9 +57,9 @@ class PortForwarder:
         """
         self._rooms.append(_Room(namespace, listeners, {entrance.getsockname()[1]: entrance for entrance in entrances}))
 
-    def follow(self, file: socket.socket | int, mask: int, ready: Ready) -> None:
+    def follow(self, file: socket.socket, mask: int, ready: Ready = lambda: None) -> None:
         """Call `ready` for the file's events in `mask`. A mask of 0 stops watching it."""
-        number = file if isinstance(file, int) else file.fileno()
+        number = file.fileno()
         if not mask:
             if self._ready.pop(number, None):
                 self._epoll.unregister(number)
@@ -75,9 +72,9 @@ class PortForwarder:
     def step(self) -> None:
         """Wait for events and handle them."""
         next_look = min((room.look_at for room in self._rooms), default=monotonic() + LOOK_S_MAX)
-        for number, events in self._epoll.poll(max(0.0, next_look - monotonic())):
+        for number, _ in self._epoll.poll(max(0.0, next_look - monotonic())):
             if ready := self._ready.get(number):
-                ready(events)
+                ready()
         now = monotonic()
         for room in self._rooms:
             if room.look_at <= now:
@@ -92,9 +89,9 @@ class PortForwarder:
             entrance = room.entrances[port]
             entrance.listen(BACKLOG)
             entrance.setblocking(False)
-            self.follow(entrance, select.EPOLLIN, lambda events, port=port: self._accept(room, port))  # type: ignore[misc]
+            self.follow(entrance, select.EPOLLIN, partial(self._accept, room, port))
         for port in room.open - wanted:
-            self.follow(room.entrances[port], 0, lambda events: None)
+            self.follow(room.entrances[port], 0)
             room.entrances[port].shutdown(socket.SHUT_RDWR)  # The socket stays bound, but refuses connections.
         room.open = wanted
 
@@ -104,59 +101,54 @@ class PortForwarder:
         except OSError:  # the client left, or too many files are open
             return
         address = outside.getsockname()
-        enter_network(room.namespace)
+        enter(room.namespace)
         inside = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-        inside.setblocking(False)
-        if inside.connect_ex(address) not in (0, errno.EINPROGRESS):
-            _reset(outside)
-            inside.close()
-            return
         for end in (outside, inside):
             end.setblocking(False)
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-
-        def gone() -> None:
-            room.look_at = 0.0  # the node may have exited
-
-        _Relay(self, outside, inside, gone)
+        _Relay(self, room, _End(outside), _End(inside)).connect(address)
 
 
+@dataclass
 class _End:
     """One of the two sockets of a forwarded connection, with its unsent data and its EOF state."""
 
-    def __init__(self, file: socket.socket) -> None:
-        self.file = file
-        self.waiting = b""  # data to send to this side
-        self.ended = False  # this side has sent EOF
-        self.told = False  # EOF was forwarded to this side
+    file: socket.socket
+    waiting: bytes = b""  # data to send to this side
+    ended: bool = False  # this side has sent EOF
+    told: bool = False  # EOF was forwarded to this side
 
 
+@dataclass
 class _Relay:
     """One forwarded connection. Data, EOF and resets from each side are passed to the other."""
 
-    def __init__(
-        self, forwarder: PortForwarder, outside: socket.socket, inside: socket.socket, gone: Callable[[], None]
-    ) -> None:
-        self._forwarder = forwarder
-        self._outside, self._inside = _End(outside), _End(inside)
-        self._gone = gone
-        forwarder.follow(inside, select.EPOLLOUT, self._connected)
+    forwarder: PortForwarder
+    room: _Room
+    outside: _End
+    inside: _End
 
-    def _connected(self, events: int) -> None:
-        self._forwarder.follow(self._inside.file, 0, self._connected)
-        if self._inside.file.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+    def connect(self, address: tuple[str, int]) -> None:
+        if self.inside.file.connect_ex(address) in (0, errno.EINPROGRESS):
+            self.forwarder.follow(self.inside.file, select.EPOLLOUT, self._connected)
+        else:
+            self._break()
+
+    def _connected(self) -> None:
+        self.forwarder.follow(self.inside.file, 0)
+        if self.inside.file.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             self._break()
         else:
             self._follow()
 
     def _follow(self) -> None:
-        for here, there in ((self._outside, self._inside), (self._inside, self._outside)):
+        for here, there in ((self.outside, self.inside), (self.inside, self.outside)):
             mask = select.EPOLLIN if not here.ended and not there.waiting else 0
             if here.waiting:
                 mask |= select.EPOLLOUT
-            self._forwarder.follow(here.file, mask, partial(self._step, here, there))
+            self.forwarder.follow(here.file, mask, partial(self._step, here, there))
 
-    def _step(self, here: _End, there: _End, events: int) -> None:
+    def _step(self, here: _End, there: _End) -> None:
         try:
             if here.waiting:
                 self._send(here, here.waiting)
@@ -188,17 +180,12 @@ class _Relay:
         end.waiting = data[sent:]
 
     def _break(self) -> None:
-        for end in (self._outside, self._inside):
+        for end in (self.outside, self.inside):
             end.file.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
         self._close()
 
     def _close(self) -> None:
-        for end in (self._outside, self._inside):
-            self._forwarder.follow(end.file, 0, lambda events: None)
+        for end in (self.outside, self.inside):
+            self.forwarder.follow(end.file, 0)
             end.file.close()
-        self._gone()
-
-
-def _reset(file: socket.socket) -> None:
-    file.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
-    file.close()
+        self.room.look_at = 0.0  # The node may have exited.

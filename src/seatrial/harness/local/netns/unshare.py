@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from seatrial.harness.local.linux.host import call_libc
 from seatrial.harness.local.netns.netlink import Netlink
 
 _NEW_USER, _NEW_NETWORK, _NEW_MOUNTS = 0x10000000, 0x40000000, 0x20000
 _ONE_WAY = 0x84000  # MS_REC | MS_SLAVE
-_libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
 
 ALLOW: Final = (
     "ask for root, or allow user namespaces: `sysctl user.max_user_namespaces=10000`, on Ubuntu `sysctl "
@@ -38,25 +36,18 @@ def remedy(settings: Path = Path("/proc/sys")) -> str:
     return ALLOW
 
 
-def _checked(result: int) -> None:
-    if result:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
 def own_network() -> int:
     """Enter a new network namespace, and a new user namespace if that is required.
 
     Returns a descriptor of the user namespace, or -1. The process must be single-threaded. Raises OSError.
     """
-    assert _libc is not None
     try:
         new_network()
         Netlink().switch_on("lo")  # a container's root may create a network but not configure it
         return -1
     except PermissionError:
         user, group = os.getuid(), os.getgid()
-        _checked(_libc.unshare(_NEW_USER | _NEW_NETWORK))
+        call_libc("unshare", _NEW_USER | _NEW_NETWORK)
     # Keep the same user and group IDs, because some programs refuse to run as root.
     for file, line in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
         Path(f"/proc/self/{file}").write_text(line)
@@ -65,28 +56,20 @@ def own_network() -> int:
 
 def new_network() -> int:
     """Enter a new network namespace and return its descriptor. Raises OSError."""
-    assert _libc is not None
-    _checked(_libc.unshare(_NEW_NETWORK))
+    call_libc("unshare", _NEW_NETWORK)
     return os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
 
 def own_mounts() -> None:
     """Enter a new mount namespace, whose mounts only this thread and its children see. Raises OSError."""
-    assert _libc is not None
-    _checked(_libc.unshare(_NEW_MOUNTS))
-    _checked(_libc.mount(b"none", b"/", None, ctypes.c_ulong(_ONE_WAY), None))
+    call_libc("unshare", _NEW_MOUNTS)
+    call_libc("mount", b"none", b"/", None, _ONE_WAY, None)
 
 
-def enter_network(namespace: int) -> None:
-    """Enter a network namespace. Raises OSError."""
-    assert _libc is not None
-    _checked(_libc.setns(namespace, _NEW_NETWORK))
-
-
-def enter_user(namespace: int) -> None:
-    """Enter a user namespace. Raises OSError."""
-    assert _libc is not None
-    _checked(_libc.setns(namespace, _NEW_USER))
+def enter(*namespaces: int) -> None:
+    """Enter the namespaces with these descriptors, in this order. Raises OSError."""
+    for namespace in namespaces:
+        call_libc("setns", namespace, 0)
 
 
 def explained(error: OSError) -> str:
