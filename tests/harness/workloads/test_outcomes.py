@@ -104,7 +104,7 @@ def test_registers_in_zookeeper() -> None:
         async with lying_zookeeper(liar) as address:
             endpoints = [Node(id=node, ports={"client": Address(*address)}) for node in (1, 2)]
             client = by_name("zookeeper", None, {}).clients["kv"]
-            workload = KvWorkload(client=client, clients=40, rate=0.0)
+            workload = KvWorkload(kind=client, clients=40, rate=0.0)
             await workload.setup(endpoints, timeout=20.0)
             record = await worked(workload, endpoints, liar)
         assert_honest(record.history, liar)

@@ -6,9 +6,10 @@ the write that it saw.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 
 from seatrial.env import Rng
+from seatrial.harness.program import NOT_SUPPORTED
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import Json, OpType
 
@@ -24,6 +25,7 @@ class _Key:
     written: Json = None  # the value of the last acknowledged write
 
 
+@dataclass
 class RegisterGenerator:
     """Generates a mix of reads, writes and compare-and-sets on registers.
 
@@ -33,29 +35,26 @@ class RegisterGenerator:
 
     With `sets_aside`, an outage retires the key that received the last acknowledged write. That write is the most
     likely to be lost, and overwriting it would hide the loss from the final reads.
+
+    Each compare-and-set becomes a plain write if `has_cas` is false, or once a client has reported it as unsupported.
     """
 
-    def __init__(
-        self,
-        rng: Rng,
-        *,
-        prefix: str,
-        active: int = 5,
-        per_key: int = 300,
-        reads: float = READ,
-        sets_aside: bool = False,
-    ) -> None:
-        self._rng = rng
-        self._reads = reads
-        self._writes = WRITE * (1 - reads) / (1 - READ)
-        self._prefix = prefix
-        self._per_key = per_key
-        self._sets_aside = sets_aside
+    rng: Rng
+    _: KW_ONLY
+    prefix: str
+    active: int = 5
+    per_key: int = 300
+    reads: float = READ
+    sets_aside: bool = False
+    has_cas: bool = True
+
+    def __post_init__(self) -> None:
+        self._writes = WRITE * (1 - self.reads) / (1 - READ)
         self._written: _Key | None = None  # the key of the last acknowledged write
         self._unanswered = 0  # consecutive failures
         self._values = 0
         self._keys: dict[str, _Key] = {}
-        self._active = [self._new_key() for _ in range(active)]
+        self._active = [self._new_key() for _ in range(self.active)]
 
     @property
     def keys(self) -> tuple[str, ...]:
@@ -68,11 +67,11 @@ class RegisterGenerator:
 
     def next(self, client: int) -> Request:
         key = self._pick()
-        draw = self._rng.random()
-        if draw < self._reads:
+        draw = self.rng.random()
+        if draw < self.reads:
             return Request(f="read", key=key.name)
         value = self.fresh_value()
-        if draw < self._reads + self._writes or key.latest is None:
+        if draw < self.reads + self._writes or key.latest is None or not self.has_cas:
             return Request(f="write", key=key.name, value=value)
         return Request(f="cas", key=key.name, value=[key.latest, value])
 
@@ -82,6 +81,8 @@ class RegisterGenerator:
         return self._values
 
     def completed(self, request: Request, completion: Completion) -> None:
+        if request.f == "cas" and (completion.error or "").partition(":")[0] == f"error {NOT_SUPPORTED}":
+            self.has_cas = False
         answered = completion.type is OpType.OK or completion.error == "mismatch"
         self._unanswered = 0 if answered else self._unanswered + 1
         if completion.type is OpType.OK and request.key in self._keys:
@@ -89,18 +90,18 @@ class RegisterGenerator:
             key.latest = value[1] if request.f == "cas" else value
             if request.f != "read":
                 self._written, key.written = key, key.latest
-        elif self._sets_aside and self._unanswered == OUTAGE and self._written is not None:
-            self._written.operations = self._per_key
+        elif self.sets_aside and self._unanswered == OUTAGE and self._written is not None:
+            self._written.operations = self.per_key
 
     def _pick(self) -> _Key:
-        place = self._rng.integer(0, len(self._active) - 1)
+        place = self.rng.integer(0, len(self._active) - 1)
         key = self._active[place]
-        if key.operations >= self._per_key:
+        if key.operations >= self.per_key:
             key = self._active[place] = self._new_key()
         key.operations += 1
         return key
 
     def _new_key(self) -> _Key:
-        key = _Key(f"{self._prefix}{len(self._keys)}")
+        key = _Key(f"{self.prefix}{len(self._keys)}")
         self._keys[key.name] = key
         return key

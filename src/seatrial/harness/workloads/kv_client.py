@@ -27,7 +27,6 @@ SERVER_TIMEOUT_MS = 1200  # sent to the server; shorter than the client's timeou
 ATTEMPTS = 3  # The most attempts per write if the client has a session.
 MISMATCH = "mismatch"
 NO_VERSION = "the node sends no version (ETag), or ignores If-Match, so compare-and-set is impossible"
-WRITTEN = frozenset({200, 201, 204})  # a successful PUT (RFC 9110, 9.3.4)
 
 
 class KvClient:
@@ -58,22 +57,20 @@ class KvClient:
         self._payload = payload if payload is not None else Payload()
         self._open_http = open_http
         self._http = open_http()
-        self._session_id = ""
-        self._sequence = 0
         self._new_session()
 
     async def perform(self, request: Request) -> Completion:
         assert request.key is not None, "a register operation must have a key"
         match request.f:
             case "read":
-                completion, _ = await self._read(request)
+                completion, _ = await self._send(request, "GET", None, {})
             case "write" | "delete":
                 completion = await self._write(request, request.value, {})
             case "cas":
                 completion = await self._compare_and_set(request)
             case _:
                 raise ValueError(f"a register has no operation {request.f!r}")
-        if completion.type is OpType.INFO or (completion.type is OpType.FAIL and completion.error != MISMATCH):
+        if completion.type is not OpType.OK and completion.error != MISMATCH:
             self._nodes.move_on()
         return completion
 
@@ -85,27 +82,10 @@ class KvClient:
     async def close(self) -> None:
         await self._http.aclose()
 
-    async def _read(self, request: Request) -> tuple[Completion, str]:
-        """Read a key, and return the outcome and the key's version (its ETag).
-
-        The version is "" if the read failed or the key does not exist.
-        """
-        try:
-            node, response = await self._send("GET", request, None, {})
-        except httpx.HTTPError as error:
-            return self._after(error, request), ""
-        if response.status_code == 404:
-            return Completion(type=OpType.OK, value=None, node=node), ""
-        if response.status_code != 200:
-            return _refused(request.f, node, response), ""
-        return Completion(type=OpType.OK, value=self._payload.read(response.content), node=node), response.headers.get(
-            "etag", ""
-        )
-
     async def _compare_and_set(self, request: Request) -> Completion:
         """Read the key, then write with If-Match so that the server rejects a changed version."""
         old, new = request.value
-        seen, version = await self._read(request)
+        seen, version = await self._send(request, "GET", None, {})
         if seen.type is not OpType.OK:
             # Nothing was written yet, so the operation definitely failed.
             return replace(seen, type=OpType.FAIL)
@@ -120,62 +100,52 @@ class KvClient:
         if self._sessions:
             self._sequence += 1
             headers = {**headers, **kv_api.session_headers(self._session_id, self._sequence)}
-        completion = await self._write_once(request, value, headers)
-        attempts = 1
-        while self._sessions and completion.type is OpType.INFO and attempts < ATTEMPTS:
-            attempts += 1
+        method, content = ("DELETE", None) if request.f == "delete" else ("PUT", self._payload.written(value))
+        completion, _ = await self._send(request, method, content, headers)
+        for _ in range(ATTEMPTS - 1 if self._sessions else 0):
+            if completion.type is not OpType.INFO:
+                break
             self._nodes.move_on()
-            again = await self._write_once(request, value, headers)
+            again, _ = await self._send(request, method, content, headers)
             # If the retry is rejected, the outcome stays unknown, because the first attempt may still be in flight.
             completion = completion if again.type is OpType.FAIL and again.error != MISMATCH else again
         return completion
 
-    async def _write_once(self, request: Request, value: Json, headers: Mapping[str, str]) -> Completion:
-        method, content = ("DELETE", None) if request.f == "delete" else ("PUT", self._payload.written(value))
-        try:
-            node, response = await self._send(method, request, content, headers)
-        except httpx.HTTPError as error:
-            return self._after(error, request)
-        if response.status_code in WRITTEN:
-            return Completion(type=OpType.OK, value=request.value, node=node)
-        if response.status_code == 412:
-            return Completion(type=OpType.FAIL, error=MISMATCH, node=node)
-        return _refused(request.f, node, response)
-
     async def _send(
-        self, method: str, request: Request, content: bytes | None, headers: Mapping[str, str]
-    ) -> tuple[int, httpx.Response]:
-        endpoint = self._nodes.pick(request.node)
+        self, request: Request, method: str, content: bytes | None, headers: Mapping[str, str]
+    ) -> tuple[Completion, str]:
+        """Make one attempt. Return its outcome, and the key's version (its ETag) or "" unless a value was read."""
+        at = self._nodes.pick(request.node)
         try:
             response = await kv_api.send(
                 self._http,
                 method,
-                f"{endpoint.http}",
+                f"{at.http}",
                 request.key or "",
                 parameters={"timeout_ms": str(SERVER_TIMEOUT_MS)},
                 content=content,
-                headers={**endpoint.http_headers, **headers},
+                headers={**at.http_headers, **headers},
                 timeout_s=2 * SERVER_TIMEOUT_MS / 1000,
             )
-        except TimeoutError as error:
-            raise httpx.ReadTimeout("the response timed out") from error
-        return endpoint.node, response
-
-    def _after(self, error: httpx.HTTPError, request: Request) -> Completion:
-        return after_exception(request.f, error, node=self._nodes.pick(request.node).node)
+        except TimeoutError:
+            return after_exception(request.f, httpx.ReadTimeout("the response timed out"), node=at.id), ""
+        except httpx.HTTPError as error:
+            return after_exception(request.f, error, node=at.id), ""
+        match method, response.status_code:
+            case "GET", 200:
+                value = self._payload.read(response.content)
+                return Completion(type=OpType.OK, value=value, node=at.id), response.headers.get("etag", "")
+            case "GET", 404:
+                return Completion(type=OpType.OK, node=at.id), ""
+            case "PUT" | "DELETE", 200 | 201 | 204:  # RFC 9110, 9.3.4
+                return Completion(type=OpType.OK, value=request.value, node=at.id), ""
+            case "PUT" | "DELETE", 412:
+                return Completion(type=OpType.FAIL, error=MISMATCH, node=at.id), ""
+        text, definite = kv_api.read_error(response)
+        definite |= response.status_code in REFUSALS
+        completion = error_completion(request.f, definite=definite, error=f"node {at.id}: {text}")
+        return replace(completion, http_status=response.status_code), ""
 
     def _new_session(self) -> None:
         self._session_id = f"seatrial-{self._rng.bytes(8).hex()}"
         self._sequence = 0
-
-
-def _refused(f: str, node: int, response: httpx.Response) -> Completion:
-    """Return the outcome of the operation `f` after an HTTP error response from `node`.
-
-    The operation definitely failed if the response body says so, or if the status is one of `REFUSALS`.
-    """
-    text, definite = kv_api.read_error(response)
-    completion = error_completion(
-        f, definite=definite or response.status_code in REFUSALS, error=f"node {node}: {text}"
-    )
-    return replace(completion, http_status=response.status_code)

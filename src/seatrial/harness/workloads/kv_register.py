@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from seatrial.checkers.base import Checker
 from seatrial.checkers.weak_registers import LINEARIZABLE, register_checkers
 from seatrial.env import Rng
-from seatrial.harness.program import NOT_SUPPORTED
 from seatrial.harness.workloads.bad_answers import TolerantClient
 from seatrial.harness.workloads.base import AGREEMENT_S, Client, Completion, Endpoint, Generator, Request
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
@@ -38,11 +37,12 @@ _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
 
 
+@dataclass(eq=False, kw_only=True)
 class KvWorkload:
     """A workload that reads and writes registers through a client class, the built-in HTTP API or etcd's.
 
-    Args:
-        client: A class with the methods `read` and `write`, and optionally `cas`. If None, the nodes' HTTP API is used.
+    Attributes:
+        kind: A class with the methods `read` and `write`, and optionally `cas`. If None, the nodes' HTTP API is used.
         threads: Whether the client class may have blocking methods.
         open_http: A function that opens the HTTP client for the built-in API. The client must behave like httpx's, with
             the same responses and exceptions.
@@ -51,71 +51,59 @@ class KvWorkload:
         dialect: The API that the nodes serve. If None, it is detected during setup.
     """
 
-    def __init__(
-        self,
-        *,
-        client: type[UserClient] | None = None,
-        threads: bool = True,
-        clients: int = 12,
-        rate: float = 300.0,
-        active: int = 5,
-        per_key: int = 300,
-        open_http: Callable[[], Any] = open_client,
-        name: str = "kv",
-        prefix: str = PREFIX,
-        reads: float = READ,
-        dialect: Dialect | None = None,
-    ) -> None:
-        if client is not None:
-            require_methods("kv", client, ("read", "write"))
-        self.kind = client
-        self.consistency = LINEARIZABLE  # one of REGISTER_LEVELS
-        self.creates_schema = True
-        self._threads = threads
-        self.name = name
-        self.clients = clients
-        self.rate = rate
-        self._active = active
-        self._per_key = per_key
-        self._open_http = open_http
-        self.open_fast_http: Callable[[], Any] | None = None  # preferred for URLs without TLS or credentials
-        self._prefix = prefix
-        self._reads = reads
-        self._dialect = dialect
+    kind: type[UserClient] | None = None
+    threads: bool = True
+    clients: int = 12
+    rate: float = 300.0
+    active: int = 5
+    per_key: int = 300
+    open_http: Callable[[], Any] = open_client
+    open_fast_http: Callable[[], Any] | None = None  # preferred for URLs without TLS or credentials
+    name: str = "kv"
+    prefix: str = PREFIX
+    reads: float = READ
+    dialect: Dialect | None = None
+    consistency: str = LINEARIZABLE  # one of REGISTER_LEVELS
+    creates_schema: bool = True
+
+    def __post_init__(self) -> None:
+        if self.kind is not None:
+            require_methods("kv", self.kind, ("read", "write"))
         self._compares = True
         self._generator: RegisterGenerator | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         if self.kind is not None:
             session = self._session(self.kind, endpoints, Rng(0))
-            read = partial(session.prepare, "read", f"{self._prefix}first")
+            read = partial(session.prepare, "read", f"{self.prefix}first")
             await prepared(session, read, self.name, timeout=timeout, schema=self.creates_schema)
             return
         speaking = with_http(endpoints, self.name)
-        if self._dialect is None:
-            self._dialect = await find_dialect(speaking, timeout=timeout)
-            if self._dialect is Dialect.SEATRIAL:
-                key = f"{self._prefix}compares"  # a key that no generator uses
+        if self.dialect is None:
+            self.dialect = await find_dialect(speaking, timeout=timeout)
+            if self.dialect is Dialect.SEATRIAL:
+                key = f"{self.prefix}compares"  # a key that no generator uses
                 self._compares = await compares_versions(speaking, key, timeout=timeout)
 
     def generator(self, rng: Rng) -> Generator:
         self._generator = RegisterGenerator(
-            rng, prefix=self._prefix, active=self._active, per_key=self._per_key, reads=self._reads, sets_aside=True
+            rng, prefix=self.prefix, active=self.active, per_key=self.per_key, reads=self.reads, sets_aside=True
         )
-        return self._generator if self.kind is None else _OptionalCas(self._generator, hasattr(self.kind, "cas"))
+        self._generator.has_cas = self.kind is None or hasattr(self.kind, "cas")
+        return self._generator
 
     def _session(self, kind: type[UserClient], endpoints: Sequence[Endpoint], rng: Rng) -> Session:
-        return _RegisterSession(kind, endpoints, rng, open_http=self._open_http, threads=self._threads)
+        return _RegisterSession(kind, endpoints, rng, open_http=self.open_http, threads=self.threads)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         if self.kind is not None:
             return self._session(self.kind, endpoints, rng)
-        assert self._dialect is not None, "`setup` must detect the protocol first"
+        assert self.dialect is not None, "`setup` must detect the protocol first"
         speaking = with_http(endpoints, self.name)
         nodes = NodeChoice(speaking, rng.child("nodes"))
         is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in speaking)
-        open_http = self.open_fast_http if self.open_fast_http is not None and is_plain else self._open_http
-        if self._dialect is Dialect.ETCD:
+        open_http = self.open_fast_http if self.open_fast_http is not None and is_plain else self.open_http
+        if self.dialect is Dialect.ETCD:
             return TolerantClient(EtcdClient(nodes, open_http=open_http))
         # A retry on another node would continue a session of the history there.
         session = number % 2 == 0 and not self.needs_quiet and all(endpoint.sessions for endpoint in speaking)
@@ -128,7 +116,7 @@ class KvWorkload:
         return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]
 
     def checkers(self) -> Sequence[Checker]:
-        return [ScopedChecker(checker, self.name, self._prefix) for checker in register_checkers(self.consistency)]
+        return [ScopedChecker(checker, self.name, self.prefix) for checker in register_checkers(self.consistency)]
 
     @property
     def needs_quiet(self) -> bool:
@@ -150,24 +138,7 @@ class _RegisterSession(Session):
 
     def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
         if reads:
-            return Completion(type=OpType.OK, value=integer(answer, f"{self._kind.__name__}.read"), node=node)
+            return Completion(type=OpType.OK, value=integer(answer, f"{self.kind.__name__}.read"), node=node)
         if answer is False:
-            return Completion(type=OpType.INFO, error=f"{self._kind.__name__}.{request.f} returned False", node=node)
+            return Completion(type=OpType.INFO, error=f"{self.kind.__name__}.{request.f} returned False", node=node)
         return Completion(type=OpType.OK, value=request.value, node=node)
-
-
-class _OptionalCas:
-    """Turns each compare-and-set into a plain write of the new value if the client does not support it."""
-
-    def __init__(self, inner: RegisterGenerator, supported: bool) -> None:
-        self._inner = inner
-        self._supported = supported
-
-    def next(self, client: int) -> Request:
-        request = self._inner.next(client)
-        return request if self._supported or request.f != "cas" else replace(request, f="write", value=request.value[1])
-
-    def completed(self, request: Request, completion: Completion) -> None:
-        if request.f == "cas" and (completion.error or "").partition(":")[0] == f"error {NOT_SUPPORTED}":
-            self._supported = False
-        self._inner.completed(request, completion)

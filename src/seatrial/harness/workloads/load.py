@@ -74,12 +74,12 @@ class LoadShape:
 
     def _vary(self, event: FaultEvent, now: float, rng: Rng) -> None:
         if event.type == "heal" and event.id == self._quiet_under:
-            self._quiet_until = min(self._quiet_until, now + _between(rng, QUIET_BEYOND_S))
+            self._quiet_until = min(self._quiet_until, now + rng.uniform(*QUIET_BEYOND_S))
         elif event.type == "inject" and not self._need_load and now > self._quiet_until and rng.chance(QUIET_CHANCE):
-            self._quiet_from = now + _between(rng, QUIET_AFTER_S)
+            self._quiet_from = now + rng.uniform(*QUIET_AFTER_S)
             self._quiet_until, self._quiet_under = self._quiet_from + QUIET_S_MAX, event.id
         if rng.chance(BURST_CHANCE):
-            self._burst_until = now + _between(rng, BURST_S)
+            self._burst_until = now + rng.uniform(*BURST_S)
 
     @property
     def ends_quietly(self) -> bool:
@@ -103,10 +103,6 @@ class LoadShape:
         return usual_s / BURST_FACTOR if now < self._burst_until else usual_s
 
 
-def _between(rng: Rng, limits: tuple[float, float]) -> float:
-    return limits[0] + rng.random() * (limits[1] - limits[0])
-
-
 class PaddedNumber(int):
     """An integer whose text is padded with spaces to `size` bytes.
 
@@ -128,6 +124,7 @@ class PaddingClient:
     def __init__(self, client: Client, size: int) -> None:
         self._client = client
         self._size = size
+        self.reconnect, self.close = client.reconnect, client.close
 
     async def perform(self, request: Request) -> Completion:
         if request.f == "cas":
@@ -145,12 +142,6 @@ class PaddingClient:
         padded = PaddedNumber(number)
         padded.size = self._size
         return padded
-
-    async def reconnect(self) -> None:
-        await self._client.reconnect()
-
-    async def close(self) -> None:
-        await self._client.close()
 
 
 def _plain(value: Json) -> Json:

@@ -18,11 +18,6 @@ _PATTERN: Final = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX
 SHOWN: Final = 40  # characters shown of an unrecognized value
 
 
-def digits_alone(number: int) -> int:
-    """Return 0 as the size of every value, so that a number is written as its digits without padding."""
-    return 0
-
-
 def sometimes_large(rng: Rng, *, usual: int, largest: int, one_in: int) -> Callable[[int], int]:
     """Return a function that gives each number the size, in bytes, to which it is padded when written.
 
@@ -44,7 +39,7 @@ class Payload:
     `size_of(number)` returns the size in bytes to pad to. A number's digits are never cut off, even if they exceed it.
     """
 
-    def __init__(self, size_of: Callable[[int], int] = digits_alone) -> None:
+    def __init__(self, size_of: Callable[[int], int] = lambda number: 0) -> None:
         self.size_of = size_of
 
     def written(self, number: int) -> bytes:

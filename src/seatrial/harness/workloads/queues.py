@@ -33,10 +33,8 @@ class Queue(Workload):
     first = Request(DRAIN, NAME)
     checkers = (by_model("total-queue"),)
     clients = 8
-
-    def __init__(self) -> None:
-        self._values = 0
-        self._backlog = 0  # The estimated length of the queue.
+    _values = 0
+    _backlog = 0  # The estimated length of the queue.
 
     def requests(self, rng: Rng) -> Generator[Request, Completion, None]:
         while True:
@@ -66,9 +64,7 @@ class Stream(Workload):
     methods = ("append", "final_read")
     first = Request("final-read", NAME)
     checkers = (by_model("log"),)
-
-    def __init__(self) -> None:
-        self._values = 0
+    _values = 0
 
     def requests(self, rng: Rng) -> Generator[Request, Completion, None]:
         while True:

@@ -61,21 +61,21 @@ class Recorder:
         assert client not in self._open, f"client {client} already has an operation open"
         self._open[client] = request
         with self._lock:
-            self._append(client, OpType.INVOKE, request, value=request.value, error=None, node=request.node)
+            self._append(client, OpType.INVOKE, request, request.value, None, request.node)
 
     def complete(self, client: int, completion: Completion) -> None:
         """Record the outcome of the client's open operation."""
         request = self._open.pop(client)
         node = completion.node if completion.node is not None else request.node
         with self._lock:
-            self._append(client, completion.type, request, value=completion.value, error=completion.error, node=node)
+            self._append(client, completion.type, request, completion.value, completion.error, node)
 
     def total(self, kind: OpType) -> int:
         """Return the number of recorded events of this type."""
         return sum(count for (_, counted), count in self.counts.items() if counted is kind)
 
     def _append(
-        self, client: int, kind: OpType, request: Request, *, value: Json, error: str | None, node: int | None
+        self, client: int, kind: OpType, request: Request, value: Json, error: str | None, node: int | None
     ) -> None:
         op = Op(
             index=self.events,

@@ -201,7 +201,7 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
     if "--read-from" in row.options:
         chosen["read_from"] = settings.read_from
     if "--client" in row.options:
-        chosen |= {"client": settings.client_of(str(name)), "threads": not settings.simulated}
+        chosen |= {"kind": settings.client_of(str(name)), "threads": not settings.simulated}
     workload: Workload = row.make(**chosen | arguments)
     if settings.isolated and row.make is LogWorkload and chosen.get("threads", True):
         return IsolatedWorkload(workload)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from seatrial.env import RealClock, Rng
-from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Generator, Request, Workload
+from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Request, Workload
 from seatrial.harness.workloads.load import LoadShape, PaddingClient
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json, OpType
@@ -61,30 +61,39 @@ async def run_workload(
     """
     generator = workload.generator(rng.child("generator"))
     interval_s = workload.clients / workload.rate if workload.rate else 0.0
+    shape = shape or LoadShape()
+    clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in range(workload.clients)]
+    if value_size is not None:
+        clients = [PaddingClient(client, value_size) for client in clients]
 
-    def open_client(number: int) -> Client:
-        client = workload.client(endpoints, number, rng.child(f"client {number}"))
-        return client if value_size is None else PaddingClient(client, value_size)
+    async def run(number: int, client: Client) -> None:
+        loop = asyncio.get_running_loop()
+        logical = record.new_client()  # The client's number in the history.
+        due = loop.time() + interval_s * number / len(clients)  # Stagger the clients over one interval.
+        errors = 0
+        while True:
+            await asyncio.sleep(max(due - loop.time(), _pause_s(errors)))
+            if stop.is_set():
+                return
+            now = loop.time()
+            due = max(due + shape.interval(interval_s, now), now)
+            request = None if shape.is_quiet(now) else generator.next(number)
+            if request is None:
+                await asyncio.sleep(IDLE_S)
+                continue
+            completion = await _attempt(client, shape.direct(request, number), record, logical)
+            generator.completed(request, completion)
+            errors = 0 if completion.type is OpType.OK else errors + 1
+            if completion.type is OpType.INFO:
+                logical = record.new_client()
+                await client.reconnect()
 
-    slots = [
-        _Slot(
-            number=number,
-            client=open_client(number),
-            shape=shape or LoadShape(),
-            generator=generator,
-            record=record,
-            interval_s=interval_s,
-            # Stagger the clients over one interval.
-            offset_s=interval_s * number / workload.clients,
-        )
-        for number in range(workload.clients)
-    ]
-    tasks = [asyncio.ensure_future(slot.run(stop)) for slot in slots]
+    tasks = [asyncio.ensure_future(run(number, client)) for number, client in enumerate(clients)]
     try:
         await _all_ended(tasks, stop)
     finally:
         await cancel_and_wait(tasks)
-        await asyncio.gather(*(slot.client.close() for slot in slots))
+        await asyncio.gather(*(client.close() for client in clients))
     for task in tasks:
         if not task.cancelled():
             task.result()
@@ -107,45 +116,6 @@ async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event) -
                 return
     finally:
         watch.cancel()
-
-
-@dataclass(slots=True, kw_only=True)
-class _Slot:
-    """The request loop of one client.
-
-    After an operation with an unknown outcome (`info`), the loop continues under a new client number in the history. It
-    also continues after a reconnect.
-    """
-
-    number: int
-    client: Client
-    shape: LoadShape
-    generator: Generator
-    record: Recorder
-    interval_s: float
-    offset_s: float
-
-    async def run(self, stop: asyncio.Event) -> None:
-        loop = asyncio.get_running_loop()
-        logical = self.record.new_client()
-        due = loop.time() + self.offset_s
-        errors = 0
-        while True:
-            await asyncio.sleep(max(due - loop.time(), _pause_s(errors)))
-            if stop.is_set():
-                return
-            now = loop.time()
-            due = max(due + self.shape.interval(self.interval_s, now), now)
-            request = None if self.shape.is_quiet(now) else self.generator.next(self.number)
-            if request is None:
-                await asyncio.sleep(IDLE_S)
-                continue
-            completion = await _attempt(self.client, self.shape.direct(request, self.number), self.record, logical)
-            self.generator.completed(request, completion)
-            errors = 0 if completion.type is OpType.OK else errors + 1
-            if completion.type is OpType.INFO:
-                logical = self.record.new_client()
-                await self.client.reconnect()
 
 
 def _pause_s(errors: int) -> float:
@@ -194,27 +164,16 @@ async def run_final(
     """
     if only is None and isinstance(workload, Converging) and workload.needs_quiet:
         await _quiet_period(workload, workload.has_converged, endpoints, rng.child("quiet"))
-    patience = _Patience(timeout)
+    reads = _FinalReads(record, timeout)
     queues: dict[int | None, list[Request]] = {}
     for request in workload.final(endpoints) if only is None else only:
         queues.setdefault(request.node, []).append(request)
-    missing: list[tuple[Request, str]] = []
-    complete = sum(len(queue) for queue in queues.values())
+    total = sum(len(queue) for queue in queues.values())
     readers = [queue for queue in queues.values() for _ in range(_final_clients(len(queue)))]
-    await asyncio.gather(
-        *(
-            # Numbers from `clients` upward identify final readers.
-            _read_all(
-                workload.client(endpoints, workload.clients + place, rng.child(f"final {place}")),
-                queue,
-                record=record,
-                patience=patience,
-                missing=missing,
-            )
-            for place, queue in enumerate(readers)
-        )
-    )
-    return FinalOutcome(complete=complete - len(missing), missing=tuple(missing))
+    # Numbers from `clients` upward identify final readers.
+    clients = [workload.client(endpoints, workload.clients + n, rng.child(f"final {n}")) for n in range(len(readers))]
+    await asyncio.gather(*map(reads.perform_all, clients, readers))
+    return FinalOutcome(complete=total - len(reads.missing), missing=tuple(reads.missing))
 
 
 async def _quiet_period(
@@ -239,62 +198,46 @@ async def _quiet_period(
         reads = [request for request in reads if request.key not in done]
 
 
-class _Patience:
-    """A deadline shared by the clients that perform the final reads. Each successful read restarts it."""
-
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
-        self.succeeded()
-
-    def succeeded(self) -> None:
-        self._until = asyncio.get_running_loop().time() + self._seconds
-
-    def left(self) -> float:
-        return self._until - asyncio.get_running_loop().time()
-
-
 def _final_clients(reads: int) -> int:
     least, most = FINAL_CLIENTS_PER_NODE
     return min(reads, max(least, min(most, reads // FINAL_READS_PER_CLIENT)))
 
 
-async def _read_all(
-    client: Client, queue: list[Request], *, record: Recorder, patience: _Patience, missing: list[tuple[Request, str]]
-) -> None:
-    """Take read requests from `queue`, which other clients share, and perform them until it is empty.
+class _FinalReads:
+    """The final reads of several clients. They share one deadline, which each successful read restarts."""
 
-    A read that does not succeed in time is added to `missing` with its last error.
-    """
-    try:
-        while queue:
-            request = queue.pop(0)
-            error = await _read_until_ok(client, request, record=record, patience=patience)
-            if error is not None:
-                missing.append((request, error))
-    finally:
-        await client.close()
+    def __init__(self, record: Recorder, timeout: float) -> None:
+        self.missing: list[tuple[Request, str]] = []
+        self._record = record
+        self._timeout = timeout
+        self._now = asyncio.get_running_loop().time
+        self._deadline = self._now() + timeout
 
-
-async def _read_until_ok(client: Client, request: Request, *, record: Recorder, patience: _Patience) -> str | None:
-    """Retry a read until it succeeds or the deadline `patience` expires.
-
-    Return None on success, and otherwise the last error message.
-    """
-    errors = 0
-    last = "the time limit expired before the first attempt"
-    while (left := patience.left()) > 0:
+    async def perform_all(self, client: Client, queue: list[Request]) -> None:
+        """Take reads from `queue`, which other clients share, until it is empty."""
         try:
-            async with asyncio.timeout(left):
-                # Every attempt needs a new client number, because it may end as `info`.
-                completion = await _attempt(client, request, record, record.new_client())
-        except TimeoutError:
-            last = f"the time limit expired during a request; the previous error was: {last}"
-            continue
-        if completion.type is OpType.OK:
-            patience.succeeded()
-            return None
-        errors += 1
-        last = completion.error or completion.type.value
-        await client.reconnect()
-        await asyncio.sleep(min(_pause_s(errors) * errors, FINAL_PAUSE_MAX_S))
-    return last
+            while queue:
+                await self._perform(client, queue.pop(0))
+        finally:
+            await client.close()
+
+    async def _perform(self, client: Client, request: Request) -> None:
+        """Retry a read until it succeeds. At the deadline, add it to `missing` with its last error."""
+        errors = 0
+        last = "the time limit expired before the first attempt"
+        while (left := self._deadline - self._now()) > 0:
+            try:
+                async with asyncio.timeout(left):
+                    # Every attempt needs a new client number, because it may end as `info`.
+                    completion = await _attempt(client, request, self._record, self._record.new_client())
+            except TimeoutError:
+                last = f"the time limit expired during a request; the previous error was: {last}"
+                continue
+            if completion.type is OpType.OK:
+                self._deadline = self._now() + self._timeout
+                return
+            errors += 1
+            last = completion.error or completion.type.value
+            await client.reconnect()
+            await asyncio.sleep(min(_pause_s(errors) * errors, FINAL_PAUSE_MAX_S))
+        self.missing.append((request, last))

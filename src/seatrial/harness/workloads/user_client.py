@@ -19,6 +19,7 @@ import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from contextvars import copy_context
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, ClassVar, Self
 
 from seatrial.checkers.txn.levels import STRONGEST
@@ -102,40 +103,35 @@ class Client:
         """Disconnect. This must finish within one second."""
 
 
+@dataclass(eq=False)
 class Session:
     """Performs operations, one at a time, by calling the methods of a user-defined client class.
 
     It keeps one instance of that class, and so one connection, for each node that it uses.
     """
 
-    def __init__(
-        self,
-        kind: type[Client],
-        endpoints: Sequence[Endpoint],
-        rng: Rng,
-        *,
-        open_http: Callable[[], Any] = open_client,
-        threads: bool = True,
-        start: int | None = None,
-        understood: Callable[[Request, Any], Any] = lambda _, answer: answer,
-    ) -> None:
-        self._understood = understood
-        self._kind = kind
-        self._endpoints = endpoints
-        self._choice = NodeChoice(endpoints, rng, start)
-        self._open_http = open_http
-        self._threads = threads
+    kind: type[Client]
+    endpoints: Sequence[Endpoint]
+    rng: Rng
+    _: KW_ONLY
+    open_http: Callable[[], Any] = open_client
+    threads: bool = True
+    start: int | None = None  # See `NodeChoice`.
+    understood: Callable[[Request, Any], Any] = lambda _, answer: answer  # See `Workload.answer`.
+
+    def __post_init__(self) -> None:
+        self._choice = NodeChoice(self.endpoints, self.rng, self.start)
         self._open: dict[int, _Connection] = {}
 
     async def perform(self, request: Request) -> Completion:
         at = self._choice.pick(request.node)
-        node = None if self._kind.any_node else at.node
-        reads = request.f in self._kind.reads
+        node = None if self.kind.any_node else at.node
+        reads = request.f in self.kind.reads
         begun = False
         try:
             connection = await self._connected(at)
             begun = True
-            async with asyncio.timeout(self._kind.timeout):
+            async with asyncio.timeout(self.kind.timeout):
                 answer = await connection.call(method_of(request), arguments_of(request))
         except ProgramFailed:
             raise
@@ -144,15 +140,15 @@ class Session:
                 await self.reconnect()
             return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node)
         except Exception as error:
-            text = f"no answer within {self._kind.timeout:g} s" if isinstance(error, TimeoutError) else ""
-            text = text or plugins.where(error)
-            definite = reads or not begun
-            kind = OpType.FAIL if definite else OpType.INFO
+            text = (
+                f"no answer within {self.kind.timeout:g} s" if isinstance(error, TimeoutError) else plugins.where(error)
+            )
+            kind = OpType.FAIL if reads or not begun else OpType.INFO
             await self.reconnect()
             return Completion(type=kind, error=text if begun else f"not connected: {text}", node=node)
         if (served_by := connection.client.served_by) is not None:
-            if served_by not in [endpoint.node for endpoint in self._endpoints]:
-                raise plugins.BadExtension(f"{self._kind.__name__}.served_by must be a node's id, not {served_by!r}")
+            if served_by not in [endpoint.node for endpoint in self.endpoints]:
+                raise plugins.BadExtension(f"{self.kind.__name__}.served_by must be a node's id, not {served_by!r}")
             node = served_by
         if request.f == "cas" and answer is False:
             return Completion(type=OpType.FAIL, error=MISMATCH, node=node)
@@ -165,12 +161,12 @@ class Session:
         request's value. Raises BadExtension if the answer cannot be stored as JSON.
         """
         try:
-            answer = self._understood(request, answer)
+            answer = self.understood(request, answer)
         except plugins.BadExtension:
             raise
         except (ValueError, TypeError, LookupError) as error:
             raise plugins.BadExtension(
-                f"{self._kind.__name__}.{method_of(request)} returned {answer!r:.200}, which the workload cannot use: "
+                f"{self.kind.__name__}.{method_of(request)} returned {answer!r:.200}, which the workload cannot use: "
                 f"{plugins.where(error)}"
             ) from error
         if not reads and (answer is None or answer is True):
@@ -180,7 +176,7 @@ class Session:
                 # Convert the result to the form in which it is stored, so that tuples become lists.
                 answer = json.loads(json.dumps(answer))
             except (TypeError, ValueError) as error:
-                name = f"{self._kind.__name__}.{request.f}"
+                name = f"{self.kind.__name__}.{request.f}"
                 raise plugins.BadExtension(
                     f"{name} returned a {type(answer).__name__}, which cannot be recorded ({error}); return "
                     "None, numbers, text, lists or dicts"
@@ -188,23 +184,23 @@ class Session:
         return Completion(type=OpType.OK, value=answer, node=node)
 
     async def _connected(self, at: Endpoint) -> _Connection:
-        place = 0 if self._kind.any_node else at.node
+        place = 0 if self.kind.any_node else at.node
         if place not in self._open:
-            client = self._kind()
-            client.node, client.nodes = at.as_node(), tuple(each.as_node() for each in self._endpoints)
-            client.http = self._open_http()
+            client = self.kind()
+            client.node, client.nodes = at, tuple(self.endpoints)
+            client.http = self.open_http()
             if at.http_headers:
                 client.http.headers.update(at.http_headers)
             # Store it before opening, so that `close` is always called.
-            connection = self._open[place] = _Connection(client, threads=self._threads)
-            limit_s = self._kind.open_timeout or self._kind.timeout
+            connection = self._open[place] = _Connection(client, threads=self.threads)
+            limit_s = self.kind.open_timeout or self.kind.timeout
             try:
                 async with asyncio.timeout(limit_s) as limit:
                     await connection.call("open", ())
             except TimeoutError as error:
                 if not limit.expired():
                     raise
-                name = self._kind.__name__
+                name = self.kind.__name__
                 raise ConnectionError(f"{name}.open exceeded open_timeout ({limit_s:g} s)") from error
         return self._open[place]
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, ClassVar
 
 from seatrial.checkers.base import Checker
@@ -108,9 +109,9 @@ class UserWorkload:
         self._script = script
         self.kind = client or script.client
         self.creates_schema = True
-        self._open_http = open_http
-        self._threads = threads
+        self._session = partial(Session, self.kind, open_http=open_http, threads=threads, understood=script.answer)
         self.name = _name_of(script)
+        self._prefix = f"{self.name}."
         self._every_node = script if isinstance(script, EveryNodeWorkload) else None
         self.needs_quiet = self._every_node is not None and self._every_node.needs_quiet
         require_methods(self.name, self.kind, script.methods)
@@ -118,10 +119,6 @@ class UserWorkload:
         self.consistency = self.kind.consistency
         self.clients = script.clients
         self.rate = script.rate if rate is None else rate
-
-    @property
-    def _prefix(self) -> str:
-        return f"{self.name}."
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         if self._every_node is not None and self.clients == self._script.clients:
@@ -141,18 +138,7 @@ class UserWorkload:
         return _Scripts(self._script, self._prefix, rng)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Session:
-        return self._session(endpoints, rng, None if self._every_node is None else number)
-
-    def _session(self, endpoints: Sequence[Endpoint], rng: Rng, start: int | None = None) -> Session:
-        return Session(
-            self.kind,
-            endpoints,
-            rng,
-            open_http=self._open_http,
-            threads=self._threads,
-            start=start,
-            understood=self._script.answer,
-        )
+        return self._session(endpoints, rng, start=None if self._every_node is None else number)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         wanted = [scoped(request, self._prefix) for request in self._script.final()]
@@ -190,6 +176,7 @@ class _Scripts:
 
     def __init__(self, script: Workload, prefix: str, rng: Rng) -> None:
         self._script = script
+        self._name = type(script).__name__
         self._prefix = prefix
         self._rng = rng
         self._generators: dict[int, Generator[Request | None, Completion, None]] = {}
@@ -200,18 +187,14 @@ class _Scripts:
         try:
             if client not in self._generators:
                 self._generators[client] = self._script.requests(self._rng.child(f"client {client}"))
-                request = next(self._generators[client])
-            else:
-                request = self._generators[client].send(self._ended.pop(client))
+            generator, ended = self._generators[client], self._ended.pop(client, None)
+            request = next(generator) if ended is None else generator.send(ended)
         except StopIteration:
-            self._generators[client] = _nothing()
-            self._ended[client] = _OVER
-            next(self._generators[client])
             return None
         except Exception as error:
             raise plugins.BadExtension(f"{self._name}.requests failed: {plugins.where(error)}") from error
         if request is None:  # nothing to do now
-            self._ended[client] = _OVER
+            self._ended[client] = Completion(type=OpType.OK)
             return None
         if not isinstance(request, Request):
             raise plugins.BadExtension(f"{self._name}.requests must yield a Request, not {request!r}")
@@ -219,28 +202,14 @@ class _Scripts:
         self._asked[id(made)] = client
         return made
 
-    @property
-    def _name(self) -> str:
-        return type(self._script).__name__
-
     def completed(self, request: Request, completion: Completion) -> None:
         self._ended[self._asked.pop(id(request))] = completion
 
 
-_OVER = Completion(type=OpType.OK)
-
-
-def _nothing() -> Generator[Any, Completion, None]:
-    while True:
-        yield None
-
-
 def integer(answer: Any, method: str) -> int | None:
     """Convert a value that a client read to an integer. Raises BadExtension if it is not one."""
-    if answer is None or (isinstance(answer, int) and not isinstance(answer, bool)):
-        return answer
     try:
-        return int(answer)
+        return None if answer is None else int(answer)
     except (TypeError, ValueError):
         raise plugins.BadExtension(
             f"{method} returned {answer!r:.80}; this workload writes integers, so return an integer, or None "

@@ -15,7 +15,6 @@ from seatrial.harness.workloads.etcd.gateway import (
     EtcdError,
     encode,
     post,
-    put,
     put_if_all_exist,
     put_of,
     read_range,
@@ -57,8 +56,12 @@ class EtcdClient:
         except EtcdError as error:
             completion = error.completion(request.f, node=endpoint.node)
         if completion.type is not OpType.OK and completion.error != MISMATCH:
-            self._nodes.move_on()
+            await self._leave()
         return completion
+
+    async def _leave(self) -> None:
+        """Send the next request to another node."""
+        self._nodes.move_on()
 
     async def reconnect(self) -> None:
         await self._http.aclose()
@@ -68,7 +71,7 @@ class EtcdClient:
         await self._http.aclose()
 
     async def _perform(self, request: Request, base: str, node: int) -> Completion:
-        key = request.key or ""
+        key, applied = request.key or "", True
         match request.f:
             case "read" if request.keys:
                 span = self._filled or (min(request.keys), f"{max(request.keys)}\0")
@@ -77,11 +80,12 @@ class EtcdClient:
             case "read":
                 found = await read_range(self._http, base, key)
                 return Completion(type=OpType.OK, value=self._value(found.get(key)), node=node)
+            case "write" if self._filled is not None:
+                applied = await put_if_all_exist(self._http, base, key, request.value, *self._filled)
             case "write":
-                applied = await self._write(base, key, request.value)
+                await post(self._http, base, "kv/put", put_of(key, request.value)["requestPut"])
             case "delete":
                 await post(self._http, base, "kv/deleterange", {"key": encode(key)})
-                applied = True
             case "cas":
                 old, new = request.value
                 compare = [{"key": encode(key), "target": "VALUE", "result": "EQUAL", "value": encode(str(old))}]
@@ -91,12 +95,6 @@ class EtcdClient:
         if not applied:
             return Completion(type=OpType.FAIL, error=MISMATCH, node=node)
         return Completion(type=OpType.OK, value=request.value, node=node)
-
-    async def _write(self, base: str, key: str, value: Json) -> bool:
-        if self._filled is None:
-            await put(self._http, base, key, value)
-            return True
-        return await put_if_all_exist(self._http, base, key, value, *self._filled)
 
     def _value(self, text: str | None) -> Json:
         if self._filled is not None:

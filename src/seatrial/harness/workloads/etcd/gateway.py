@@ -87,10 +87,6 @@ async def read_range(http: httpx.AsyncClient, base: str, first: str, end: str | 
         raise EtcdError(describe("kv/range", error), definite=False) from error
 
 
-async def put(http: httpx.AsyncClient, base: str, key: str, value: Json) -> None:
-    await post(http, base, "kv/put", {"key": encode(key), "value": encode(str(value))})
-
-
 async def transact(
     http: httpx.AsyncClient, base: str, *, compare: Json, success: Json, exchange_s: float = EXCHANGE_S
 ) -> bool:

@@ -18,15 +18,16 @@ from seatrial.checkers.watches import Watches
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request, Unsupported
 from seatrial.harness.workloads.detect_protocol import Dialect, find_dialect, with_http
+from seatrial.harness.workloads.etcd.client import EtcdClient
 from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of
-from seatrial.harness.workloads.http_outcomes import after_exception, open_client
+from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
 PREFIX = "watch."
-RANGE_END = "watch/"  # The exclusive end of the range of keys with the workload's prefix.
+ALL_KEYS = {"key": encode(PREFIX), "range_end": encode("watch/")}  # The range of the keys that have the prefix.
 KEYS = 30
 WATCH_S = (0.1, 3.0)  # duration of one operation; a stream may span many
 FINAL_S = 15.0
@@ -77,7 +78,7 @@ class Stream:
         self._task = asyncio.create_task(self._read(base, start), name=f"watch of {base}")
 
     async def _read(self, base: str, start: int) -> None:
-        wanted = {"key": encode(PREFIX), "range_end": encode(RANGE_END), "start_revision": str(start)}
+        wanted = {**ALL_KEYS, "start_revision": str(start)}
         try:
             async with (
                 open_client(None) as http,
@@ -96,36 +97,23 @@ class Stream:
         await cancel_and_wait([self._task])
 
 
-class WatchClient:
+class WatchClient(EtcdClient):
     """A client that either changes keys or watches all keys.
 
     A watching client keeps its stream to one node for a while. After an error, it moves to another node.
     """
 
     def __init__(self, nodes: NodeChoice, rng: Rng) -> None:
-        self._nodes = nodes
+        super().__init__(nodes)
         self._rng = rng
-        self._http = open_client()
         self._stream: Stream | None = None
         self._next = 1
-
-    async def perform(self, request: Request) -> Completion:
-        endpoint = self._nodes.pick(request.node)
-        try:
-            return await self._perform(request, endpoint.http or "", endpoint.node)
-        except httpx.HTTPError as error:
-            completion = after_exception(request.f, error, node=endpoint.node)
-        except EtcdError as error:
-            completion = error.completion(request.f, node=endpoint.node)
-        await self._leave()
-        return completion
 
     async def _perform(self, request: Request, base: str, node: int) -> Completion:
         match request.f:
             case "change":
-                answer = await post(
-                    self._http, base, "kv/txn", {"success": [_change(*one) for one in request.value.items()]}
-                )
+                changes = [_change(*one) for one in request.value.items()]
+                answer = await post(self._http, base, "kv/txn", {"success": changes})
                 try:
                     revision = int(answer["header"]["revision"])
                 except (LookupError, TypeError, ValueError) as error:
@@ -176,13 +164,7 @@ class WatchClient:
 
     async def _latest(self, base: str) -> int:
         """Return the highest modification revision among the existing keys."""
-        wanted = {
-            "key": encode(PREFIX),
-            "range_end": encode(RANGE_END),
-            "sort_order": "DESCEND",
-            "sort_target": "MOD",
-            "limit": "1",
-        }
+        wanted = {**ALL_KEYS, "sort_order": "DESCEND", "sort_target": "MOD", "limit": "1"}
         answer = await post(self._http, base, "kv/range", wanted)
         return max((int(kv["mod_revision"]) for kv in answer.get("kvs", ())), default=0)
 
@@ -195,12 +177,11 @@ class WatchClient:
 
     async def reconnect(self) -> None:
         await self._leave()
-        await self._http.aclose()
-        self._http = open_client()
+        await super().reconnect()
 
     async def close(self) -> None:
         await self._leave()
-        await self._http.aclose()
+        await super().close()
 
 
 def _change(key: str, value: Json) -> Json:
@@ -210,11 +191,8 @@ def _change(key: str, value: Json) -> Json:
 def _event(event: dict[str, Any]) -> list[Json]:
     """Return [revision, key, value], with a null value for a deletion."""
     kv = event["kv"]
-    return [
-        int(kv["mod_revision"]),
-        decode(kv["key"]),
-        None if event.get("type") == "DELETE" else decode(kv.get("value", "")),
-    ]
+    value = None if event.get("type") == "DELETE" else decode(kv.get("value", ""))
+    return [int(kv["mod_revision"]), decode(kv["key"]), value]
 
 
 class WatchWorkload:
