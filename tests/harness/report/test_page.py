@@ -14,7 +14,8 @@ from typing import Any
 
 import pytest
 
-from seatrial.harness.report import MalformedVerdict, render
+from seatrial.harness.report.html import render
+from seatrial.harness.report.summary import MalformedVerdict
 from seatrial.harness.rundir import RunDirectory
 from seatrial.history import FaultEvent, MalformedRecord, Op, OpType, to_json
 

@@ -15,15 +15,15 @@ from seatrial.harness.report.loading import FaultSpan, Operation
 from seatrial.harness.report.summary import AnomalySummary
 from seatrial.harness.report.timeline import (
     NAME_CHARACTERS_MAX,
+    FaultRow,
     axis_ticks,
-    fault_rows,
     group_names,
     leader_changes,
     levels,
     node_lanes,
     short_name,
 )
-from seatrial.harness.report.windows import OperationsByEvent, describe, window_of
+from seatrial.harness.report.windows import by_event, describe, window_of
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
 
 S = 1_000_000_000
@@ -50,21 +50,21 @@ def operation(
 
 def test_samples_of_one_role_and_term_are_one_segment_and_a_higher_term_is_marked() -> None:
     statuses = [sample(0, 1, "follower"), sample(1, 1, "follower"), sample(2, 1, "leader", 2), sample(3, 1, None, None)]
-    (lanes,) = node_lanes(statuses, [1], 4 * S)
-    roles = [(s.role, s.begin_ns // S, s.end_ns // S) for s in lanes.lanes[0].segments]
+    lanes = node_lanes(statuses, [1], 4 * S)[1]
+    roles = [(s.role, s.begin_ns // S, s.end_ns // S) for s in lanes[0].segments]
     assert roles == [("follower", 0, 2), ("leader", 2, 3), ("down", 3, 4)]
-    assert lanes.lanes[0].terms == ((0, 1), (2 * S, 2))
+    assert lanes[0].terms == ((0, 1), (2 * S, 2))
 
 
 def test_a_role_is_not_drawn_past_the_time_in_which_it_would_have_been_sampled_again() -> None:
-    (lanes,) = node_lanes([sample(0, 1, "leader")], [1], 60 * S)
-    assert lanes.lanes[0].segments[0].end_ns == 3 * S
+    lanes = node_lanes([sample(0, 1, "leader")], [1], 60 * S)[1]
+    assert lanes[0].segments[0].end_ns == 3 * S
 
 
 def test_a_node_that_does_not_answer_is_down_in_every_group() -> None:
     statuses = [sample(0, 1, "leader", group="kv"), sample(0, 1, "follower", group="log/0"), sample(1, 1, None, None)]
-    (lanes,) = node_lanes(statuses, [1], 2 * S)
-    assert [lane.segments[-1].role for lane in lanes.lanes] == ["down", "down"]
+    lanes = node_lanes(statuses, [1], 2 * S)[1]
+    assert [lane.segments[-1].role for lane in lanes] == ["down", "down"]
 
 
 def test_groups_are_in_natural_order_behind_metadata_and_kv() -> None:
@@ -113,6 +113,10 @@ def fault(number: int, begin_s: float, end_s: float | None, *, bit: bool | None 
     return FaultSpan(began, healed)
 
 
+def fault_rows(spans, end_ns):
+    return [FaultRow(span, end_ns) for span in spans]
+
+
 def test_a_fault_says_whether_it_bit() -> None:
     rows = fault_rows([fault(1, 0, 1), fault(2, 1, 2, bit=False), fault(3, 2, 3, bit=None), fault(4, 3, None)], 9 * S)
     assert [row.outcome for row in rows] == ["took effect", "had no effect", "unknown", "unknown"]
@@ -154,7 +158,7 @@ def test_the_number_of_bins_is_bounded_whatever_the_runs_length() -> None:
 def test_charts_scale_to_round_numbers_and_break_lines_where_nothing_was_acknowledged() -> None:
     assert [nice_ceiling(v) for v in (0, 0.9, 1, 1.1, 230, 1000)] == [1, 1, 1, 2, 500, 1000]
     bins = sum_up([operation(0, begin_s=0.1, end_s=0.11), operation(2, begin_s=0.9, end_s=0.92)], S)
-    latency = draw_latency(bins, S, 100.0)
+    latency = draw_latency(bins.latencies["kv write"], bins.width_ns, S, 100.0)
     assert all(path.count("M") == 2 for _, path in latency.paths)
     throughput = draw_throughput(bins.all, bins, S, 100.0)
     assert dict(throughput.paths)["ok"].count("M") == 2
@@ -167,12 +171,13 @@ def test_the_axis_has_a_handful_of_round_moments() -> None:
 
 
 def test_a_window_draws_order_to_scale_and_leaves_unknown_ends_open() -> None:
-    operations = OperationsByEvent(
+    operations = by_event(
         [
             operation(0, "write", 0.0, 0.1, value=1),
             operation(2, "write", 0.2, 0.3, value=2, outcome=OpType.INFO),
             operation(4, "read", 9.0, 9.1, value=None, answer=1, node=2),
-        ]
+        ],
+        range(6),
     )
     window = window_of(AnomalySummary(name="x", ops=(1, 2, 5, 999)), operations, fault_rows([fault(1, 3, 4)], 10 * S))
     assert window is not None
@@ -185,7 +190,7 @@ def test_a_window_draws_order_to_scale_and_leaves_unknown_ends_open() -> None:
 
 
 def test_an_anomaly_whose_operations_are_not_in_the_history_has_no_window() -> None:
-    assert window_of(AnomalySummary(name="x", ops=(7,)), OperationsByEvent([]), []) is None
+    assert window_of(AnomalySummary(name="x", ops=(7,)), {}, []) is None
 
 
 def test_operations_are_described_in_a_few_words() -> None:

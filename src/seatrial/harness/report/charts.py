@@ -9,8 +9,9 @@ Invariant: the size of a drawing depends on the number of bins, never on the num
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from seatrial.harness.report.client_errors import is_mismatch
 from seatrial.harness.report.loading import Operation
@@ -18,7 +19,7 @@ from seatrial.history import OpType
 
 WIDTH = 1000.0
 BINS_MAX = 400
-STRIPS_MAX = 16
+STRIPS_MAX = 16  # Further kinds of operation share the strip "other".
 WAITS_FOR_DATA = frozenset({"poll"})
 NICE_BIN_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 30_000, 60_000, 300_000)
 
@@ -53,10 +54,9 @@ class Bins:
     strips: dict[str, Counts]  # Keyed by group and operation, such as "kv read" or "log append".
     p50_ms: list[float | None]
     p99_ms: list[float | None]
-    outcomes: dict[OpType, int] = field(default_factory=dict)
-    mismatches: int = 0  # compare-and-sets that found another value; they are counted as `ok`, not as errors
-    # The sorted latencies in ms, by strip and bin.
-    latencies: dict[str, list[list[float]]] = field(default_factory=dict)
+    outcomes: dict[OpType, int]
+    mismatches: int  # compare-and-sets that found another value; they are counted as `ok`, not as errors
+    latencies: dict[str, list[list[float]]]  # The latencies in ms, by strip and bin.
 
     @property
     def count(self) -> int:
@@ -75,8 +75,9 @@ def sum_up(operations: Iterable[Operation], end_ns: int) -> Bins:
     """Aggregate the operations into bins. One without a completion counts as `info` in the bin of its invocation."""
     width_ns = bin_width_ns(end_ns)
     count = end_ns // width_ns + 1
-    latencies: list[list[float]] = [[] for _ in range(count)]
-    bins = Bins(width_ns=width_ns, all=Counts.of(count), strips={}, p50_ms=[], p99_ms=[])
+    total, mismatches = Counts.of(count), 0
+    strips: defaultdict[str, Counts] = defaultdict(lambda: Counts.of(count))
+    latencies: defaultdict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in range(count)])
     outcomes = dict.fromkeys((OpType.OK, OpType.FAIL, OpType.INFO), 0)
     for operation in operations:
         invoked = operation.invoked
@@ -85,35 +86,38 @@ def sum_up(operations: Iterable[Operation], end_ns: int) -> Bins:
         ended = operation.completed or invoked
         place = min(ended.time_ns // width_ns, count - 1)
         outcome = OpType.OK if is_mismatch(ended) else operation.outcome
-        bins.mismatches += is_mismatch(ended)
-        kind = "final read" if operation.is_final else invoked.f
-        name = _strip_name(bins, invoked.key, kind, count)
-        bins.strips[name].add(outcome, place)
+        mismatches += is_mismatch(ended)
+        name = f"{group_of(invoked.key)} {'final read' if operation.is_final else invoked.f}".strip()
+        if name not in strips and len(strips) >= STRIPS_MAX:
+            name = "other"
+        strips[name].add(outcome, place)
         if operation.is_final:
             continue
         outcomes[outcome] += 1
-        bins.all.add(outcome, place)
+        total.add(outcome, place)
         if outcome is OpType.OK and invoked.f not in WAITS_FOR_DATA:
-            latency_ms = (ended.time_ns - invoked.time_ns) / 1e6
-            latencies[place].append(latency_ms)
-            if name not in bins.latencies:
-                bins.latencies[name] = [[] for _ in range(count)]
-            bins.latencies[name][place].append(latency_ms)
-    for columns in bins.latencies.values():
-        for column in columns:
-            column.sort()
-    for column in latencies:
-        column.sort()
-        bins.p50_ms.append(percentile(column, 0.50))
-        bins.p99_ms.append(percentile(column, 0.99))
-    bins.outcomes = outcomes
-    bins.strips = dict(sorted(bins.strips.items()))
-    return bins
+            latencies[name][place].append((ended.time_ns - invoked.time_ns) / 1e6)
+    p50, p99 = percentiles([ms for columns in latencies.values() for ms in columns[place]] for place in range(count))
+    return Bins(
+        width_ns=width_ns,
+        all=total,
+        strips=dict(sorted(strips.items())),
+        p50_ms=p50,
+        p99_ms=p99,
+        outcomes=outcomes,
+        mismatches=mismatches,
+        latencies=dict(sorted(latencies.items())),
+    )
 
 
-def percentile(ordered: Sequence[float], share: float) -> float | None:
-    """Return the nearest-rank percentile of sorted numbers, or None if there are none."""
-    return ordered[min(int(len(ordered) * share), len(ordered) - 1)] if ordered else None
+def percentiles(columns: Iterable[Iterable[float]]) -> tuple[list[float | None], list[float | None]]:
+    """Return the p50 and the p99 of each column by nearest rank. They are None for an empty column."""
+    p50: list[float | None] = []
+    p99: list[float | None] = []
+    for ordered in map(sorted, columns):
+        p50.append(ordered[int(len(ordered) * 0.50)] if ordered else None)
+        p99.append(ordered[int(len(ordered) * 0.99)] if ordered else None)
+    return p50, p99
 
 
 def group_of(key: str | None) -> str:
@@ -125,19 +129,6 @@ def group_of(key: str | None) -> str:
         return ""
     cut = key.rfind("/") if "/" in key else key.find(".")
     return key[: max(cut, 0)]
-
-
-def _strip_name(bins: Bins, key: str | None, kind: str, count: int) -> str:
-    """Return the name of the strip (a small throughput chart) that counts operations of this key and kind.
-
-    A missing strip is created with `count` bins. Once there are STRIPS_MAX strips, new names share the strip "other".
-    """
-    name = f"{group_of(key)} {kind}".strip()
-    if name not in bins.strips and len(bins.strips) >= STRIPS_MAX:
-        name = "other"
-    if name not in bins.strips:
-        bins.strips[name] = Counts.of(count)
-    return name
 
 
 def nice_ceiling(value: float) -> float:
@@ -176,13 +167,13 @@ def draw_throughput(counts: Counts, bins: Bins, end_ns: int, height: float) -> D
 
 def draw_strip(counts: Counts, bins: Bins, end_ns: int, height: float) -> Drawing:
     """Draw a small throughput chart without axis labels. Its vertical scale is fitted to its highest bin."""
-    drawing = draw_throughput(counts, bins, end_ns, height)
-    return Drawing(drawing.paths, ())
+    return replace(draw_throughput(counts, bins, end_ns, height), ticks=())
 
 
-def draw_latency(bins: Bins, end_ns: int, height: float) -> Drawing:
-    """Draw p50 and p99 on a logarithmic scale, with gaps where nothing was acknowledged."""
-    known = [value for value in (*bins.p50_ms, *bins.p99_ms) if value]
+def draw_latency(columns: Iterable[Iterable[float]], width_ns: int, end_ns: int, height: float) -> Drawing:
+    """Draw the p50 and p99 of each bin on a logarithmic scale, with gaps where nothing was acknowledged."""
+    p50, p99 = percentiles(columns)
+    known = [value for value in (*p50, *p99) if value]
     low = math.floor(math.log10(min(known, default=1.0)))
     high = max(math.ceil(math.log10(max(known, default=10.0))), low + 1)
 
@@ -190,20 +181,11 @@ def draw_latency(bins: Bins, end_ns: int, height: float) -> Drawing:
         return 1 - (math.log10(max(value, 10.0**low)) - low) / (high - low)
 
     paths = tuple(
-        (name, _line([None if v is None else fraction(v) * height for v in column], bins.width_ns, end_ns))
-        for name, column in (("p99", bins.p99_ms), ("p50", bins.p50_ms))
+        (name, _line([None if v is None else fraction(v) * height for v in column], width_ns, end_ns))
+        for name, column in (("p99", p99), ("p50", p50))
     )
     ticks = tuple((_milliseconds(10.0**power), fraction(10.0**power)) for power in range(high, low - 1, -1))
     return Drawing(paths, ticks)
-
-
-def draw_latencies(bins: Bins, end_ns: int, height: float) -> list[tuple[str, Drawing]]:
-    """Draw a latency chart for each kind of operation."""
-    drawings = []
-    for name, columns in sorted(bins.latencies.items()):
-        p50, p99 = ([percentile(column, share) for column in columns] for share in (0.50, 0.99))
-        drawings.append((name, draw_latency(replace(bins, p50_ms=p50, p99_ms=p99), end_ns, height)))
-    return drawings
 
 
 def x_of(time_ns: float, end_ns: int) -> float:

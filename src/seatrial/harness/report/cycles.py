@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from seatrial.harness.report.summary import AnomalySummary
@@ -19,30 +18,40 @@ _HEAD: Final = 11.0
 Point = tuple[float, float]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Arrow:
     """One dependency. `line` and `head` are SVG paths."""
 
-    source: str
-    target: str
-    kind: str
-    why: str
-    line: str
-    head: str
-    label_at: Point
+    def __init__(self, edge: Mapping[str, Json], nodes: Mapping[str, Point]) -> None:
+        self.source, self.target = str(edge["from"]), str(edge["to"])
+        self.kind, self.why = str(edge.get("kind", "")), str(edge.get("why", ""))
+        a, b = complex(*nodes[self.source]), complex(*nodes[self.target])
+        control = (a + b) / 2 - 1j * (b - a) * _BEND * 1.6
+        start = a + (control - a) / abs(control - a) * NODE_RADIUS
+        back = (control - b) / abs(control - b)
+        tip = b + back * (NODE_RADIUS + 1)
+        base = tip + back * _HEAD
+        middle = (start + 2 * control + base) / 4
+        self.line = f"M{_xy(start)}Q{_xy(control)} {_xy(base)}"
+        self.head = f"M{_xy(tip)}L{_xy(base + 0.45j * back * _HEAD)}L{_xy(base - 0.45j * back * _HEAD)}Z"
+        self.label_at = round(middle.real, 1), round(middle.imag, 1)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
 class CycleGraph:
     """The graph of one dependency cycle between transactions.
 
     If the cycle exists only under an assumed order of writes, `condition` describes that order. Otherwise it is "".
     """
 
-    condition: str
-    nodes: Mapping[str, Point]
-    arrows: tuple[Arrow, ...]
-    view_box: str
+    def __init__(self, condition: str, edges: Sequence[Mapping[str, Json]]) -> None:
+        names = list(dict.fromkeys(str(edge[end]) for edge in edges for end in ("from", "to")))
+        radius = max(2 * _SPACING, len(names) * _SPACING / 2.4)
+        angles = (math.pi + 2 * math.pi * place / len(names) for place in range(len(names)))
+        points = [(round(radius * math.cos(angle), 1), round(radius * math.sin(angle), 1)) for angle in angles]
+        width, height = radius + _MARGIN, max(abs(y) for _, y in points) + _MARGIN
+        self.condition = condition
+        self.nodes = dict(zip(names, points, strict=True))
+        self.arrows = tuple(Arrow(edge, self.nodes) for edge in edges)
+        self.view_box = f"{-width:.0f} {-height:.0f} {2 * width:.0f} {2 * height:.0f}"
 
 
 def cycle_graphs(anomaly: AnomalySummary) -> list[CycleGraph]:
@@ -52,7 +61,7 @@ def cycle_graphs(anomaly: AnomalySummary) -> list[CycleGraph]:
     """
     cases = _objects(anomaly.detail.get("cases")) or [anomaly.detail]
     found = [(str(case.get("if") or ""), _objects(case.get("edges"))) for case in cases]
-    return [_graph(condition, edges) for condition, edges in found if edges and all(map(_is_edge, edges))]
+    return [CycleGraph(condition, edges) for condition, edges in found if edges and all(map(_is_edge, edges))]
 
 
 def _objects(value: Json) -> list[Mapping[str, Json]]:
@@ -62,40 +71,6 @@ def _objects(value: Json) -> list[Mapping[str, Json]]:
 def _is_edge(edge: Mapping[str, Json]) -> bool:
     """Return whether an item is a valid edge. User-defined checkers may store anything under "edges"."""
     return "from" in edge and "to" in edge and str(edge["from"]) != str(edge["to"])
-
-
-def _graph(condition: str, edges: Sequence[Mapping[str, Json]]) -> CycleGraph:
-    names = list(dict.fromkeys(str(edge[end]) for edge in edges for end in ("from", "to")))
-    radius = max(2 * _SPACING, len(names) * _SPACING / 2.4)
-    angles = (math.pi + 2 * math.pi * place / len(names) for place in range(len(names)))
-    points = [(round(radius * math.cos(angle), 1), round(radius * math.sin(angle), 1)) for angle in angles]
-    nodes = dict(zip(names, points, strict=True))
-    width, height = radius + _MARGIN, max(abs(y) for _, y in points) + _MARGIN
-    return CycleGraph(
-        condition=condition,
-        nodes=nodes,
-        arrows=tuple(_arrow(edge, nodes[str(edge["from"])], nodes[str(edge["to"])]) for edge in edges),
-        view_box=f"{-width:.0f} {-height:.0f} {2 * width:.0f} {2 * height:.0f}",
-    )
-
-
-def _arrow(edge: Mapping[str, Json], source: Point, target: Point) -> Arrow:
-    a, b = complex(*source), complex(*target)
-    control = (a + b) / 2 - 1j * (b - a) * _BEND * 1.6
-    start = a + (control - a) / abs(control - a) * NODE_RADIUS
-    back = (control - b) / abs(control - b)
-    tip = b + back * (NODE_RADIUS + 1)
-    base = tip + back * _HEAD
-    middle = (start + 2 * control + base) / 4
-    return Arrow(
-        source=str(edge["from"]),
-        target=str(edge["to"]),
-        kind=str(edge.get("kind", "")),
-        why=str(edge.get("why", "")),
-        line=f"M{_xy(start)}Q{_xy(control)} {_xy(base)}",
-        head=f"M{_xy(tip)}L{_xy(base + 0.45j * back * _HEAD)}L{_xy(base - 0.45j * back * _HEAD)}Z",
-        label_at=(round(middle.real, 1), round(middle.imag, 1)),
-    )
 
 
 def _xy(point: complex) -> str:

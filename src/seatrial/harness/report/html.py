@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import astuple, replace
 from importlib.resources import files
 from itertools import pairwise
 from pathlib import Path
@@ -24,10 +24,10 @@ from seatrial.harness.report.charts import (
     WAITS_FOR_DATA,
     WIDTH,
     Bins,
-    draw_latencies,
+    draw_latency,
     draw_strip,
     draw_throughput,
-    percentile,
+    percentiles,
     sum_up,
 )
 from seatrial.harness.report.cycles import cycle_graphs
@@ -45,9 +45,8 @@ from seatrial.harness.report.summary import (
 from seatrial.harness.report.timeline import (
     TOOK_EFFECT,
     FaultRow,
-    NodeLanes,
+    Lane,
     axis_ticks,
-    fault_rows,
     group_names,
     has_terms,
     leader_changes,
@@ -55,7 +54,7 @@ from seatrial.harness.report.timeline import (
     node_lanes,
     short_name,
 )
-from seatrial.harness.report.windows import OperationsByEvent, Window, window_of
+from seatrial.harness.report.windows import Window, by_event, window_of
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.history import Json, OpType
 
@@ -100,23 +99,18 @@ def render_exploration(verdict: Mapping[str, Json]) -> str:
 def render_page(records: RunRecords) -> str:
     """Return the HTML of the page."""
     environment = _environment()
-    environment.filters |= {"seconds": seconds, "duration": duration, "plain": plain, "thousands": thousands}
-    environment.filters["short_name"] = short_name
+    environment.filters |= {each.__name__: each for each in (seconds, duration, plain, thousands, short_name)}
     if not records.has_times:
         environment.filters["seconds"] = lambda position: f"event {position:,}"
-    environment.globals |= {"columns_of": columns_of, "cycle_graphs": cycle_graphs}
-    environment.globals |= {
-        "remarks": verdict_text.remarks,
-        "anomaly_count": verdict_text.anomaly_count,
-        "plural": plural,
-    }
+    functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural
+    environment.globals |= {each.__name__: each for each in functions}
     return environment.get_template("page.html.j2").render(_context(records))
 
 
 def _context(records: RunRecords) -> dict[str, Any]:
     summary, end_ns = records.summary, records.end_ns
     bins = sum_up(records.operations, end_ns)
-    faults = fault_rows(records.faults, end_ns)
+    faults = [FaultRow(span, end_ns) for span in records.faults]
     nodes = node_lanes(records.statuses, records.nodes, end_ns)
     acknowledged = sum(operation.outcome is OpType.OK for operation in records.operations)
     return {
@@ -130,10 +124,12 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "ticks": axis_ticks(end_ns),
         "fault_kinds": _fault_kinds(summary, faults),
         "nodes": nodes,
-        "name_characters": max((len(short_name(lane.group)) for node in nodes for lane in node.lanes), default=0),
+        "name_characters": max((len(short_name(lane.group)) for lanes in nodes.values() for lane in lanes), default=0),
         "groups": group_names(records.statuses),
         "throughput": draw_throughput(bins.all, bins, end_ns, CHART_HEIGHT),
-        "latencies": draw_latencies(bins, end_ns, LATENCY_HEIGHT),
+        "latencies": [
+            (name, draw_latency(ms, bins.width_ns, end_ns, LATENCY_HEIGHT)) for name, ms in bins.latencies.items()
+        ],
         "latency_height": LATENCY_HEIGHT,
         "mismatches": bins.mismatches,
         "has_terms": has_terms(records.statuses),
@@ -159,13 +155,10 @@ def _context(records: RunRecords) -> dict[str, Any]:
 
 def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> list[tuple[str, str, str]]:
     """Return the summary tiles as (title, figure, detail)."""
-    latencies = sorted(
-        (o.completed.time_ns - o.invoked.time_ns) / 1e6
-        for o in records.operations
-        if o.completed is not None and _is_acknowledgement(o)
+    acknowledged = filter(_is_acknowledgement, records.operations)
+    (p50,), (p99,) = percentiles(
+        [((o.completed.time_ns - o.invoked.time_ns) / 1e6 for o in acknowledged if o.completed)]
     )
-    p50, p99 = percentile(latencies, 0.5), percentile(latencies, 0.99)
-    del latencies  # Free the list, which has millions of entries in a long run.
     injected = [fault for fault in faults if not fault.skipped]
     gap_ns, gap_at_ns = longest_gap(records.operations)
     outcomes = bins.outcomes
@@ -217,17 +210,12 @@ def longest_gap(operations: Iterable[Operation]) -> tuple[int, int]:
 
 
 def _is_acknowledgement(operation: Operation) -> bool:
-    return (
-        operation.outcome is OpType.OK
-        and operation.invoked.f not in {*WAITS_FOR_DATA, "assign"}
-        and not operation.is_final
-    )
+    is_timed = operation.invoked.f not in {*WAITS_FOR_DATA, "assign"} and not operation.is_final
+    return is_timed and operation.outcome is OpType.OK
 
 
 def _fault_kinds(summary: RunSummary, faults: Sequence[FaultRow]) -> list[dict[str, Any]]:
-    """Count the injected and effective faults by kind, from the records, or from the verdict if the records are
-    missing.
-    """
+    """Count the injected and effective faults by kind. The verdict supplies the kinds that the records lack."""
     kinds: dict[str, dict[str, Any]] = {}
     for fault in faults:
         row = kinds.setdefault(fault.kind, {"kind": fault.kind, "family": fault.family, "injected": 0, "bit": 0})
@@ -245,7 +233,7 @@ def _anomalies(
     found = records.summary.anomalies
     if not found:
         return []
-    operations = OperationsByEvent(records.operations, {op for _, one in found[:WINDOWS_MAX] for op in one.ops})
+    operations = by_event(records.operations, {op for _, one in found[:WINDOWS_MAX] for op in one.ops})
     return [
         (checker, anomaly, window_of(anomaly, operations, faults) if number < WINDOWS_MAX else None)
         for number, (checker, anomaly) in enumerate(found[:LISTED_MAX])
@@ -276,7 +264,7 @@ def _files(run: RunDirectory) -> list[tuple[str, int]]:
     return [(str(p.relative_to(run.root)), p.stat().st_size) for p in (*known, *logs) if run.holds(p)]
 
 
-def _hover_data(records: RunRecords, bins: Bins, faults: Sequence[FaultRow], nodes: Sequence[NodeLanes]) -> str:
+def _hover_data(records: RunRecords, bins: Bins, faults: Sequence[FaultRow], nodes: Mapping[int, list[Lane]]) -> str:
     """Return the data for the page's tooltips, as JSON that is safe inside a script element."""
     data: Mapping[str, Json] = {
         "end": records.end_ns,
@@ -288,14 +276,8 @@ def _hover_data(records: RunRecords, bins: Bins, faults: Sequence[FaultRow], nod
         "p99": [None if v is None else round(v, 2) for v in bins.p99_ms],
         "faults": [[f.begin_ns, f.end_ns, f.kind, f.description] for f in faults if not f.skipped],
         "nodes": [
-            {
-                "node": entry.node,
-                "groups": [
-                    [lane.group, [[s.begin_ns, s.end_ns, s.role, s.term] for s in lane.segments]]
-                    for lane in entry.lanes
-                ],
-            }
-            for entry in nodes
+            {"node": node, "groups": [[lane.group, list(map(astuple, lane.segments))] for lane in lanes]}
+            for node, lanes in nodes.items()
         ],
     }
     return json.dumps(data, separators=(",", ":")).replace("<", "\\u003c")

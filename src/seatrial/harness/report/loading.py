@@ -57,10 +57,6 @@ class FaultSpan:
     began: FaultEvent
     healed: FaultEvent | None
 
-    @property
-    def skipped(self) -> bool:
-        return self.began.type == "skip"
-
 
 @dataclass(frozen=True, slots=True)
 class Tail:

@@ -11,12 +11,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from seatrial.harness.report.loading import FaultSpan
-from seatrial.history import FaultEvent, Json, StatusSample
+from seatrial.history import Json, StatusSample
 
 GROUPS_MAX = 8
 NAME_CHARACTERS_MAX = 32
 DOWN = "down"
 TOOK_EFFECT = "took effect"
+_OUTCOMES = {True: TOOK_EFFECT, False: "had no effect", None: "unknown"}
 SAMPLE_GAP_NS_MAX = 3_000_000_000  # a status is recorded when it changes and at least every 2 s
 _TICK_STEPS_NS = tuple(step * 10**power for power in range(6, 13) for step in (1, 2, 5))
 FAMILY = {
@@ -35,7 +36,6 @@ class Segment:
     end_ns: int
     role: str
     term: int | None
-    leader: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,30 +47,23 @@ class Lane:
     terms: tuple[tuple[int, int], ...]  # (time_ns, term)
 
 
-@dataclass(frozen=True, slots=True)
-class NodeLanes:
-    """A node's lanes, one per group."""
-
-    node: int
-    lanes: tuple[Lane, ...]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class FaultRow:
-    """A fault as the page shows it."""
+    """A fault as the page shows it. One that was never healed lasts until `end_ns`, the end of the run."""
 
-    id: int
-    kind: str
-    family: str  # "network", "process", "pause" or "other"; determines the colour
-    description: str
-    targets: tuple[int, ...]
-    begin_ns: int
-    end_ns: int
-    healed: bool
-    skipped: bool
-    outcome: str  # "took effect", "had no effect", "unknown", "skipped"
-    reason: str
-    evidence: tuple[tuple[str, str], ...]
+    def __init__(self, span: FaultSpan, end_ns: int) -> None:
+        began, ended = span.began, span.healed or span.began
+        self.id = began.id
+        self.kind = began.fault
+        self.family = FAMILY.get(began.fault.split("-")[0], FAMILY.get(began.fault, "other"))  # determines the colour
+        self.description = began.description.removeprefix(f"{began.fault} ")
+        self.targets = began.targets
+        self.healed = span.healed is not None
+        self.skipped = began.type == "skip"
+        self.begin_ns = min(began.time_ns, end_ns)
+        self.end_ns = min(ended.time_ns, end_ns) if self.healed or self.skipped else end_ns
+        self.outcome = "skipped" if self.skipped else _OUTCOMES[ended.bit if self.healed else None]
+        self.reason = ended.reason or began.reason or ""
+        self.evidence = tuple((name, _plain(value)) for name, value in (ended.evidence or began.evidence or {}).items())
 
 
 def group_names(statuses: Sequence[StatusSample]) -> tuple[str, ...]:
@@ -92,20 +85,16 @@ def short_name(name: str) -> str:
     return f"{name[: NAME_CHARACTERS_MAX - behind - 1]}…{name[-behind:]}"
 
 
-def node_lanes(statuses: Sequence[StatusSample], nodes: Sequence[int], end_ns: int) -> list[NodeLanes]:
+def node_lanes(statuses: Sequence[StatusSample], nodes: Sequence[int], end_ns: int) -> dict[int, list[Lane]]:
     """Return each node's lanes for the first GROUPS_MAX groups."""
     groups = group_names(statuses)[:GROUPS_MAX]
     samples: dict[tuple[int, str], list[StatusSample]] = {(n, g): [] for n in nodes for g in groups}
     for sample in statuses:
-        if sample.role is not None:
-            if (sample.node, sample.group) in samples:
-                samples[sample.node, sample.group].append(sample)
-        else:
-            # An unresponsive node is down in every group.
-            for group in groups:
-                if (sample.node, group) in samples:
-                    samples[sample.node, group].append(sample)
-    return [NodeLanes(node, tuple(_lane(group, samples[node, group], end_ns) for group in groups)) for node in nodes]
+        # An unresponsive node is down in every group.
+        for group in groups if sample.role is None else (sample.group,):
+            if (sample.node, group) in samples:
+                samples[sample.node, group].append(sample)
+    return {node: [_lane(group, samples[node, group], end_ns) for group in groups] for node in nodes}
 
 
 def _lane(group: str, samples: Sequence[StatusSample], end_ns: int) -> Lane:
@@ -119,9 +108,8 @@ def _lane(group: str, samples: Sequence[StatusSample], end_ns: int) -> Lane:
         last = segments[-1] if segments else None
         if last is not None and last.role == role and last.end_ns == sample.time_ns and last.term == sample.term:
             last.end_ns = until
-            last.leader = sample.leader if sample.leader is not None else last.leader
         else:
-            segments.append(Segment(sample.time_ns, until, role, sample.term, sample.leader))
+            segments.append(Segment(sample.time_ns, until, role, sample.term))
         if sample.term is not None and sample.term > highest:
             terms.append((sample.time_ns, sample.term))
             highest = sample.term
@@ -144,30 +132,6 @@ def leader_changes(statuses: Sequence[StatusSample]) -> int:
     return changes
 
 
-def fault_rows(faults: Sequence[FaultSpan], end_ns: int) -> list[FaultRow]:
-    """Return a row for every fault, including skipped ones, in order of their start."""
-    return [_fault_row(span, end_ns) for span in faults]
-
-
-def _fault_row(span: FaultSpan, end_ns: int) -> FaultRow:
-    began, healed = span.began, span.healed
-    evidence = (healed.evidence if healed is not None and healed.evidence else began.evidence) or {}
-    return FaultRow(
-        id=began.id,
-        kind=began.fault,
-        family=FAMILY.get(began.fault.split("-")[0], FAMILY.get(began.fault, "other")),
-        description=began.description.removeprefix(f"{began.fault} "),
-        targets=began.targets,
-        begin_ns=min(began.time_ns, end_ns),
-        end_ns=min(healed.time_ns, end_ns) if healed is not None else (began.time_ns if span.skipped else end_ns),
-        healed=healed is not None,
-        skipped=span.skipped,
-        outcome="skipped" if span.skipped else _outcome(healed),
-        reason=(healed.reason if healed is not None and healed.reason else began.reason) or "",
-        evidence=tuple((name, _plain(value)) for name, value in evidence.items()),
-    )
-
-
 def levels(faults: Sequence[FaultRow]) -> list[list[FaultRow]]:
     """Arrange the faults in as few rows as possible without overlaps."""
     rows: list[list[FaultRow]] = []
@@ -184,12 +148,6 @@ def axis_ticks(end_ns: int) -> list[int]:
     """Return about eight round times starting at 0, in nanoseconds."""
     step = next((s for s in _TICK_STEPS_NS if end_ns / s <= 9), end_ns)
     return list(range(0, end_ns + 1, step))
-
-
-def _outcome(healed: FaultEvent | None) -> str:
-    if healed is None or healed.bit is None:
-        return "unknown"
-    return TOOK_EFFECT if healed.bit else "had no effect"
 
 
 def _plain(value: Json) -> str:

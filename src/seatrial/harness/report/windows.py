@@ -22,33 +22,29 @@ VALUE_MAX = 2000
 LABELLED_MOMENTS_MAX = 14
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Bar:
-    """One operation's interval; `left` and `width` are percent of the window."""
+    """One operation's interval; `left` and `width` are percent of the window.
 
-    index: int
-    client: int
-    node: int | None
-    outcome: str
-    f: str
-    key: str
-    what: str
-    label: str  # the text on the bar: the name of a transaction, or else `what`
-    offending: bool  # True for an operation that cannot be linearized, or a read that misses a write.
-    error: str
-    left: float
-    width: float
-    open_ended: bool  # True if it is unknown when, or whether, the operation took effect.
-    begin_ns: int
-    end_ns: int | None
+    `place` maps each time to its position, and `name` is that of a transaction, or "".
+    """
 
-
-@dataclass(frozen=True, slots=True)
-class Moment:
-    """A time label on the axis of an anomaly's diagram. `left` is its horizontal position."""
-
-    left: float
-    time_ns: int
+    def __init__(self, operation: Operation, place: Mapping[int, float], name: str, *, offending: bool) -> None:
+        invoked, completed = operation.invoked, operation.completed
+        self.index = invoked.index
+        self.client = invoked.client
+        self.node = operation.node
+        self.outcome = "mismatch" if completed is not None and is_mismatch(completed) else operation.outcome.value
+        self.f = invoked.f
+        self.key = invoked.key or ""
+        self.what = f"{name}: {describe(operation)}" if name else describe(operation)
+        self.label = name or self.what
+        self.offending = offending  # The operation cannot be linearized, or is a read that misses a write.
+        self.error = (completed.error or "") if completed is not None else "no completion was recorded"
+        self.open_ended = operation.outcome is OpType.INFO  # It is unknown when, or whether, it took effect.
+        self.begin_ns = invoked.time_ns
+        self.end_ns = completed.time_ns if completed is not None else None
+        self.left = place[self.begin_ns]
+        self.width = max((100.0 if self.open_ended else place[_times(operation)[-1]]) - self.left, 1.5)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,57 +52,37 @@ class Window:
     """The diagram of one anomaly, which shows each operation involved as a bar on a time axis."""
 
     bars: tuple[Bar, ...]
-    moments: tuple[Moment, ...]
+    moments: Mapping[int, float]  # The labelled times on the axis, with their positions.
     faults: tuple[FaultRow, ...]  # The faults that were active at some point in the window.
     begin_ns: int
     end_ns: int
     omitted: int  # operations that are named but not drawn
 
 
-class OperationsByEvent:
-    """An index that finds an operation by the history index of its invocation or of its completion.
-
-    If `events` is given, only those history indexes are included.
-    """
-
-    def __init__(self, operations: Iterable[Operation], events: Container[int] | None = None) -> None:
-        self._by_event: dict[int, Operation] = {}
-        for operation in operations:
-            for event in (operation.invoked, operation.completed):
-                if event is not None and (events is None or event.index in events):
-                    self._by_event[event.index] = operation
-
-    def find(self, events: Sequence[int]) -> list[Operation]:
-        """Return the distinct operations of these events in order of invocation. Unknown indexes are ignored."""
-        found = {o.invoked.index: o for event in events if (o := self._by_event.get(event)) is not None}
-        return [found[index] for index in sorted(found)]
+def by_event(operations: Iterable[Operation], wanted: Container[int]) -> dict[int, Operation]:
+    """Map each history index in `wanted` to the operation that it invokes or completes."""
+    return {op.index: o for o in operations for op in (o.invoked, o.completed) if op is not None and op.index in wanted}
 
 
-def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Sequence[FaultRow]) -> Window | None:
-    """Return the window of an anomaly, or None if it names no operation of this history."""
-    named = operations.find(anomaly.ops)
+def window_of(
+    anomaly: AnomalySummary, operations: Mapping[int, Operation], faults: Sequence[FaultRow]
+) -> Window | None:
+    """Return the window of an anomaly, or None if it names none of the `operations` (see `by_event`)."""
+    found = {o.invoked.index: o for event in anomaly.ops if (o := operations.get(event)) is not None}
+    named = [found[index] for index in sorted(found)]
     if not named:
         return None
     offenders = {o.invoked.index for o in _offenders(anomaly, named)}
     drawn = [o for place, o in enumerate(named) if place < OPERATIONS_MAX or o.invoked.index in offenders]
-    open_ended = {o.invoked.index for o in drawn if o.outcome is OpType.INFO}
-    called = {entry.get("op"): f"{entry['transaction']}: " for entry in _core(anomaly) if "transaction" in entry}
-    times = sorted({t for o in drawn for t in _times(o, o.invoked.index in open_ended)})
-    place = {time: 100 * number / max(len(times), 1) for number, time in enumerate(times)}
-    bars = tuple(
-        _bar(
-            o,
-            place,
-            o.invoked.index in open_ended,
-            name=called.get(o.invoked.index, ""),
-            offending=o.invoked.index in offenders,
-        )
-        for o in drawn
-    )
+    names = {entry.get("op"): str(entry["transaction"]) for entry in _core(anomaly) if "transaction" in entry}
+    times = sorted({time for o in drawn for time in _times(o)})
+    place = {time: 100 * number / len(times) for number, time in enumerate(times)}
     begin, end = times[0], times[-1]
     return Window(
-        bars=bars,
-        moments=tuple(Moment(place[t], t) for t in times) if len(times) <= LABELLED_MOMENTS_MAX else (),
+        bars=tuple(
+            Bar(o, place, names.get(o.invoked.index, ""), offending=o.invoked.index in offenders) for o in drawn
+        ),
+        moments=place if len(times) <= LABELLED_MOMENTS_MAX else {},
         faults=tuple(f for f in faults if not f.skipped and f.begin_ns <= end and f.end_ns >= begin),
         begin_ns=begin,
         end_ns=end,
@@ -132,32 +108,10 @@ def _core(anomaly: AnomalySummary) -> list[Mapping[str, Json]]:
     return [entry for entry in core if isinstance(entry, dict)] if isinstance(core, list) else []
 
 
-def _times(operation: Operation, open_ended: bool) -> tuple[int, ...]:
-    begin = operation.invoked.time_ns
-    return (begin,) if open_ended or operation.completed is None else (begin, operation.completed.time_ns)
-
-
-def _bar(operation: Operation, place: Mapping[int, float], open_ended: bool, *, name: str, offending: bool) -> Bar:
-    invoked, completed = operation.invoked, operation.completed
-    left = place[invoked.time_ns]
-    right = 100.0 if open_ended or completed is None else place[completed.time_ns]
-    return Bar(
-        index=invoked.index,
-        client=invoked.client,
-        node=operation.node,
-        outcome="mismatch" if completed is not None and is_mismatch(completed) else operation.outcome.value,
-        f=invoked.f,
-        key=invoked.key or "",
-        what=name + describe(operation),
-        label=name.removesuffix(": ") or describe(operation),
-        offending=offending,
-        error=(completed.error or "") if completed is not None else "no completion was recorded",
-        left=left,
-        width=max(right - left, 1.5),
-        open_ended=open_ended,
-        begin_ns=invoked.time_ns,
-        end_ns=completed.time_ns if completed is not None else None,
-    )
+def _times(operation: Operation) -> tuple[int, ...]:
+    """Return the time of the invocation and, if the outcome is known, of the completion."""
+    begin, completed = operation.invoked.time_ns, operation.completed
+    return (begin,) if completed is None or completed.type is OpType.INFO else (begin, completed.time_ns)
 
 
 def describe(operation: Operation) -> str:

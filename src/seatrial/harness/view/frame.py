@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from seatrial.harness.report.charts import bin_width_ns, percentile
+from seatrial.harness.report.charts import bin_width_ns, percentiles
 from seatrial.harness.report.timeline import FAMILY
 from seatrial.history import FaultEvent, OpType, StatusSample
 
@@ -59,26 +59,16 @@ def _state(silent: StatusSample | None) -> str:
 
 
 def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) -> list[dict[str, Any]]:
-    """Return the faults that are active at a time."""
+    """Return the faults that are active at a time, with the network links that they affect."""
     ends = {event.id: event for event in events if event.type == "heal"}
-    return [
-        describe_fault(event, nodes, ends.get(event.id))
-        for event in events
-        if event.type == "inject"
-        and event.time_ns <= at_ns
-        and (event.id not in ends or ends[event.id].time_ns > at_ns)
-    ]
-
-
-def describe_fault(began: FaultEvent, nodes: Collection[int], healed: FaultEvent | None = None) -> dict[str, Any]:
-    """Return the page's JSON object for a fault, including the network links that it affects.
-
-    `began` and `healed` are the events that record the fault's injection and its end.
-    """
-    told = {"fault": began.fault, "description": began.description, "targets": list(began.targets)}
-    evidence = (healed.evidence if healed is not None else None) or {}
-    links = [[int(node) for node in link.split("->")] for link in evidence.get("links", {})]
-    return told | on_links(began.fault, began.targets, nodes, links)
+    active = []
+    for began in (event for event in events if event.type == "inject" and event.time_ns <= at_ns):
+        if (healed := ends.get(began.id)) is None or healed.time_ns > at_ns:
+            evidence = (healed.evidence if healed is not None else None) or {}
+            links = [[int(node) for node in link.split("->")] for link in evidence.get("links", {})]
+            fault = {"fault": began.fault, "description": began.description, "targets": list(began.targets)}
+            active.append(fault | on_links(began.fault, began.targets, nodes, links))
+    return active
 
 
 def on_links(
@@ -146,14 +136,13 @@ def rates(ended: Sequence[Ended], begin_ns: int, end_ns: int) -> dict[str, Any]:
         columns[one.outcome.value][place] += 1e9 / bin_ns
         if one.latency_ns is not None:
             latencies[place].append(one.latency_ns / 1e6)
-    for column in latencies:
-        column.sort()
+    p50, p99 = percentiles(latencies)
     return {
         "what": "Operations per second",
         "begin_ns": begin_ns,
         "end_ns": end_ns,
         "bin_ns": bin_ns,
         **{kind: [round(rate, 1) for rate in column] for kind, column in columns.items()},
-        "p50": [percentile(column, 0.5) for column in latencies],
-        "p99": [percentile(column, 0.99) for column in latencies],
+        "p50": p50,
+        "p99": p99,
     }

@@ -23,17 +23,15 @@ class Growing:
         self.messages: list[MessageSeen] = []
         self.nodes: list[int] = []
         self.end_ns = 0
-        self._files = (
-            RecordReader(run.status, StatusSample),
-            RecordReader(run.faults, FaultEvent),
-            RecordReader(run.history, Op),
-        )
+        self._statuses = RecordReader(run.status, StatusSample)
+        self._events = RecordReader(run.faults, FaultEvent)
+        self._ops = RecordReader(run.history, Op)
         self._messages = RecordReader(run.messages, MessageSeen)
         self._begun: dict[int, Op] = {}  # each client's pending invocation
 
     def read_on(self) -> None:
         """Read the new records. Raises MalformedRecord or OSError."""
-        statuses, events, ops = (self._files[0].more(), self._files[1].more(), self._files[2].more())
+        statuses, events, ops = self._statuses.more(), self._events.more(), self._ops.more()
         self.statuses += statuses
         self.events += events
         self.messages += self._messages.more()
