@@ -102,7 +102,6 @@ class Machines(ABC):
         `counted` receives the number of failures.
         """
 
-    @abstractmethod
     def hit_calls(
         self,
         node: int,
@@ -123,6 +122,7 @@ class Machines(ABC):
         The fault starts at the `nth` matching call. It affects `times` calls, or all further ones if `times` is 0.
         `counted` receives the number of affected calls.
         """
+        raise Unavailable(self.unsupported_reason("calls"))
 
     def held_call(
         self, node: int, call: FileCall, *, files: str = "*", nth: int = 1
@@ -135,12 +135,12 @@ class Machines(ABC):
         """
         raise Unavailable(simulation_lacks("calls"))
 
-    @abstractmethod
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         """Corrupt a file of a stopped node by flipping one bit or, with `cut`, by truncating it.
 
         The file is chosen at random among those that match the glob pattern `files`. Raises ClusterError.
         """
+        raise Unavailable(self.unsupported_reason("files"))
 
     @abstractmethod
     def skewed_clock(
@@ -152,7 +152,6 @@ class Machines(ABC):
         `counted` receives the observed effects.
         """
 
-    @abstractmethod
     def limited(
         self, node: int, what: Literal["memory", "files"], counted: Counter[str]
     ) -> AbstractAsyncContextManager[None]:
@@ -160,13 +159,14 @@ class Machines(ABC):
 
         `what` selects the resource. `counted` receives the number of times that a limit was set.
         """
+        raise Unavailable(self.unsupported_reason("limits"))
 
-    @abstractmethod
     def stalled_output(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
         """Stop draining the node's output and log during the block, as a hung log collector would.
 
         The node blocks on its next write once the pipe is full. `counted` receives the observed effects.
         """
+        raise Unavailable(self.unsupported_reason("output"))
 
     @abstractmethod
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:

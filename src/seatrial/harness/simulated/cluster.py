@@ -33,6 +33,7 @@ from seatrial.harness.simulated.server_host import host_name
 from seatrial.harness.systems.own_server import status_of
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.inputs.cancellation import run_shielded
+from seatrial.server.errors import StartError
 
 T = TypeVar("T")
 START_TIMEOUT_S = 20.0
@@ -55,7 +56,7 @@ class SimulatedCluster(Cluster):
         self._hosts = hosts
         self._links = SimulatedLinks(hosts, rng)
         self.machines = SimulatedMachines(hosts)
-        self._exits: dict[int, int] = dict.fromkeys(self.nodes, 0)
+        self._server = hosts.server
         self._segments = Segments(self.clock)
         self._last_segment = 0
         self._follow()
@@ -81,21 +82,14 @@ class SimulatedCluster(Cluster):
 
         self._hosts.network.on_delivery = delivered
 
-    def _server(self, node: int) -> TrialServer:
-        if node not in self._hosts.servers:
-            raise ClusterError(f"there is no node {node}; the cluster has {list(self.nodes)}")
-        return self._hosts.servers[node]
-
     @property
     def unexpected_exits(self) -> list[NodeExited]:  # type: ignore[override]
         """The nodes that exited by themselves, oldest first."""
-        ended = [
-            (time_us, node, error) for node, server in self._hosts.servers.items() for time_us, error in server.exits
-        ]
-        return [
-            NodeExited(f"node {node}", error.status, f"{error}\n{self._log(node)}")
-            for _, node, error in sorted(ended, key=lambda one: one[:2])
-        ]
+        ended = [(at_us, node, error) for node in self.nodes for at_us, error in self._server(node).exits]
+        return [self._exit_error(node, error) for _, node, error in sorted(ended, key=lambda one: one[:2])]
+
+    def _exit_error(self, node: int, error: StartError) -> NodeExited:
+        return NodeExited(f"node {node}", error.status, f"{error}\n{self._log(node)}")
 
     def open_http(self) -> LeanHttp:
         return LeanHttp(answer_s=HTTP_ANSWER_S)
@@ -135,7 +129,6 @@ class SimulatedCluster(Cluster):
         server = self._hosts.add_server(node)
         server.enabled = True
         self.nodes = (*self.nodes, node)
-        self._exits[node] = 0
         return server.addresses()
 
     # -- process lifecycle
@@ -156,8 +149,7 @@ class SimulatedCluster(Cluster):
         )
         if len(server.exits) > exits:
             server.hold()  # like an exited process, it stays down until started explicitly
-            error = server.exits[exits][1]
-            raise NodeExited(f"node {node}", error.status, f"{error}\n{self._log(node)}")
+            raise self._exit_error(node, server.exits[exits][1])
 
     async def kill(self, node: int) -> ExitReport:
         return self._ended(node, -signal.SIGKILL)
@@ -187,10 +179,11 @@ class SimulatedCluster(Cluster):
     def _running_server(self, node: int) -> TrialServer:
         server = self._server(node)
         if not server.host.is_up:
-            raise ClusterError(
-                f"this operation needs a running node, but node {node} is {self.node_state(node).describe()}"
-            )
+            raise self._not_running(node)
         return server
+
+    def _not_running(self, node: int) -> ClusterError:
+        return ClusterError(f"this operation needs a running node, but node {node} is {self._seen(node)}")
 
     def _ended(self, node: int, exit_status: int) -> ExitReport:
         server, state = self._running_server(node), self.node_state(node)
@@ -235,24 +228,25 @@ class SimulatedCluster(Cluster):
 
     async def _as_node(self, node: int, function: Callable[[Any], T]) -> T:
         """Run a function on the node. Raises ClusterError if the node is down, the call fails or it times out."""
-        answered: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        answered: asyncio.Future[T | Exception] = asyncio.get_running_loop().create_future()
 
-        def done(result: object) -> None:
+        def run(running: Any) -> None:
+            try:
+                result: T | Exception = function(running)
+            except Exception as error:  # passed to the caller
+                result = error
             if not answered.done():
                 answered.set_result(result)
 
-        if not self._server(node).call(function, done):
-            raise ClusterError(
-                f"this operation needs a running node, but node {node} is {self.node_state(node).describe()}"
-            )
+        if not self._server(node).ask(run):
+            raise self._not_running(node)
         try:
             result = await asyncio.wait_for(answered, ANSWER_S)
         except TimeoutError:
             raise DeadlineExceeded(f"response from node {node}", ANSWER_S, {node: self._seen(node)}) from None
         if isinstance(result, Exception):
             raise ClusterError(f"node {node} rejected the request: {result}") from result
-        answer: T = result
-        return answer
+        return result
 
     @contextlib.asynccontextmanager
     async def filtered(self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]) -> AsyncIterator[FilterFault]:
@@ -280,19 +274,14 @@ class SimulatedCluster(Cluster):
         for number, node, filter_number in attached:
             # The node has restarted since, but the counters of the earlier incarnation are still readable.
             if self._server(number).node is not node:
-                fault.count(number, _counters(node, filter_number))
+                filters = node.hooks.to_json()["filters"]
+                fault.count(number, next(one for one in filters if one["id"] == filter_number)["counters"])
                 continue
             try:
                 told = await self._as_node(number, partial(_detach, filter_number))
                 fault.count(number, told["counters"])
             except ClusterError as error:
                 fault.lost.append(str(error))
-
-
-def _counters(node: Any, number: int) -> Mapping[str, int]:
-    told: list[dict[str, Any]] = node.hooks.to_json()["filters"]
-    counters: Mapping[str, int] = next(one for one in told if one["id"] == number)["counters"]
-    return counters
 
 
 def _detach(number: int, node: Any) -> dict[str, Any]:

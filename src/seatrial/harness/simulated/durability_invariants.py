@@ -8,9 +8,6 @@ Sources: Raft figure 2 (persistent state), §5.3, §7.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Protocol
-
 from seatrial.server.raft.ids import GroupId
 from seatrial.server.raft.messages import (
     AppendEntriesResponse,
@@ -20,18 +17,9 @@ from seatrial.server.raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
+from seatrial.server.storage.base import GroupStorage
 
 Place = tuple[int, GroupId]  # node, group
-
-
-class Recovered(Protocol):
-    """The state that a replica recovered from disk after a restart: its term, its vote and its last log index."""
-
-    @property
-    def hard_state(self) -> Any: ...
-
-    @property
-    def last_index(self) -> int: ...
 
 
 class Promises:
@@ -42,21 +30,18 @@ class Promises:
         self._acknowledged: dict[Place, tuple[int, int]] = {}  # (term, highest index acknowledged in it)
         self._snapshot_bytes: dict[tuple[int, GroupId, int], int] = {}  # by sender, group and last index
 
-    def leave(self, node_id: int, group: GroupId, messages: Sequence[Message]) -> None:
-        """Record the votes and acknowledgements in the Raft messages that a node sends."""
-        for message in messages:
-            if isinstance(message, AppendEntriesResponse):
-                if message.success:
-                    self._acknowledge((node_id, group), message.term, message.match_index)
-            elif isinstance(message, RequestVote):
+    def leave(self, node_id: int, group: GroupId, message: Message) -> None:
+        """Record the vote or acknowledgement in a Raft message that a node sends."""
+        match message:
+            case AppendEntriesResponse(success=True):
+                self._acknowledge((node_id, group), message.term, message.match_index)
+            case RequestVote():
                 self._votes[node_id, group] = (message.term, node_id)
-            elif isinstance(message, RequestVoteResponse):
-                if message.vote_granted:
-                    self._votes[node_id, group] = (message.term, message.to)
-            elif isinstance(message, InstallSnapshot):
+            case RequestVoteResponse(vote_granted=True):
+                self._votes[node_id, group] = (message.term, message.to)
+            case InstallSnapshot():
                 self._snapshot_bytes[node_id, group, message.meta.last_included_index] = message.total_size
-            elif isinstance(message, InstallSnapshotResponse):
-                index = message.last_included_index
+            case InstallSnapshotResponse(last_included_index=index):
                 size = self._snapshot_bytes.get((message.to, group, index))
                 if size is not None and message.next_offset >= size:
                     self._acknowledge((node_id, group), message.term, index)
@@ -69,7 +54,7 @@ class Promises:
         self._votes.pop((node_id, group), None)
         self._acknowledged.pop((node_id, group), None)
 
-    def broken(self, node_id: int, group: GroupId, storage: Recovered) -> str | None:
+    def broken(self, node_id: int, group: GroupId, storage: GroupStorage) -> str | None:
         """Check a restarted replica's storage against the votes and acknowledgements that it sent earlier.
 
         Returns a description of what the replica has lost, or None if it has lost nothing.

@@ -5,15 +5,15 @@ A node's settings are those of `seatrial serve`, parsed by the server's own opti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.simulated.observer import Observer
 from seatrial.harness.simulated.server_host import HTTP_PORT, KAFKA_PORT, ServerHost, host_name
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.server.config import OPTIONS, ServerConfig
-from seatrial.server.node import Node
 from seatrial.server.raft.ids import NodeId
 from seatrial.sim.case import Case, Raft
 from seatrial.sim.net.links import Link
@@ -21,7 +21,6 @@ from seatrial.sim.net.network import SimNetwork
 from seatrial.sim.trace import Trace
 from seatrial.sim.world import World
 
-T = TypeVar("T")
 EVENTS_A_SECOND_MAX: Final = 400_000  # The most events per virtual second. More are reported as an event storm.
 SECONDS_BESIDE_FAULTS: Final = 300  # for setup, waiting for consensus and final reads
 
@@ -49,18 +48,6 @@ class TrialServer(ServerHost):
     async def _serve(self) -> None:
         await super()._serve()
         self.serving = self.node is not None and self.host.is_up
-
-    def call(self, function: Callable[[Node], T], done: Callable[[T | Exception], None]) -> bool:
-        """Call `function` on the node, and pass its result or exception to `done`. Return whether the node was up."""
-
-        def run(node: Node) -> None:
-            try:
-                result: T | Exception = function(node)
-            except Exception as error:  # passed to the caller
-                result = error
-            done(result)
-
-        return self.ask(run)
 
 
 class TrialHosts:
@@ -97,6 +84,11 @@ class TrialHosts:
             server.peers = {NodeId(n): other.addresses()["raft_addr"] for n, other in self.servers.items()}
         self.servers[node] = server
         return server
+
+    def server(self, node: int) -> TrialServer:
+        if node not in self.servers:
+            raise ClusterError(f"there is no node {node}; the cluster has {list(self.servers)}")
+        return self.servers[node]
 
     def link(self, source: int, target: int) -> Link:
         return self.network.link(host_name(source), host_name(target))

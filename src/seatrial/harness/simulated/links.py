@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.connectivity import Cuts, Link
@@ -53,17 +53,15 @@ class SimulatedLinks:
             raise ValueError(f"the simulated network does not support {kind!r}; it supports: {', '.join(EVIDENCE)}")
         fault = LinkFault(kind, tuple(links))
         self._faults += 1
-        rng = self._rng.child(f"links/{self._faults}")
         before = {link: self._evidence(kind, link) for link in links}
         if kind in SEVERING:
             self.cuts.add(links)
         try:
-            async with self._imposed(kind, attributes, links, rng):
+            with self._imposed(kind, attributes, links, self._rng.child(f"links/{self._faults}")):
                 yield fault
         finally:
             for link in links:
-                name = EVIDENCE[kind][1]
-                count(fault, link, {name: self._evidence(kind, link) - before[link]})
+                count(fault, link, {EVIDENCE[kind][1]: self._evidence(kind, link) - before[link]})
             if kind in SEVERING:
                 self.cuts.remove(links)
 
@@ -72,48 +70,34 @@ class SimulatedLinks:
         ways = [link, (link[1], link[0])] if kind == "reset_peer" else [link]
         return sum(self._hosts.link(*way).evidence.get(name, 0) for way in ways)
 
-    @contextlib.asynccontextmanager
-    async def _imposed(
-        self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link], rng: Rng
-    ) -> AsyncIterator[None]:
-        """Apply a fault to these links for the duration of the `async with` block.
-
-        Two kinds act periodically: `reset_peer` resets the connections, and `latency` with jitter picks a new delay.
-        """
+    @contextlib.contextmanager
+    def _imposed(self, kind: str, attributes: Mapping[str, float], links: Sequence[Link], rng: Rng) -> Iterator[None]:
+        """Apply a fault to these links during the block."""
         undo: list[Callable[[], None]] = []
+        jitter = attributes.get("jitter", 0) if kind == "latency" else 0
 
-        def impose(what: str, value: float = 0) -> None:
-            for link in links:
-                undo.append(self._hosts.link(*link).impose(what, value))
+        def setting() -> tuple[str, float]:
+            if kind == "latency":
+                delay_ms = attributes["latency"]
+                return "delay", 1000 * (
+                    max(0.0, rng.uniform(delay_ms - jitter, delay_ms + jitter)) if jitter else delay_ms
+                )
+            # `reset_peer` cuts the link too, because connections opened between two resets must carry no data.
+            return ("bandwidth", attributes["rate"] * 1000) if kind == "bandwidth" else ("cut", 0)
+
+        def impose() -> None:
+            for undone in undo:
+                undone()
+            undo[:] = [self._hosts.link(*link).impose(*setting()) for link in links]
 
         def reset() -> None:
             for link in links:
                 self._hosts.reset(*link)
 
-        def delay() -> None:
-            latest, jitter = attributes["latency"], attributes.get("jitter", 0)
-            for link in links:
-                late_ms = max(0.0, rng.uniform(latest - jitter, latest + jitter)) if jitter else latest
-                undo.append(self._hosts.link(*link).impose("delay", late_ms * 1000))
-
-        def delay_anew() -> None:
-            for undone in undo:
-                undone()
-            undo.clear()
-            delay()
-
-        again: Callable[[], None] | None = None
-        if kind in ("hold", "timeout"):
-            impose("cut")
-        elif kind == "bandwidth":
-            impose("bandwidth", attributes["rate"] * 1000)
-        elif kind == "latency":
-            delay()
-            again = delay_anew if attributes.get("jitter") else None
-        else:
-            impose("cut")  # connections opened between two resets must carry no data
+        impose()
+        if kind == "reset_peer":
             reset()
-            again = reset
+        again = reset if kind == "reset_peer" else impose if jitter else None
         repeating = asyncio.ensure_future(_repeat(again)) if again is not None else None
         try:
             yield

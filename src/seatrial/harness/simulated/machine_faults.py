@@ -5,13 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
-from typing import Any, Literal
+from typing import Literal
 
-from seatrial.env import Rng
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
-from seatrial.harness.cluster.file_corruption import Damage
-from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, CallKind, Machines, simulation_lacks
-from seatrial.harness.simulated.hosts import TrialHosts, TrialServer
+from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, Machines, simulation_lacks
+from seatrial.harness.simulated.hosts import TrialHosts
 
 
 class SimulatedMachines(Machines):
@@ -23,14 +20,9 @@ class SimulatedMachines(Machines):
     def unsupported_reason(self, need: str) -> str | None:
         return simulation_lacks(need)
 
-    def _server(self, node: int) -> TrialServer:
-        if node not in self._hosts.servers:
-            raise ClusterError(f"there is no node {node}; the cluster has {list(self._hosts.servers)}")
-        return self._hosts.servers[node]
-
     @contextlib.asynccontextmanager
     async def full_disk(self, node: int, counted: Counter[str]) -> AsyncIterator[None]:
-        disk = self._server(node).disk
+        disk = self._hosts.server(node).disk
         disk.fills += 1
         before = disk.counts["disk-full"]
         try:
@@ -41,7 +33,7 @@ class SimulatedMachines(Machines):
 
     @contextlib.asynccontextmanager
     async def slow_disk(self, node: int, delay_ms: float, counted: Counter[str]) -> AsyncIterator[None]:
-        disk, delay_us = self._server(node).disk, int(delay_ms * 1000)
+        disk, delay_us = self._hosts.server(node).disk, int(delay_ms * 1000)
         disk.slow_sync_us += delay_us
         before = disk.counts["slow-sync"]
         try:
@@ -52,7 +44,7 @@ class SimulatedMachines(Machines):
 
     @contextlib.asynccontextmanager
     async def failing_disk(self, node: int, on: Literal["write", "sync"], counted: Counter[str]) -> AsyncIterator[None]:
-        disk = self._server(node).disk
+        disk = self._hosts.server(node).disk
         before = disk.counts["io-error"]
         disk.fail_next(on)
         try:
@@ -65,7 +57,7 @@ class SimulatedMachines(Machines):
     async def skewed_clock(
         self, node: int, counted: Counter[str], *, offset_ms: float, drift_ppm: int
     ) -> AsyncIterator[None]:
-        server, offset_us = self._server(node), int(offset_ms * 1000)
+        server, offset_us = self._hosts.server(node), int(offset_ms * 1000)
         clock = server.host.clock
         before_us = clock.wall_us() - self._hosts.world.now_us
         clock.jump_wall(offset_us)
@@ -79,26 +71,10 @@ class SimulatedMachines(Machines):
             if drift_ppm:
                 server.drift_by(-drift_ppm)
 
-    def hit_calls(
-        self, node: int, on: CallKind, counted: Counter[str], **how: Any
-    ) -> contextlib.AbstractAsyncContextManager[None]:
-        raise Unavailable(str(self.unsupported_reason("calls")))
-
-    def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
-        raise Unavailable(str(self.unsupported_reason("files")))
-
-    def stalled_output(self, node: int, counted: Counter[str]) -> contextlib.AbstractAsyncContextManager[None]:
-        raise Unavailable(str(self.unsupported_reason("output")))
-
-    def limited(
-        self, node: int, what: Literal["memory", "files"], counted: Counter[str]
-    ) -> contextlib.AbstractAsyncContextManager[None]:
-        raise Unavailable(str(self.unsupported_reason("limits")))
-
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
         lost = 0
         for node in nodes:
-            server = self._server(node)
+            server = self._hosts.server(node)
             lost -= server.disk.counts["unsynced-lost"]
             server.hold()  # Keep the node down until it is started explicitly.
             server.crash(power=True)

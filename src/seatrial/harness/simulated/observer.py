@@ -13,7 +13,7 @@ from __future__ import annotations
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from seatrial.harness.simulated.consumer_invariants import ConsumerPromises
@@ -45,11 +45,7 @@ class ObservedMachine:
     __slots__ = ("_applied", "_machine", "_show", "_skip", "snapshot_parts")
 
     def __init__(
-        self,
-        machine: Machine,
-        show: Callable[[Entry], None],
-        applied: Callable[[], object],
-        skip: Callable[[], None],
+        self, machine: Machine, show: Callable[[Entry], None], applied: Callable[[], None], skip: Callable[[], None]
     ) -> None:
         self._machine = machine
         self._show = show
@@ -75,6 +71,7 @@ class ObservedMachine:
         return self._machine.restoring(data)
 
 
+@dataclass(slots=True)
 class Applied:
     """The entries that the replicas of one Raft group have applied, kept to compare the replicas with each other.
 
@@ -82,12 +79,9 @@ class Applied:
     For a Kafka partition, `starts` maps each index to the log start offset after that entry.
     """
 
-    __slots__ = ("entries", "last", "starts")
-
-    def __init__(self) -> None:
-        self.entries: dict[int, Entry] = {}
-        self.starts: dict[int, int] = {}
-        self.last: Entry | None = None
+    entries: dict[int, Entry] = field(default_factory=dict)
+    starts: dict[int, int] = field(default_factory=dict)
+    last: Entry | None = None
 
 
 class Observer:
@@ -188,7 +182,7 @@ class Observer:
                 self.remark(f"group {group} {describe_message(message)}")
             # Two thirds of all messages are heartbeats, which acknowledge nothing.
             if type(message) is not Heartbeat and type(message) is not HeartbeatResponse:
-                self._promises.leave(node_id, group, (message,))
+                self._promises.leave(node_id, group, message)
 
     def _recovered(self, node_id: int, replica: Replica) -> None:
         if node_id in self.damaged:
@@ -216,7 +210,7 @@ class Observer:
     def _observed(self, node_id: int, replica: Replica, after_apply: Callable[[], object]) -> ObservedMachine:
         known = self._applied.setdefault(replica.group, Applied())
         expected: int | None = replica.last_applied + 1
-        machine, load = replica.machine, self._case.load
+        machine, load, consumers = replica.machine, self._case.load, ConsumerPromises()
         is_crowded = load.spare_producers > 0 and replica.name.startswith(RAW_TOPIC)
         new: Entry | None = None  # The entry being applied, if this is the first replica to apply it.
 
@@ -238,30 +232,19 @@ class Observer:
             nonlocal expected
             expected = None
 
-        def applied() -> object:
+        def applied() -> None:
+            if isinstance(machine, GroupsMachine):
+                for name, text in consumers.broken(machine):
+                    message = f"after entry {machine.applied_index} of {replica.name} on node {node_id}: {text}"
+                    self.report(name, message, group=replica.name)
+            elif load.deletes and isinstance(machine, PartitionLog):
+                self._started(node_id, replica.name, known, machine)
             if new is not None:
                 for name, text in self._transactions.broken(replica.name, machine, new):
                     self.report(name, f"after entry {new.index} of {replica.name}: {text}", group=replica.name)
-            return after_apply()
+            after_apply()
 
-        if isinstance(machine, GroupsMachine):
-            promises = ConsumerPromises()
-
-            def applied_to_groups() -> object:
-                for name, text in promises.broken(machine):
-                    message = f"after entry {machine.applied_index} of {replica.name} on node {node_id}: {text}"
-                    self.report(name, message, group=replica.name)
-                return applied()
-
-            return ObservedMachine(machine, show, applied_to_groups, skip)
-        if not (self._case.load.deletes and isinstance(machine, PartitionLog)):
-            return ObservedMachine(machine, show, applied, skip)
-
-        def applied_and_started() -> object:
-            self._started(node_id, replica.name, known, machine)
-            return applied()
-
-        return ObservedMachine(machine, show, applied_and_started, skip)
+        return ObservedMachine(machine, show, applied, skip)
 
     def _started(self, node_id: int, group: str, known: Applied, machine: PartitionLog) -> None:
         """Report a violation if this replica's log start offset is lower than another's at the same applied index.
