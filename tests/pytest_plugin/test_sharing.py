@@ -97,3 +97,34 @@ def test_in_the_simulator_each_has_its_own(run_tests: RunTests) -> None:
     run_tests("", "--cluster-env=local").assert_outcomes(passed=1, failed=1)
     wrong = run_tests(source.replace("session", "folder"))
     wrong.stderr.fnmatch_lines(["*a cluster's scope must be one of function, class, module, package, session"])
+
+
+BLAMED = """
+import json, pathlib, pytest
+
+pytestmark = pytest.mark.cluster(scope="module", nodes=1)
+
+def test_fails_before_its_check(cluster):
+    with cluster.feed(lambda n: None, count=3):
+        pass
+    assert False
+
+def test_feeds_again(cluster):
+    with cluster.feed(lambda n: None, count=3):
+        pass
+
+def test_breaks_an_assertion(cluster):
+    (file,) = pathlib.Path(".seatrial").glob("*/nodes/1/assertions/1.jsonl")
+    fields = dict(assert_type="always", hit=True, must_hit=True, condition=False, message="planted")
+    file.write_text(json.dumps({"antithesis_assert": fields}) + "\\n")
+
+def test_is_not_blamed(cluster):
+    pass
+"""
+
+
+@pytest.mark.full
+def test_a_failure_on_a_shared_cluster_is_blamed_only_on_its_own_test(run_tests: RunTests) -> None:
+    result = run_tests(BLAMED)
+    result.assert_outcomes(passed=2, failed=2)
+    result.stdout.fnmatch_lines(["*planted*", "FAILED *test_fails_before*", "FAILED *test_breaks_an_assertion*"])

@@ -120,6 +120,7 @@ class LocalExecutor(Executor):
     def __init__(self, wanted: ClusterRequest, directory: Path) -> None:
         self._loop = TestLoop()
         self._stack = AsyncExitStack()
+        self._is_closed = False
         self.directory = directory
         life = scenario.local(
             nodes=wanted.nodes,
@@ -151,9 +152,11 @@ class LocalExecutor(Executor):
         self._loop.go_on()
 
     def sample_statuses(self) -> None:
-        self._loop.run(self.cluster.sample_statuses())
+        if not self._is_closed:
+            self._loop.run(self.cluster.sample_statuses())
 
     def close(self) -> None:
+        self._is_closed = True
         try:
             if is_measured():  # a killed process saves no coverage data
                 self._loop.run(self.cluster.terminate_all())

@@ -31,6 +31,7 @@ from seatrial.pytest_plugin.settings import SCOPES, ClusterRequest
 from seatrial.pytest_plugin.shared_cluster import SHARED, Shared
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
+from seatrial.scenario.checking import demand_assertions
 from seatrial.sim.sandbox import SimEscape
 
 FIXTURE_TIMEOUT_S: Final = 60.0
@@ -126,6 +127,8 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         raise
     finally:
         item.obj = function
+    if not is_given(item):  # Each example's cluster was checked when it stopped.
+        demand_assertions(executor.cluster.records, executor.cluster.assertions())
 
 
 def _run_unittest(item: pytest.Function) -> None:

@@ -16,8 +16,11 @@ from typing import Any, Final
 import pytest
 from _pytest.scope import Scope
 
+from seatrial.checkers.assertions import Assertions
+from seatrial.checkers.base import Validity
 from seatrial.pytest_plugin.executors import Executor
 from seatrial.pytest_plugin.settings import ClusterRequest
+from seatrial.scenario.checking import demand_assertions
 
 SETTLE_TIMEOUT_S: Final = 60.0
 COLLECTORS: Final[dict[str, type[pytest.Item | pytest.Collector]]] = {
@@ -53,15 +56,19 @@ class Shared:
         self.is_over = False
         if self.executor is not None:
             self.executor.cluster.records.verdicts.clear()  # They belong to the previous test.
+            self.executor.cluster.applications.requests.is_checked = True  # So do its requests.
         item.addfinalizer(self._settle)
 
     def _settle(self) -> None:
         """Heal and check the cluster after the test's fixtures have been torn down."""
         if self.executor is None:
             return
-        self.is_over = True
-        self.executor.run(self.executor.cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
-        self.is_over = False
+        cluster, self.is_over = self.executor.cluster, True
+        # The nodes' files keep a failed assertion, which would also fail every later test.
+        if all(one.validity is Validity.VALID for one in cluster.records.verdicts if one.checker == Assertions.name):
+            self.executor.run(cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
+            demand_assertions(cluster.records, cluster.assertions())
+            self.is_over = False
 
 
 SHARED: Final = pytest.StashKey[Shared]()

@@ -14,8 +14,6 @@ from typing import Any
 
 import httpx
 
-from seatrial.checkers.assertions import Assertions
-from seatrial.checkers.base import Evidence
 from seatrial.env import Clock, RealClock, Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -23,8 +21,7 @@ from seatrial.harness.exact.cluster import spawn_exact
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.workloads.http_outcomes import open_client
-from seatrial.history import History
-from seatrial.scenario.checking import demand_valid
+from seatrial.scenario.checking import demand_assertions
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
 from seatrial.scenario.environment import OWN_OPTIONS, Environment
@@ -88,18 +85,7 @@ async def local(
         stack.push_async_callback(cluster.close)
         cluster.variables = await stack.enter_async_context(connection_strings(inner))
         yield cluster
-        _demand_assertions(cluster)
-
-
-def _demand_assertions(cluster: ScenarioCluster) -> None:
-    """Raise CheckFailed if an assertion in the system has failed, and no check has reported that."""
-    __tracebackhide__ = True
-    records = cluster.records
-    if assertions := cluster.assertions():
-        verdict = Assertions().check(Evidence(history=History(), faults=records.faults, assertions=assertions))
-        if not any(one.checker == verdict.checker and one.validity is verdict.validity for one in records.verdicts):
-            records.verdicts.append(verdict)
-            demand_valid([verdict])
+        demand_assertions(cluster.records, cluster.assertions())
 
 
 class LocalOps:
