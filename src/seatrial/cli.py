@@ -356,7 +356,7 @@ def explore(
         return commands.replay_command(replay, allow_code=allow_code, json=json, junit_file=junit)
     modes = commands.modes_of(words("all" if faults is None else faults))
     jobs = commands.DEFAULT_JOBS if jobs is None else jobs
-    limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=jobs, on=on)
+    limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=jobs, on=on, may_shorten=operations is None)
     if resume is not None:
         if given or (faults, out, command, setup, check) != (None,) * 5:
             raise BadTrial("--resume takes the system, the workload and the faults from the run directory; omit them")

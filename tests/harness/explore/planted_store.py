@@ -204,3 +204,24 @@ class FilePerKey(Store):
         os.rename(new, self.path("key-" + key.encode().hex()))
         if "directory-not-synced" not in self.bugs:
             self.sync_directory()
+
+
+class Preallocates(Store):
+    """It cannot use an empty file that it meant to extend. With the bug "repairs", it then extends it and exits."""
+
+    maintenance = ()
+
+    def __init__(self, directory, bug=""):
+        super().__init__(directory, bug)
+        existed = os.path.exists(self.path("space"))
+        space = os.open(self.path("space"), os.O_RDWR | os.O_CREAT)
+        self.unusable = existed and not os.fstat(space).st_size
+        if not self.unusable or bug == "repairs":
+            os.ftruncate(space, 4096)
+        if self.unusable and bug == "repairs":
+            raise OSError("the file was empty")
+
+    def read(self, key):
+        if self.unusable:
+            raise OSError("the file is empty")
+        return super().read(key)

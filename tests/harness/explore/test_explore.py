@@ -71,6 +71,15 @@ def test_concurrent_writers_show_an_acknowledgement_that_overtakes_its_sync(expl
 
 
 @pytest.mark.full
+@pytest.mark.parametrize(("bug", "symptom"), [("repairs", "does-not-start"), ("", "does-not-serve")])
+def test_an_outage_is_reported_with_the_result_of_a_second_start(explore, bug, symptom):
+    options = ("--option", f"bug={bug}", "--operations", 3, "--faults", "kill")
+    (finding,) = explore("--system", f"{PLANTED}:Preallocates", *options)["findings"]
+    assert (finding["symptom"], finding["second_start"]) == (symptom, bug == "repairs")
+    assert ("strace" in finding["script"]) == bool(shutil.which("strace"))
+
+
+@pytest.mark.full
 def test_the_correct_store_passes_in_every_mode(explore):
     verdict = explore("--system", f"{PLANTED}:Store")
     assert (verdict["validity"], statuses(verdict)) == ("VALID", {"passed"})

@@ -7,6 +7,7 @@ from tests.harness.explore.recordings import log_store, recovery_from
 
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.command import modes_of
+from seatrial.harness.explore.explorer import Limits
 from seatrial.harness.explore.plan import NodePlan, unsynced_acknowledgement
 from seatrial.harness.explore.records import MODE_GROUPS, Outcome, Phase
 from seatrial.harness.explore.results import coverage_of, gaps_in
@@ -36,6 +37,16 @@ def test_a_store_that_never_syncs_loses_an_acknowledged_write_in_the_first_exper
     first = started(recorded).pop().experiment
     assert first.mode == "power" and Tree(first.state.operations).content("log") == b""
     assert (unsynced_acknowledgement(recorded), unsynced_acknowledgement(log_store())) == ("log", None)
+
+
+def test_an_unsynced_file_beside_the_log_does_not_delay_the_one_unsynced_acknowledgement():
+    recorded = log_store()
+    unsynced = [Operation("create", "info", 9, new=(0, "info")), Operation("write", "info", 9, data=b"started")]
+    recorded.operations = [*unsynced, *recorded.operations[:12]]  # The last write is not synced.
+    recorded.steps = [one._replace(sent=one.sent + 2, answered=min(one.answered + 2, 14)) for one in recorded.steps]
+    first = started(recorded).pop().experiment
+    assert (first.mode, first.trail[0].at.label) == ("power", "write log")
+    assert [step.ok for step in first.state.steps] == [True] * 6
 
 
 def test_each_mode_is_tried_before_any_mode_is_tried_again():
@@ -93,6 +104,12 @@ def test_each_kind_of_file_is_corrupted_within_its_data():
         ("cut", "log", f"has 15000 bytes instead of {1 << 20}"),
         ("cut", "snapshot", "has 4 bytes instead of 8"),
     }
+
+
+def test_only_the_default_workload_of_a_slow_store_is_shortened_to_fit_the_budget():
+    limits = Limits(budget_s=60, may_shorten=True)
+    assert [limits.operations(60, write_s) for write_s in (0, 0.01, 0.125, 5)] == [60, 60, 24, 12]
+    assert Limits(budget_s=60).operations(60, 5) == Limits(may_shorten=True).operations(60, 5) == 60
 
 
 def test_the_fault_names_of_trials_select_their_modes():

@@ -37,6 +37,7 @@ class Bench(ABC):
         self.full_timeout = cluster.driver.start_timeout or cluster.spec.start_timeout
         self.configuration = {node: self._configure(node) for node in cluster.nodes}
         self.passed: set[tuple[object, ...]] = set()  # The `State.identity` of each state whose check has passed.
+        self.write_s = 0.0  # The time of the fastest write of the probe.
         self.recordings: dict[int, Recording] = {}
         self.armed: dict[int, list[int]] = {}  # Each node's triggers. The first one injects the fault.
 

@@ -15,6 +15,7 @@ from seatrial.harness.explore.experiments import run_experiment
 from seatrial.harness.explore.findings import Failure
 from seatrial.harness.explore.plan import Plan
 from seatrial.harness.explore.records import OUTAGES, Experiment, Injection, Outcome, strongest_mode
+from seatrial.harness.local.persistence import Mode, surviving
 
 LIVE: Final = "on a live process and its real directory"
 MODELLED: Final = "in a new recording, with the persistence model"
@@ -96,8 +97,11 @@ class Confirmer:
             passes = self.last.kinds.isdisjoint((*OUTAGES, *found.outcome.kinds))
             found = replace(found, second_start=None if self.last.error else passes)
         if replays and strongest_mode(experiment.trail) in ("power", "rollback"):
-            recurs = await self._recurs(replace(experiment, auto_da_alloc=True), self._timeout)
-            if not recurs and self.last.reached and not self.last.error:
+            flushed, state = replace(experiment, auto_da_alloc=True), found.outcome.state
+            if state and len(experiment.trail) == self._bench.subject.nodes == 1:  # The workload need not run again.
+                kept = surviving(state.before, Mode(experiment.mode), auto_da_alloc=True) or []
+                flushed = replace(experiment, state=replace(state, operations=kept), pending=())
+            if not await self._recurs(flushed, self._timeout) and self.last.reached and not self.last.error:
                 found = replace(found, file_systems=NO_FLUSH)
         return replace(found, culprit=await self._culprit(experiment, found.outcome))
 

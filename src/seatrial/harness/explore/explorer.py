@@ -35,6 +35,7 @@ TIMEOUT_FACTOR = 4  # An experiment may take this many times as long as the base
 CONFIRMATION_FACTOR = 5
 CONFIRMATION_GRACE_S = 60.0
 CHECKPOINT_EVERY_S = 30.0
+WORKLOAD_SHARE, OPERATIONS_MIN = 0.05, 12
 BATCH = 8  # Experiments per Dask task.
 
 
@@ -46,6 +47,12 @@ class Limits:
     budget_s: float = math.inf
     jobs: int = 1
     on: str | None = None
+    may_shorten: bool = False  # Whether a slow store may get fewer operations.
+
+    def operations(self, wanted: int, write_s: float) -> int:
+        """Return the length of a workload that leaves most of the budget to the experiments, which may repeat it."""
+        affordable = WORKLOAD_SHARE * self.budget_s / write_s if self.may_shorten and write_s else wanted
+        return int(min(wanted, max(OPERATIONS_MIN, affordable)))
 
 
 class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,12 +111,15 @@ async def explore(
         began = time.monotonic()  # The installation of the system does not count.
         if resumed is None:
             await home.probe()
+            home.learn(operations=limits.operations(subject.operations, home.write_s))
         recorded = await home.record()
         modes, earlier = limits.modes, resumed.settled if resumed else {}
         plan = NodePlan(recorded[0], modes, earlier) if subject.nodes == 1 else ClusterPlan(recorded, modes, earlier)
         version, timeout = home.cluster.driver.program_version or home.cluster.driver.version, home.full_timeout
         result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, timeout=timeout)
         result.notes, result.assertions = _notes(home.subject, recorded), take_verdict(home)
+        if (count := home.subject.operations) < subject.operations:
+            result.notes.append(f"Writes are slow for this budget, so the workload has only {count} operations.")
         result.earlier_findings = resumed.findings if resumed else ()
         stack.callback(lambda: save(result.checkpoint()))
         others = limits.jobs - 1 or (limits.on is not None)

@@ -245,7 +245,8 @@ class NodePlan(Plan):
                 if (state := run.crash(index + 1, mode)) is not None:
                     faults = (*trail, _crash(run, mode, index, points))
                     experiment = Experiment(trail=faults, state=state, inherited=inherited)
-                    self._add_crash(Entry(experiment, index, key=repr((mode, place))), place[0], acknowledged=place[2])
+                    entry = Entry(experiment, index, key=repr((mode, place)))
+                    self._add_crash(entry, place[0], is_suspect=place[2] and _drops_request(run, index, state))
                     return
 
         large = _is_large(run)
@@ -273,7 +274,7 @@ class NodePlan(Plan):
             entry = Entry(experiment, index, [(site, fault.mode)], repr((fault.mode, fault.at[:2], which)))
             self._push(entry, _error_lane(fault) if is_new else Lane.OTHER, priority)
 
-    def _add_crash(self, entry: Entry, site: Site, *, acknowledged: bool) -> None:
+    def _add_crash(self, entry: Entry, site: Site, *, is_suspect: bool) -> None:
         state, mode = entry.experiment.state, entry.experiment.mode
         assert state is not None
         has_data, identity = _has_data(state), state.identity()
@@ -285,7 +286,7 @@ class NodePlan(Plan):
                 self._sampled.add((site.phase, mode))  # Each mode is tried early in each phase.
                 priority = 0
             # The recording alone shows an acknowledgement that does not wait for the disk.
-            is_suspect = acknowledged and mode in ("power", "rollback") and has_data and damage.dropped(state)
+            is_suspect &= has_data and mode in ("power", "rollback")
             self._push(entry, lane, -1 - (mode == "power") if is_suspect else priority)
         elif twin.taken:
             self._tried.update([mode] if twin is not self.baseline else [])
@@ -455,6 +456,12 @@ def _context(run: Incarnation, index: int) -> tuple[str, bool]:
     if step is None or run.operations[index].phase == Phase.RECOVERY:
         return "", False
     return step.request.f, step.ok and step.answered <= index + 1
+
+
+def _drops_request(run: Incarnation, index: int, state: State) -> bool:
+    """Return whether the crash after an operation drops a change that was made for the last request."""
+    sent = max(step.sent for step in run.steps if step.sent <= index)
+    return not set(map(id, damage.dropped(state))).isdisjoint(map(id, run.operations[sent : index + 1]))
 
 
 def _changes_names(site: Site) -> bool:

@@ -29,7 +29,7 @@ from seatrial.harness.explore.records import OUTAGES, Harm, Phase, State, Step
 from seatrial.harness.explore.registers import Registers
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.nodes import clean_environment
-from seatrial.harness.local.persistence import Tree, mask_path
+from seatrial.harness.local.persistence import Operation, Tree, mask_path
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.inputs import plugins
 
@@ -40,7 +40,7 @@ ATTEMPTS: Final = 12
 # The system calls that can perform each kind of operation.
 CALLS: Final = {
     "create": "openat,open,creat", "open": "openat,open", "read": "read,pread64,readv,getdents64",
-    "write": "write,pwrite64,writev,pwritev", "sync": "fsync,fdatasync,msync", "truncate": "ftruncate,fallocate,openat",
+    "write": "write,pwrite64,writev,pwritev", "sync": "fsync,fdatasync,msync", "truncate": "ftruncate,fallocate",
     "mkdir": "mkdir,mkdirat", "unlink": "unlink,unlinkat,rmdir", "rename": "rename,renameat,renameat2",
     "link": "link,linkat", "symlink": "symlink,symlinkat", "access": "access,faccessat,faccessat2",
     "stat": "stat,lstat,newfstatat,statx", "fstat": "fstat,newfstatat,statx", "chmod": "chmod,fchmod,fchmodat",
@@ -69,6 +69,7 @@ class Script:
 
     def write(self, directory: Path, finding: Any) -> str | None:
         """Write and run the script. Return how it shows the failure, or None. `finding` is the entry in the verdict."""
+        scripts = {WITH_STRACE: self._loop(), FROM_SAVED: self._steps(None)}
         # A store that cannot start here, or a check that cannot run, must not look like the failure.
         control = 'python3 client.py control "$data" || { cat "$data.log"; exit 2; }'
         if self._commands:
@@ -78,13 +79,11 @@ class Script:
             case = self._case(directory, finding)
             (directory / "case.json").write_text(json.dumps(case, indent=1))
             shutil.copy(standalone_client.__file__, directory / "client.py")
-        scripts = {WITH_STRACE: self._loop(), FROM_SAVED: self._steps(None)}
-        if scripts[WITH_STRACE] and self._start is not None:
+            if not (self._protocol or case["log"] or finding["symptom"] == Harm.NO_START):
+                # Without requests, only a deletion can show, and the saved directory does not show who deleted.
+                scripts = {WITH_STRACE: scripts[WITH_STRACE]} if case["deleted"] else {}
+        if scripts.get(WITH_STRACE) and self._start is not None:
             Tree(self._start.operations).lay_out(directory / "before")
-        if not (
-            self._commands or self._protocol or case["log"] or case["deleted"] or finding["symptom"] == Harm.NO_START
-        ):
-            scripts = {}  # Only requests could show the failure.
         path = f"{Path(sys.executable).parent}:{os.environ.get('PATH', os.defpath)}"
         environment = clean_environment({"PATH": path, "PYTHONDONTWRITEBYTECODE": "1"})
         for how in filter(scripts.get, scripts):
@@ -125,10 +124,13 @@ class Script:
         first = len(start.operations) if start and start.unsynced_remain else 0
         own = [one for one in self._state.before[first:] if not one.external]
         failed = next((index for index, one in enumerate(own) if one.error), len(own))
-        paths = (recorded.operations[n].path for n, one in recorded.points().items() if one == point)
-        path = own[failed].path if fault.is_error else next(paths, file_of(point.label))
+        same = (recorded.operations[n] for n, one in recorded.points().items() if one == point)
+        operation = own[failed] if fault.is_error else next(same, Operation(point.kind, file_of(point.label)))
+        path = operation.path
         masked = mask_path(path, own[-1].masks if own else ())
-        calls = ",".join(f"?{name}" for name in CALLS[point.kind].split(","))
+        # strace counts each system call separately, so an earlier open of the file would always be hit first.
+        opens = ",openat" if point.kind == "truncate" and not operation.offset else ""
+        calls = ",".join(f"?{name}" for name in (CALLS[point.kind] + opens).split(","))
         strace, action = f"strace -f -qq -e 'trace={calls}'", f"error={fault.mode}" if fault.is_error else "signal=KILL"
         lines = ["command -v strace >/dev/null || { echo 'install strace' >&2; exit 2; }"]
         if masked != mask_path(path, ()) or re.search(r"[#*]|(?<![0-9a-f])(?!00)[0-9a-f]{8}", path):
@@ -181,17 +183,18 @@ class Script:
         reads = [{"type": "read", "key": key} for key in dict.fromkeys(one.request.key for one in earlier)]
         remaining, old = Tree(state.operations).paths(), Tree(start.operations if start else ()).paths()
         deleted = [one.path for one in damage.reaction(state) if one.path in old and one.path not in remaining]
+        log = max(re.split(r"\d+|\$DATA", finding["last_log_line"]), key=len)
         return {
             "command": [moved.get(str(Path(word).resolve()), word) if word else word for word in argv],
             "environment": launch.environment,
             "protocol": self._protocol,
             "http": launch.http,
-            "timeout": round(self._result.timeout, 1),
+            "timeout": round(self._result.timeout / (1 if self._protocol else 2), 1),  # Else it is always awaited.
             "directory": launch.directory,
             "configuration": {name: text.decode(errors="replace") for name, text in state.configuration.items()},
             "outage": finding["symptom"] in OUTAGES,
-            "log": max(re.split(r"\d+|\$DATA", finding["last_log_line"]), key=len),
-            "deleted": [] if self._protocol else deleted,
+            "log": log,
+            "deleted": [] if self._protocol or log or finding["symptom"] == Harm.NO_START else deleted,
             "graceful": fault.graceful or fault.at.phase == Phase.SHUTDOWN,
             "stop_at_error": fault.sudden or not fault.is_error,
             "requests": [*reads, *map(fields, requests_of(state, len(earlier)))] if self._protocol else [],

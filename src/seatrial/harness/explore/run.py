@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Coroutine
 from dataclasses import replace
@@ -124,11 +125,13 @@ class Run(ABC):
         write = Request("write", "kv.probe", 0 if wanted.long_values else 1)
         try:
             await talk.read_everything(self.timeout)
+            began = time.monotonic()
             if not (wanted.long_values or wanted.deletes):  # The node may serve reads before it accepts writes.
                 await talk.until(partial(talk.succeeds, write), self.timeout)
-            elif not await talk.succeeds(write) or (
-                wanted.deletes and not await talk.succeeds(Request("delete", write.key))
-            ):
+            elif not await talk.succeeds(write):
+                return talk.last_error
+            self.bench.write_s = min(self.bench.write_s or self.timeout, time.monotonic() - began)
+            if wanted.deletes and not await talk.succeeds(Request("delete", write.key)):
                 return talk.last_error
             found = await talk.perform(Request("read", write.key))
         except plugins.BadExtension as error:

@@ -139,13 +139,16 @@ def run(case: Any, data: str, *wrapper: str) -> None:
 
 
 def check(case: Any, data: str) -> None:
+    if case["deleted"]:  # A healthy start may delete some of these files too.
+        if any(Path(data, path).exists() for path in case["deleted"]):
+            return
+        sys.exit(f"the store has deleted {', '.join(case['deleted'])}")
     acknowledged: dict[str, Any] = {}
     uncertain: dict[str, list[Any]] = {}  # A write that was not acknowledged may or may not have happened.
     for key, value, is_acknowledged in json.loads(Path(f"{data}.writes").read_text()):
         acknowledged[key] = value if is_acknowledged else acknowledged.get(key)
         uncertain.setdefault(key, []).extend([] if is_acknowledged else [value])
-    problems = [f"{path} was deleted" for path in case["deleted"] if not Path(data, path).exists()]
-    store = Store(case, data, [])
+    store, problems = Store(case, data, []), []
     try:
         store.wait_until_ready()
         for key, expected in acknowledged.items() if case["protocol"] else ():

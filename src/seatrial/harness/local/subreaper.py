@@ -8,8 +8,8 @@ SIGTERM, which the kernel also sends when the harness dies, it kills all descend
 file imports only the standard library, so that it starts in a few milliseconds with `python -I -S`.
 """
 
+import _signal as signal  # type: ignore[import-not-found]  # `signal` imports `enum`, which is a third of the start.
 import os
-import signal
 import sys
 
 KILL_AGAIN_S = 0.01
