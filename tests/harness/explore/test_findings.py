@@ -7,6 +7,7 @@ from tests.harness.explore.recordings import log_store
 
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.findings import group
+from seatrial.harness.explore.logs import complaint_in
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.records import Experiment, Injection, Outcome, Point, Symptom
 from seatrial.harness.local.persistence import Operation, Tree
@@ -73,6 +74,19 @@ DIFFERENT = {
 def test_grouping(name):
     entries = (SAME | DIFFERENT)[name]
     assert {len(group(order, ())) for order in (entries, entries[::-1])} == {1 if name in SAME else 2}
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        "thread 'main' panicked at a.rs:1:3:\nbad page\nstack backtrace:\n   1: core::panicking::panic_fmt\n",
+        "thread 'main' panicked at a.rs:1:3:\nbad page\nnote: run with `RUST_BACKTRACE=1`\n",
+        "panic: bad page\n\ngoroutine 1 [running]:\npanic({0x1, 0x2})\n\t/go/src/runtime/panic.go:785 +0x132\n",
+        "java.io.IOException: bad page\n\tat org.example.ErrorHandler.run(ErrorHandler.java:4)\n",
+    ],
+)
+def test_the_cause_of_a_crash_is_its_message_and_not_a_stack_frame(log):
+    assert complaint_in(log).endswith("bad page")
 
 
 def test_each_damaged_file_is_listed_once_and_can_be_damaged_alone():

@@ -9,6 +9,8 @@ from collections.abc import Collection
 from typing import Final
 
 COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
+# A stack frame of Rust, Go, Java or JavaScript, and the line break between the place and the message of Rust's panic.
+NOISE: Final = re.compile(r"(?m)^(?: +\d+: |[ \t]+at |\t/|panic\().*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))")
 LINE_MAX: Final = 400
 SYSTEM_ERRORS: Final = frozenset(os.strerror(number).lower() for number in errno.errorcode)
 
@@ -34,7 +36,7 @@ def routine_patterns(log: str) -> frozenset[str]:
 
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
     """Return the last error line of a log whose pattern is not in `routine`, or an empty string."""
-    lines = (line for line in reversed(log.splitlines()) if COMPLAINT.search(line))
+    lines = (line for line in reversed(NOISE.sub("", log).splitlines()) if COMPLAINT.search(line))
     return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")
 
 

@@ -149,12 +149,12 @@ class _Run(Run):
         return False
 
     async def _has_given_up(self) -> bool:
-        """Return whether the node has stopped working: for a while, all requests failed and it touched no file."""
+        """Return whether the node has stopped working: for a while, no request succeeded and it touched no file."""
         progress = (await self.recording.position(), self.talk.successes)
         if progress != self._progress:
             self._progress, self._progress_at, self._failures = progress, time.monotonic(), self.talk.failures
         rejects = self.talk.failures - self._failures >= REJECTIONS
-        return rejects and time.monotonic() - self._progress_at > QUIET_SHARE * self.timeout
+        return time.monotonic() - self._progress_at > (QUIET_SHARE if rejects else 1) * self.timeout
 
     async def _start(self, *, recovering: bool = False) -> None:
         await self.cluster.start(NODE, self.timeout)

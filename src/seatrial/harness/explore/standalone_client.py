@@ -59,7 +59,7 @@ class Store:
 
     def call(self, operation: str, **fields: Any) -> Any:
         """Send one request, and return the value in the response. Raise OSError if it fails."""
-        signal.alarm(10 + int(self.case["timeout"]))
+        signal.alarm(5 + int(self.case["timeout"]))
         try:
             return (self._call_lines if self.case["protocol"] == "lines" else self._call_http)(operation, fields)
         except http.client.HTTPException as error:
