@@ -143,7 +143,7 @@ def check(case: Any, data: str) -> None:
         if any(Path(data, path).exists() for path in case["deleted"]):
             return
         sys.exit(f"the store has deleted {', '.join(case['deleted'])}")
-    acknowledged: dict[str, Any] = {}
+    acknowledged: dict[str, Any] = {"kv.0": None}  # Even a store without data must serve a read.
     uncertain: dict[str, list[Any]] = {}  # A write that was not acknowledged may or may not have happened.
     for key, value, is_acknowledged in json.loads(Path(f"{data}.writes").read_text()):
         acknowledged[key] = value if is_acknowledged else acknowledged.get(key)
@@ -152,7 +152,7 @@ def check(case: Any, data: str) -> None:
     try:
         store.wait_until_ready()
         for key, expected in acknowledged.items() if case["protocol"] else ():
-            if (value := store.call("read", key=key)) not in (expected, *uncertain[key]):
+            if (value := store.call("read", key=key)) not in (expected, *uncertain.get(key, ())):
                 problems.append(f"{key}: expected {expected!s:.12}, read {value!s:.12}")
         for number in range(2 if case["protocol"] else 0):
             send(store, data, {"type": "write", "key": f"kv.new{number}", "value": str(number)})
