@@ -14,7 +14,6 @@ from typing import Final
 import pytest
 
 from seatrial.harness.cluster.errors import Unavailable
-from seatrial.harness.exact.build import EngineUnavailable
 from seatrial.harness.exact.execution import ORDER, WORK_DIRECTORY, Settings
 from seatrial.harness.exact.launcher import Launcher
 from seatrial.harness.exact.recording import Recording
@@ -72,7 +71,7 @@ def run_outside(
             texts=[str(config.rootpath), *(path.read_text(errors="replace") for path in files)],
             recorded=Recording.load(stored) if stored.exists() else None,
         )
-    except (EngineUnavailable, Unavailable, ValueError) as error:
+    except (Unavailable, ValueError) as error:
         raise NoResult(str(error)) from error
     shutil.rmtree(directory, ignore_errors=True)
     output: list[bytes] = []

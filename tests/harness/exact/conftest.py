@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.exact.build import EngineUnavailable, built
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.exact.build import built
 from seatrial.harness.exact.execution import Settings, execute
 
 PROGRAMS = Path(__file__).with_name("programs")
@@ -15,7 +16,7 @@ def engine():
     """The engine as users get it. Tests are skipped only if the host cannot run it."""
     try:
         path = built()
-    except EngineUnavailable as reason:
+    except Unavailable as reason:
         if "failed:" in str(reason):
             raise
         pytest.skip(str(reason))

@@ -31,13 +31,16 @@ CASES = [
     "udp",
     "processes",
     "files",
+    "asynchronous_io",
+    "machine",
+    "listeners",
     "spins",
 ]
 SANITIZED = ("-O0", "-g", "-Werror", "-fsanitize=address,undefined", "-fno-sanitize-recover=all")
 
 
 def run(command, engine, **settings):
-    needed = [Path(command[0]).parent, PROGRAMS, Path(sys.prefix), Path(sys.base_prefix)]
+    needed = [Path(command[0]).parent, PROGRAMS, SOURCES.parent, Path(sys.prefix), Path(sys.base_prefix)]
     shares = sorted({str(path) for path in needed if path.parts[1] in PRIVATE})
     lines, base = [], Settings(seed=1, shares=shares, environment={"PATH": "/usr/bin:/bin"})
     execution = execute(command, replace(base, **settings), output=lines.append, engine=engine)
@@ -86,9 +89,36 @@ def test_the_seed_decides_the_schedule_and_all_entropy(conformance, engine):
     assert first.elapsed_ns > 86_400 * 10**9
 
 
+@pytest.mark.skipif(not shutil.which("c++"), reason="c++ is not installed")
+def test_the_random_device_of_cpp_follows_the_seed(engine, tmp_path):
+    source = '#include <cstdio>\n#include <random>\nint main() { printf("%u", std::random_device()()); }'
+    subprocess.run(["c++", "-x", "c++", "-o", tmp_path / "program", "-"], input=source, text=True, check=True)
+    first, again, other = (run([str(tmp_path / "program")], engine, seed=seed)[1] for seed in (1, 1, 2))
+    assert first == again != other
+
+
+@pytest.mark.parametrize(("separate", "printed"), [(True, "1 2\n"), (False, "Address already in use")])
+def test_nodes_can_listen_on_all_addresses_only_if_they_are_separate_hosts(separate, printed, engine):
+    script = f"""
+import os, runpy, socket, time
+engine = runpy.run_path({str(SOURCES.with_name("control.py"))!r})
+control, Request = engine["control"], engine["Request"]
+if {separate}: control(Request.SEPARATE_HOSTS)
+for node in (1, 2):
+    control(Request.SET_NEXT_NODE, node)
+    if not os.fork():
+        listener = socket.create_server(("", 80))
+        listener.accept()[0].send(b"%d" % node)
+        time.sleep(9)
+time.sleep(1)
+print(*(socket.create_connection((f"127.1.1.{{node}}", 80), 1).recv(1).decode() for node in (1, 2)))
+"""
+    assert printed in run([sys.executable, "-I", "-S", "-c", script], engine)[1]
+
+
 def test_a_branch_keeps_the_past_and_changes_the_future(engine):
     command = ["/bin/sh", "-c", "for i in 1 2; do od -An -N8 -tx8 /dev/urandom; sleep 2; done"]
-    plain, branched = (run(command, engine, branch=branch)[1].split() for branch in (None, (10**9, 1)))
+    plain, branched = (run(command, engine, branch_ns=at)[1].split() for at in (None, 10**9))
     assert plain[0] == branched[0]
     assert plain[1] != branched[1]
 

@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 
 from seatrial.harness.exact.recording import Recording
+from seatrial.harness.report.html import render
+from seatrial.harness.rundir import RunDirectory
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("engine")]
 
@@ -114,6 +116,30 @@ def test_what_cannot_be_done_is_refused_with_the_reason(failed, arguments, messa
     assert message in done.stderr
 
 
+def test_the_timeline_shows_when_the_failure_became_inevitable(failed, tmp_path):
+    run, verdict = RunDirectory(failed[0] / "first"), failed[1] | {"inevitable_ns": [500_000_000, 580_000_000]}
+    page = render(run, verdict, to=tmp_path / "page.html").read_text()
+    assert "the failure became inevitable between 0.500 s and 0.580 s" in page
+    assert "the failure became inevitable" not in run.report.read_text()
+
+
+def test_an_image_is_refused_before_it_is_fetched(tmp_path):
+    (tmp_path / "store.toml").write_text('name = "store"\nimage = "no-such-image"\nports = { peer = 7000 }\n')
+    done = seatrial(tmp_path, "--env", "exact", "--system", "store.toml", "--workload", "kv", "--client", "exec:true")
+    assert done.returncode == 64
+    assert "cannot run images or Compose projects" in done.stderr
+
+
+@pytest.mark.nightly
+def test_a_follower_that_never_reconnects_is_invalid(tmp_path):
+    """If the leader is cut off instead, no leader is elected again, and that is UNKNOWN in every environment."""
+    faults = [{"at_us": 1_000_000, "duration_us": 2_000_000, "kind": "isolate", "target": "follower"}]
+    (tmp_path / "plan.json").write_text(json.dumps(faults))
+    options = ("--plan", "plan.json", "--duration", "4s", "--option", "bug=never-reconnects")
+    verdict = new_run(tmp_path, f"{PLANTED}/driver.py:Store", *options)
+    assert [one["name"] for one in checker(verdict, "catch-up")["anomalies"]] == ["replica-stuck"], verdict
+
+
 def test_process_network_and_clock_faults_take_effect_on_a_sound_store(tmp_path):
     kinds = ("kill", "pause", "partition", "latency", "bandwidth", "reset", "clock-skew")
     verdict = new_run(tmp_path, f"{PLANTED}/driver.py:Store", *plan(tmp_path, *kinds, target="leader"))
@@ -133,8 +159,10 @@ def test_partitions_reach_udp_but_not_unix_sockets(bug, validity, tmp_path):
     ("system", "program"),
     [
         ("etcd", "etcd"),
-        pytest.param("redis", "redis-server", marks=pytest.mark.nightly),
+        ("redis", "redis-server"),
+        ("pysyncobj", sys.executable),
         pytest.param("nats", "go", marks=pytest.mark.nightly),
+        pytest.param("zookeeper", "mvn", marks=pytest.mark.nightly),
     ],
 )
 def test_a_named_system_replays(system, program, tmp_path):
@@ -145,6 +173,7 @@ def test_a_named_system_replays(system, program, tmp_path):
     again = verdict_of(tmp_path, "first/trial.toml", "--out", "again")
     assert checker(again, "replay")["validity"] == "VALID", again
     assert Recording.load(tmp_path / "again/exact.json").digest == Recording.load(tmp_path / "first/exact.json").digest
+    assert (tmp_path / "again/history.jsonl").read_bytes() == (tmp_path / "first/history.jsonl").read_bytes()
 
 
 FAILING_TEST = """

@@ -46,9 +46,9 @@ class ExactCluster(ProcessCluster):
     def attach(self, links: Links) -> None:
         self._carried.clients = links
 
-    async def _set_down(self, node: int, *, down: bool) -> None:
-        if self._carried.clients is not None:
-            await self._carried.clients.set_down(node, down)
+    @property
+    def client_proxies(self) -> Links | None:
+        return self._carried.clients
 
     def _namespace(self, node: int) -> Sequence[int]:
         """Called just before a process of the node is started. The engine's counterpart of a namespace is a number."""
@@ -76,7 +76,9 @@ async def spawn_exact(spec: ClusterSpec, *, boot: bool = True) -> AsyncIterator[
     driver = registry.by_name(spec.system, spec.version, spec.options)
     preparation.restore(driver, (WORK_DIRECTORY / PREPARED).read_text(encoding="utf-8"))
     (WORK_DIRECTORY / PREPARED).unlink()
-    driver.required_environment = None  # The engine reaches all traffic, as network namespaces do.
+    if driver.required_environment:  # The engine does the work of network namespaces.
+        driver.required_environment = None
+        control(Request.SEPARATE_HOSTS)
     control(Request.BEGIN_RECORDING)
     spec = replace(spec, links=False, needs=())
     async with spawn_cluster(spec, boot=boot, driver=driver, kind=ExactCluster) as cluster:

@@ -21,7 +21,7 @@ PRIVATE: Final = frozenset({"dev", "proc", "run", "seatrial", "sys", "tmp"})
 STOP_TIMEOUT_S: Final = 60
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Settings:
     """How the engine runs a command. Times are in virtual nanoseconds since the start.
 
@@ -30,7 +30,7 @@ class Settings:
         files_in: A directory that is copied to `WORK_DIRECTORY`, where the command starts.
         files_out: The directory to which `WORK_DIRECTORY` is copied at the end, however the run ends.
         until_ns: The time at which the run is stopped.
-        branch: A time and a second seed, which changes all random choices from that time on.
+        branch_ns: The time from which `branch_seed` changes all random choices.
         trace: A file that receives one line for each system call from `trace_from_ns` on, timed from `trace_origin_ns`.
         spin_s: The CPU time after which a thread that makes no system call ends the run.
     """
@@ -41,7 +41,8 @@ class Settings:
     files_in: Path | None = None
     files_out: Path | None = None
     until_ns: int | None = None
-    branch: tuple[int, int] | None = None
+    branch_ns: int | None = None
+    branch_seed: int = 0
     trace: Path | None = None
     trace_from_ns: int = 0
     trace_origin_ns: int = 0
@@ -75,7 +76,7 @@ def execute(
 ) -> Execution:
     """Run the command until its first process exits. `output` is called with each line that it prints.
 
-    Raises EngineUnavailable if the engine cannot be built. On an interrupt, the run's files are still copied out.
+    Raises Unavailable if the engine cannot be built. On an interrupt, the run's files are still copied out.
     """
     with tempfile.TemporaryDirectory(prefix="seatrial-exact-") as scratch, tempfile.TemporaryFile() as errors:
         report = Path(scratch) / "report"
@@ -109,22 +110,11 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 
 
 def _options(settings: Settings) -> list[str]:
-    branch_at, branch_seed = settings.branch or (None, None)
-    options = {
-        "seed": settings.seed % 2**64,
-        "import": settings.files_in,
-        "export": settings.files_out,
-        "until": settings.until_ns,
-        "branch-at": branch_at,
-        "branch-seed": branch_seed,
-        "trace": settings.trace,
-        "trace-from": settings.trace_from_ns,
-        "trace-origin": settings.trace_origin_ns,
-        "spin-seconds": settings.spin_s,
-    }
+    """Return the engine's options, which have the names of the settings."""
+    options = {name: value for name, value in vars(settings).items() if isinstance(value, int | Path)}
     visible = [str(path) for path in sorted(Path("/").iterdir()) if path.name not in PRIVATE]
     shares = [f"--share={path}" for path in (*visible, *settings.shares) if os.path.exists(path)]  # noqa: PTH110
-    return [*(f"--{name}={value}" for name, value in options.items() if value is not None), *shares]
+    return [*(f"--{name}={value}" for name, value in (options | {"seed": settings.seed % 2**64}).items()), *shares]
 
 
 def _parse(lines: Iterable[str]) -> Execution:

@@ -10,19 +10,19 @@ from pathlib import Path
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.exact import preparation, surroundings
-from seatrial.harness.exact.build import built
+from seatrial.harness.exact.build import built, short_digest
 from seatrial.harness.exact.execution import ORDER, PREPARED, Execution, Settings, execute
-from seatrial.harness.exact.recording import Launch, Recording, fingerprint, short_digest
+from seatrial.harness.exact.recording import Launch, Recording, fingerprint
 
 
 class Launcher:
-    """Prepares the host for a driver, and runs Python under the engine. Raises EngineUnavailable or Unavailable.
+    """Prepares the host for a driver, and runs Python under the engine. Raises Unavailable or ValueError.
 
     Args:
         order: What the harness inside finds in the file `ORDER`.
         modules: The modules that it imports. Python compiles any others during each run.
         texts: The paths and contents of the user's files, which may name variables and entries of /tmp.
-        recorded: The execution to compare with. If it had the same `order` and Python, its launch is repeated.
+        recorded: The execution to compare with. Its launch is repeated if possible.
     """
 
     def __init__(
@@ -34,7 +34,7 @@ class Launcher:
         modules += ["seatrial.launcher", "seatrial.server.process"] if driver.name == "own" else []
         self.recorded = recorded
         self._variables = surroundings.mentioned_variables(texts)
-        if recorded is not None and (recorded.launch.python, recorded.launch.order) == (sys.executable, order):
+        if recorded is not None and recorded.launch.can_repeat(order):
             self._launch = recorded.launch
         else:
             environment = surroundings.environment(modules)

@@ -8,10 +8,9 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import Any, Final, Literal, NoReturn
+from typing import Final, Literal
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.file_corruption import Damage, damaged
 from seatrial.harness.cluster.machine_faults import NEEDS, WRITTEN_BACK_S, Machines, PowerCut
 from seatrial.harness.exact.control import DiskSetting, Request, control
@@ -96,15 +95,6 @@ class ExactMachines(Machines):
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         return damaged(self._data(node), files, rng, cut=cut, spared=self._configuration)
-
-    def hit_calls(self, *_: Any, **__: Any) -> NoReturn:
-        raise Unavailable(exact_lacks("calls"))
-
-    def limited(self, *_: Any, **__: Any) -> NoReturn:
-        raise Unavailable(exact_lacks("limits"))
-
-    def stalled_output(self, *_: Any, **__: Any) -> NoReturn:
-        raise Unavailable(exact_lacks("output"))
 
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
         return (await self.cut_power(nodes, written_back_s)).counted["writes_lost"]

@@ -14,8 +14,10 @@ from seatrial.harness.systems import registry
 
 
 def prepare(driver: Driver) -> str:
-    """Prepare the host, and return the attributes that this gave to the drivers. Raises Unavailable."""
-    drivers = _with_companions(driver)
+    """Prepare the host, and return the attributes that this gave to the drivers. Raises Unavailable or ValueError."""
+    drivers = [driver, *driver.companion_drivers.values()]
+    if any(each.container for each in drivers):
+        raise ValueError("the exact environment cannot run images or Compose projects, which need their own namespaces")
     before = [{key: _snapshot(value) for key, value in vars(each).items()} for each in drivers]
     registry.prepare(driver)
     changes = [
@@ -34,12 +36,9 @@ def restore(driver: Driver, prepared: str) -> None:
     def decoded(value: dict[str, Any]) -> object:
         return Path(value["$path"]) if list(value) == ["$path"] else value
 
-    for each, changes in zip(_with_companions(driver), json.loads(prepared, object_hook=decoded), strict=True):
+    drivers = [driver, *driver.companion_drivers.values()]
+    for each, changes in zip(drivers, json.loads(prepared, object_hook=decoded), strict=True):
         vars(each).update(changes)
-
-
-def _with_companions(driver: Driver) -> list[Driver]:
-    return [driver, *driver.companion_drivers.values()]
 
 
 def _snapshot(value: object) -> object:

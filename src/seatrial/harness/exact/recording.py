@@ -9,13 +9,14 @@ import hashlib
 import os
 import platform
 import re
+import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
 
-from seatrial.harness.exact.build import source_digest
+from seatrial.harness.exact.build import short_digest, source_digest
 from seatrial.harness.exact.execution import Execution
 
 CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.
@@ -31,6 +32,11 @@ class Launch(msgspec.Struct, frozen=True):
     shares: list[str]
     order: str
     prepared: str
+
+    def can_repeat(self, order: str) -> bool:
+        """Return whether it had this order and this Python, and whether this user can read the cache that it used."""
+        is_same = (self.python, self.order) == (sys.executable, order)
+        return is_same and os.access(self.environment.get("XDG_CACHE_HOME", ""), os.R_OK | os.X_OK)
 
 
 class Recording(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,9 +87,9 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
     def describe_divergence(self, at_ns: int, inputs: Mapping[str, str]) -> str:
         """Say when a run with these inputs left the recorded execution, and which inputs differ."""
         when = f"at {(at_ns - self.origin_ns) / 1e9:.1f} s" if at_ns >= self.origin_ns else "during start-up"
-        # What only one of the runs used is more likely an effect of the divergence than its cause.
-        changed = [name for name, value in self.inputs.items() if inputs.get(name, value) != value]
-        changed += [name for name in self.inputs if name not in inputs and _has_changed(name, self.inputs[name])]
+        # A file that this run did not reach is more likely an effect of the divergence than its cause.
+        now = {name: _digest_of(Path(name)) for name in self.inputs.keys() - inputs.keys()} | dict(inputs)
+        changed = [name for name, value in self.inputs.items() if now[name] != value]
         # A directory's listing changes often, and seldom matters.
         changed = [name for name in changed if not Path(name).is_dir()] or changed
         if not changed:
@@ -92,10 +98,6 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
             more = f" and {len(changed) - INPUTS_SHOWN} more" if len(changed) > INPUTS_SHOWN else ""
             cause = f"these inputs differ: {', '.join(changed[:INPUTS_SHOWN])}{more}"
         return f"this run is not a replay: it left the recorded execution {when}; {cause}"
-
-
-def short_digest(content: bytes) -> str:
-    return hashlib.sha256(content).hexdigest()[:16]
 
 
 def fingerprint(paths: Iterable[str], variables: Mapping[str, str]) -> dict[str, str]:
@@ -111,10 +113,6 @@ def fingerprint(paths: Iterable[str], variables: Mapping[str, str]) -> dict[str,
         **{f"${name}": short_digest(os.fsencode(value)) for name, value in variables.items()},
         **{os.fsencode(path).decode(errors="replace"): _digest_of(Path(path)) for path in paths},
     }
-
-
-def _has_changed(name: str, recorded: str) -> bool:
-    return name.startswith("$") or _digest_of(Path(name)) != recorded
 
 
 def _digest_of(path: Path) -> str:

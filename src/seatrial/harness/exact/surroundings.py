@@ -5,7 +5,6 @@ Each of these can change an execution, so it is fixed, or stored for the replay.
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 import site
@@ -17,7 +16,8 @@ from pathlib import Path
 from typing import Final
 
 import seatrial
-from seatrial.harness.exact.build import EngineUnavailable
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.exact.build import short_digest
 from seatrial.harness.exact.execution import HOME
 from seatrial.sim.shim import cache_directory
 
@@ -38,7 +38,7 @@ COMPILE_TIMEOUT_S: Final = 300
 
 def environment(modules: Sequence[str]) -> dict[str, str]:
     """Return the environment for a new run, whose Python processes will import `modules`."""
-    key = hashlib.blake2b(repr((sys.prefix, sys.version, PACKAGE, modules)).encode(), digest_size=8).hexdigest()
+    key = short_digest(repr((sys.prefix, sys.version, PACKAGE, modules)).encode())
     return {
         **{name: os.environ[name] for name in INHERITED if name in os.environ},
         **FIXED,
@@ -63,24 +63,20 @@ def shares(texts: Iterable[str]) -> list[str]:
 
 
 def compile_modules(modules: Sequence[str], variables: Mapping[str, str]) -> None:
-    """Bring the run's own bytecode cache up to date. Raises EngineUnavailable.
+    """Bring the run's own bytecode cache up to date. Raises Unavailable.
 
     Whether Python finds a module compiled changes the execution. The usual caches fill up as other programs run, so a
     run reads only this one, which holds exactly `modules` and what they import.
     """
-    stamp, installed = Path(variables["PYTHONPYCACHEPREFIX"], "stamp"), _installation_stamp()
+    paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, site.getsitepackages()))]
+    installed = str(sum(path.stat().st_mtime_ns for path in paths))  # An edit or an installation changes it.
+    stamp = Path(variables["PYTHONPYCACHEPREFIX"], "stamp")
     if stamp.exists() and stamp.read_text() == installed:
         return
     writing = {name: value for name, value in variables.items() if name != "PYTHONDONTWRITEBYTECODE"}
     command = [sys.executable, "-P", "-c", f"import {', '.join(modules)}"]
     done = subprocess.run(command, env=writing, capture_output=True, text=True, timeout=COMPILE_TIMEOUT_S)
     if done.returncode != 0:
-        raise EngineUnavailable(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
+        raise Unavailable(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
     with suppress(OSError):  # Without the stamp, the next run only repeats this.
         stamp.write_text(installed)
-
-
-def _installation_stamp() -> str:
-    """Return a text that changes whenever Seatrial is edited or a package is installed."""
-    paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, site.getsitepackages()))]
-    return str(sum(path.stat().st_mtime_ns for path in paths))

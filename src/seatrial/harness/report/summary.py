@@ -173,6 +173,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     reached: Reached = Reached()
     tunables: dict[str, str] = {}
     documented: tuple[Documented, ...] = ()
+    inevitable_ns: tuple[int, int] | None = None  # the interval in which the failure became inevitable
 
     @property
     def tested(self) -> str:

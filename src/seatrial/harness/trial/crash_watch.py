@@ -28,6 +28,12 @@ class _StoredCrash(msgspec.Struct):
     cause: str | None = None
 
 
+def store_crashes(run: RunDirectory, crashes: Sequence[NodeExited]) -> None:
+    stored = [_StoredCrash(one.who, one.exit_status, one.how, one.log_tail, one.cause) for one in crashes]
+    with writing(run.crashes):
+        write_whole(run.crashes, msgspec.json.encode(stored).decode() + "\n")
+
+
 def load_crashes(run: RunDirectory) -> list[NodeExited]:
     """Return the crashes that a run has stored. Raises MalformedRecord if the file is damaged."""
     if not run.crashes.exists():
@@ -80,9 +86,7 @@ class CrashWatch:
         crashes = [crash for crash in cluster.crashes() if not cluster.may_exit[self._node_of(crash)]]
         if crashes != self.crashes:
             self.crashes = crashes
-            stored = [_StoredCrash(one.who, one.exit_status, one.how, one.log_tail, one.cause) for one in crashes]
-            with writing(self._run.crashes):
-                write_whole(self._run.crashes, msgspec.json.encode(stored).decode() + "\n")
+            store_crashes(self._run, crashes)
 
     def lost_nodes(self) -> list[int]:
         """Return the nodes that have crashed and are still down, and those that never became ready."""

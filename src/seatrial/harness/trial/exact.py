@@ -7,46 +7,38 @@ verdict says so and is never VALID.
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, replace
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final
 
 import msgspec
 
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
-from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import Unavailable
-from seatrial.harness.exact.build import EngineUnavailable
+from seatrial.harness.exact.build import short_digest
 from seatrial.harness.exact.execution import WORK_DIRECTORY, Execution, Settings
 from seatrial.harness.exact.launcher import Launcher
-from seatrial.harness.exact.recording import Recording, short_digest
+from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.console import Console
 from seatrial.harness.rundir import RunDirectory, writing
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial import exact_inside
+from seatrial.harness.trial.crash_watch import load_crashes
 from seatrial.harness.trial.exact_inside import MARK, OUTCOME, Message, Order, Outcome
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.phases import Collected, CouldNotRun
 from seatrial.harness.trial.run import begin, conclude, options_of, plan_of
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.history import Assertion, Json
+from seatrial.history import Json
 from seatrial.inputs.plugins import file_of, local_imports
 
 # The virtual time for start-up, late faults, recovery and final reads. Each also has a shorter limit of its own.
 SPARE_S: Final = 1800
 SPARE_DURATIONS: Final = 5
 OUTPUT_LINES_KEPT: Final = 10
-
-
-@dataclass(frozen=True, slots=True)
-class _Tested:
-    driver: Driver
-    nodes: tuple[int, ...]
-    reported: list[Assertion]
-
-    def assertions(self) -> list[Assertion]:
-        return self.reported
 
 
 class ExactRun:
@@ -75,7 +67,7 @@ class ExactRun:
                 texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
                 recorded=self.recorded,
             )
-        except (EngineUnavailable, Unavailable) as error:
+        except Unavailable as error:
             raise CouldNotRun(f"--env exact: {error}") from error
         except ValueError as error:
             raise BadTrial(str(error)) from error
@@ -106,16 +98,9 @@ class ExactRun:
         if text := printed.decode(errors="replace").rstrip():
             self._output = [*self._output[1 - OUTPUT_LINES_KEPT :], text]
             self._console.notice(text)
-        try:
-            message = msgspec.json.decode(encoded, type=Message)
-        except msgspec.DecodeError:  # The line has no message, or a user's code has printed the mark.
-            return
-        if message.phase:
-            self._console.phase(message.phase)
-        if message.notice:
-            self._console.notice(message.notice)
-        if message.progress:
-            self._console.progress(message.progress)
+        with suppress(msgspec.DecodeError):  # The line has no message, or a user's code has printed the mark.
+            method, argument = msgspec.json.decode(encoded, type=Message)
+            getattr(self._console, method)(argument)
 
     def _outcome(self, execution: Execution) -> Outcome:
         path = self.run.root / OUTCOME
@@ -150,12 +135,12 @@ class ExactRun:
             recorder=recorder,
             faults=self.run.load_faults(),
             unfinished=outcome.unfinished,
-            crashes=[crash.exited() for crash in outcome.crashes],
+            crashes=load_crashes(self.run),
             observed=outcome.observed,
             in_files=True,
             faults_ns=outcome.faults_ns,
         )
-        tested = _Tested(self._driver, outcome.nodes, outcome.assertions)
+        tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
         return conclude(self.trial, self.run, self._workloads, collected, tested, self._started, more=more)
 
 

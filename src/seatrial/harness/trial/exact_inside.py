@@ -9,18 +9,18 @@ from __future__ import annotations
 import os
 import sys
 from dataclasses import replace
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 import msgspec
 
 from seatrial.exit_status import explain
-from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.exact.cluster import spawn_exact
 from seatrial.harness.exact.control import Request, control
 from seatrial.harness.exact.execution import ORDER, WORK_DIRECTORY
 from seatrial.harness.exact.links import unix_bypasses
 from seatrial.harness.report.console import Console, Progress
 from seatrial.harness.rundir import RunDirectory, client_log_of
+from seatrial.harness.trial.crash_watch import store_crashes
 from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import CouldNotRun
@@ -30,6 +30,7 @@ from seatrial.inputs import cancellation
 
 MARK: Final = b"\x1e"
 OUTCOME: Final = "outcome.json"
+Message: TypeAlias = tuple[Literal["phase", "progress", "notice"], str | Progress]  # A call of the console.
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,19 +38,6 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
     trial: Trial
     directory: str
-
-
-class Crash(msgspec.Struct, frozen=True):
-    who: str
-    exit_status: int
-    log_tail: str
-    how: str
-    cause: str | None
-
-    def exited(self) -> NodeExited:
-        exited = NodeExited(self.who, self.exit_status, self.log_tail, how=self.how)
-        exited.cause = self.cause
-        return exited
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,29 +51,23 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     unfinished: list[str] = []
     observed: Claims | None = None
     assertions: list[Assertion] = []
-    crashes: list[Crash] = []
-
-
-class Message(msgspec.Struct, frozen=True, omit_defaults=True):
-    phase: str = ""
-    notice: str = ""
-    progress: Progress | None = None
 
 
 class _Relay(Console):
     """Sends the progress to the console outside. The execution is then the same on a terminal and in a pipe."""
 
     def phase(self, name: str) -> None:
-        self._send(Message(phase=name))
+        _send("phase", name)
 
     def progress(self, progress: Progress) -> None:
-        self._send(Message(progress=progress))
+        _send("progress", progress)
 
     def notice(self, text: str) -> None:
-        self._send(Message(notice=text))
+        _send("notice", text)
 
-    def _send(self, message: Message) -> None:
-        os.write(1, MARK + msgspec.json.encode(message) + b"\n")
+
+def _send(*message: object) -> None:
+    os.write(1, MARK + msgspec.json.encode(message) + b"\n")
 
 
 def _carry_out(order: Order, run: RunDirectory) -> Outcome:
@@ -95,6 +77,8 @@ def _carry_out(order: Order, run: RunDirectory) -> Outcome:
     relay = _Relay(sys.stderr, quiet=True)
     with client_log_of(run):
         collected, cluster = cancellation.run(on_processes(trial, run, workloads, plan, relay, True, spawn_exact))
+    if collected.crashes:
+        store_crashes(run, collected.crashes)
     observed = collected.observed
     if observed is not None and any("links" in fault.needs for fault in plan.faults):
         observed = replace(observed, bypasses=unix_bypasses(cluster.nodes))
@@ -106,7 +90,6 @@ def _carry_out(order: Order, run: RunDirectory) -> Outcome:
         unfinished=collected.unfinished,
         observed=observed,
         assertions=list(cluster.assertions()),
-        crashes=[Crash(one.who, one.exit_status, one.log_tail, one.how, one.cause) for one in collected.crashes],
     )
 
 

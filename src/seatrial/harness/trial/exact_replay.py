@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 import shutil
 import sys
@@ -12,11 +13,13 @@ from typing import Any, Final, TextIO
 from seatrial.exit_status import print_error
 from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.console import Console
+from seatrial.harness.report.html import render
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.exact import ExactRun
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.run_command import fresh_directory
+from seatrial.harness.trial.verdict import write
 from seatrial.history import OpType
 from seatrial.inputs.terminal import printable
 
@@ -41,12 +44,9 @@ def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Seq
     try:
         exact = ExactRun(trial, run, console, must_replay=True)
         assert exact.recorded is not None
-        origin_ns, calls = exact.recorded.origin_ns, run.root / "calls.log"
-        until_ns = origin_ns + round(until_s * 1e9)
-        if until_ns >= exact.recorded.elapsed_ns:
-            raise BadTrial(
-                f"--until {until_s:g}s: the run ended at {(exact.recorded.elapsed_ns - origin_ns) / 1e9:.3f} s"
-            )
+        origin_ns, end_ns, calls = exact.recorded.origin_ns, exact.recorded.elapsed_ns, run.root / "calls.log"
+        if (until_ns := origin_ns + round(until_s * 1e9)) >= end_ns:
+            raise BadTrial(f"--until {until_s:g}s: the run ended at {(end_ns - origin_ns) / 1e9:.3f} s")
         from_ns = max(origin_ns, until_ns - CALLS_BEFORE_NS)
         execution = exact.execute(until_ns=until_ns, trace=calls, trace_from_ns=from_ns, trace_origin_ns=origin_ns)
     except CouldNotRun as error:
@@ -79,14 +79,14 @@ def inevitable_interval(fails: Callable[[int, int], bool], end_ns: int) -> tuple
 
 
 def report_inevitable(run: RunDirectory, recurs: Callable[[Mapping[str, Any]], bool], out: TextIO) -> None:
-    """Print the interval in which the failure of a run became inevitable. `recurs` recognizes it in a verdict."""
+    """Print and store the interval in which a run's failure became inevitable. `recurs` recognizes it in a verdict."""
     trial = Trial.load(run.trial)
     recorded, place = Recording.load(run.root / RECORDING), RunDirectory(run.root / "shrinking")
 
     def fails(at_ns: int, future: int) -> bool:
         try:
             exact = ExactRun(trial, place, Console(sys.stderr, quiet=True), must_replay=True)
-            execution = exact.execute(branch=(recorded.origin_ns + at_ns, future))
+            execution = exact.execute(branch_ns=recorded.origin_ns + at_ns, branch_seed=future)
             if reason := exact.launcher.divergence(execution, before_ns=recorded.origin_ns + at_ns):
                 raise CouldNotRun(reason)
             failed = recurs(exact.conclude(execution))
@@ -104,10 +104,9 @@ def report_inevitable(run: RunDirectory, recurs: Callable[[Mapping[str, Any]], b
         print(f"inevitable  from the start: {FUTURES} of {FUTURES} other schedules fail too", file=out)
         return
     start, end = interval
-    print(
-        f"inevitable  between {start / 1e9:.2f} s and {end / 1e9:.2f} s ({FUTURES} futures tried from each time)",
-        file=out,
-    )
+    write(run, json.loads(run.verdict.read_bytes()) | {"inevitable_ns": interval})
+    render(run)
+    print(f"inevitable  between {start / 1e9:.2f} s and {end / 1e9:.2f} s ({FUTURES} futures from each)", file=out)
     events = [(one.time_ns, f"{one.type} {one.description}") for one in run.load_faults()]
     events += [
         (op.time_ns, f"{op.type.value} {op.f} {op.key or ''} on node {op.node}")

@@ -3,6 +3,7 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/aio_abi.h>
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
@@ -22,6 +23,7 @@
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/timerfd.h>
+#include <sys/timex.h>
 #include <sys/wait.h>
 #include <unistd.h>
 #include <x86intrin.h>
@@ -253,6 +255,53 @@ static void files(void) {
     CHECK(write(fd, "y", 1) == 1 && !flock(fd, LOCK_UN) && status_of(child) == 2);
 }
 
+static aio_context_t context;
+
+static void *submit_write(void *fd) {
+    static struct iocb request = {.aio_lio_opcode = IOCB_CMD_PWRITE, .aio_nbytes = 3, .aio_offset = 2};
+    request.aio_fildes = (long)fd, request.aio_buf = (long)"abc";
+    CHECK(!usleep(10000) && syscall(SYS_io_submit, context, 1, &(struct iocb *){&request}) == 1);
+    return NULL;
+}
+
+static void asynchronous_io(void) {
+    struct io_event event;
+    char text[5];
+    int fd = open("file", O_RDWR | O_CREAT, 0600);
+    CHECK(!syscall(SYS_io_setup, 1, &context));
+    CHECK(!syscall(SYS_io_getevents, context, 1, 1, &event, &(struct timespec){0, MS}));
+    start(submit_write, fd);
+    CHECK(syscall(SYS_io_getevents, context, 1, 1, &event, NULL) == 1 && event.res == 3);
+    CHECK(read(fd, text, 5) == 5 && !memcmp(text + 2, "abc", 3) && !syscall(SYS_io_destroy, context));
+}
+
+/* psutil computes a process's start time in this way, and Patroni compares it with that in a pid file. */
+static void machine(void) {
+    struct timex clock = {0};
+    long boot = 0, ticks = 0;
+    char line[4096];
+    CHECK(adjtimex(&clock) >= 0 && labs(clock.time.tv_sec - time(NULL)) < 60);
+    for (FILE *in = fopen("/proc/stat", "r"); fgets(line, sizeof line, in);) sscanf(line, "btime %ld", &boot);
+    FILE *own = fopen("/proc/self/stat", "r");
+    for (int field = 1; field < 22; field++) CHECK(fscanf(own, "%s", line) == 1);
+    CHECK(fscanf(own, "%ld", &ticks) == 1 && labs(boot + ticks / 100 - time(NULL)) < 300);
+    CHECK(fgets(line, sizeof line, fopen("/proc/sys/kernel/random/uuid", "r")) && strlen(line) == 37);
+}
+
+/* ss, netstat and lsof find the owner of a listening socket in this way. */
+static void listeners(void) {
+    struct sockaddr_in address;
+    struct stat status;
+    char line[256];
+    unsigned long port, inode, found = 0;
+    int fd = bound_socket(SOCK_STREAM, &address);
+    CHECK(!listen(fd, 1) && !fstat(fd, &status));
+    for (FILE *in = fopen("/proc/net/tcp", "r"); !found && fgets(line, sizeof line, in);)
+        if (sscanf(line, "%*d: 0100007F:%lx %*s 0A %*s %*s %*s %*d %*d %lu", &port, &inode) == 2)
+            found = port == ntohs(address.sin_port) && inode == status.st_ino;
+    CHECK(found);
+}
+
 static void *release(void *unused) {
     usleep(1000);
     handled = 1;
@@ -294,6 +343,7 @@ int main(int argc, char **argv) {
 #define CASE(name) if (argc > 1 && !strcmp(argv[1], #name)) return name(), puts("passed"), 0
     setvbuf(stdout, NULL, _IONBF, 0);
     CASE(threads); CASE(thread_exits); CASE(futexes); CASE(signals); CASE(timers); CASE(tcp); CASE(resets); CASE(udp);
-    CASE(processes); CASE(files); CASE(spins); CASE(chance); CASE(counts_forever); CASE(unknown_call); CASE(deadlock);
+    CASE(processes); CASE(files); CASE(asynchronous_io); CASE(machine); CASE(spins);
+    CASE(listeners); CASE(chance); CASE(counts_forever); CASE(unknown_call); CASE(deadlock);
     return 2;
 }

@@ -17,6 +17,11 @@ static long absent(Thread *t) {
     return -ENOSYS;
 }
 
+static long denied(Thread *t) {
+    (void)t;
+    return -EPERM;
+}
+
 /* Go copies the bytes itself only after this error. */
 static long cannot_splice(Thread *t) {
     (void)t;
@@ -34,6 +39,8 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_clock_getres] = call_clock_getres,
     [SYS_gettimeofday] = call_gettimeofday,
     [SYS_time] = call_time,
+    [SYS_adjtimex] = call_adjtimex,
+    [SYS_clock_adjtime] = call_adjtimex,
     [SYS_nanosleep] = call_nanosleep,
     [SYS_clock_nanosleep] = call_clock_nanosleep,
     [SYS_alarm] = call_alarm,
@@ -103,6 +110,8 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_pwritev] = call_change_file,
     [SYS_fallocate] = call_change_file,
     [SYS_ftruncate] = call_change_file,
+    [SYS_io_submit] = call_io_submit,
+    [SYS_io_getevents] = call_io_getevents,
     [SYS_sendfile] = call_sendfile,
     [SYS_ioctl] = call_ioctl,
     [SYS_utimensat] = call_utimensat,
@@ -162,6 +171,10 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_inotify_add_watch] = native,
     [SYS_inotify_rm_watch] = native,
     [SYS_preadv] = native,
+    [SYS_io_setup] = native,
+    [SYS_io_destroy] = native,
+    [SYS_io_cancel] = native,
+    [SYS_process_vm_readv] = native,
     [SYS_chdir] = native,
     [SYS_fchdir] = native,
     [SYS_mkdir] = native,
@@ -257,7 +270,6 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_openat2] = absent,
     [449 /* futex_waitv */] = absent,
     [SYS_io_uring_setup] = absent,
-    [SYS_io_setup] = absent,
     [SYS_mincore] = absent,
     [SYS_copy_file_range] = absent,
     [SYS_preadv2] = absent,
@@ -272,7 +284,31 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_sched_getattr] = absent,
     [SYS_sched_setattr] = absent,
     [SYS_name_to_handle_at] = absent,
+    [SYS_io_pgetevents] = absent,
+    [SYS_move_pages] = absent,
+    [SYS_migrate_pages] = absent,
+    [SYS_process_madvise] = absent,
+    [SYS_pkey_mprotect] = absent,
+    [SYS_pkey_free] = absent,
+    [SYS_kcmp] = absent,
+    [SYS_seccomp] = absent,
+    [444 /* landlock_create_ruleset */] = absent,
+    [SYS_keyctl] = absent,
+    [SYS_add_key] = absent,
+    [SYS_request_key] = absent,
+    [SYS_fanotify_init] = absent,
+    [SYS_sched_rr_get_interval] = absent,
     [SYS_splice] = cannot_splice,
+    [SYS_tee] = cannot_splice,
+    [SYS_vmsplice] = cannot_splice,
+
+    /* Calls that Linux also denies to an unprivileged process */
+    [SYS_ptrace] = denied,
+    [SYS_syslog] = denied,
+    [SYS_settimeofday] = denied,
+    [SYS_clock_settime] = denied,
+    [SYS_sethostname] = denied,
+    [SYS_quotactl] = denied,
 
     /* Extended attributes */
     [SYS_getxattr] = no_attributes,

@@ -1,6 +1,8 @@
 /* Each node's clock, timeouts, and the calls that tell the time or sleep. */
 #include "engine.h"
 
+#include <sys/timex.h>
+
 #define TIMER_SLACK_NS (50 * MICROSECOND)
 #define NANOSLEEP_NS_MIN MILLISECOND /* Go's monitor thread sleeps for 20 us, and would make a third of all calls. */
 #define SECONDS_MAX (1ul << 33)      /* A later time never comes. */
@@ -101,6 +103,18 @@ long call_gettimeofday(Thread *t) {
 long call_time(Thread *t) {
     u64 seconds = read_clock(t, CLOCK_REALTIME) / SECOND;
     return give(t, t->call.args[0], &seconds, sizeof seconds) ?: (long)seconds;
+}
+
+/* adjtimex and clock_adjtime. The clock claims to be synchronized, even if it is skewed. */
+long call_adjtimex(Thread *t) {
+    u64 address = t->call.args[t->call.number == SYS_clock_adjtime], now = read_clock(t, CLOCK_REALTIME);
+    struct timex state;
+    if (!peek(t, address, &state, sizeof state)) return -EFAULT;
+    if (state.modes && state.modes != ADJ_OFFSET_SS_READ) return -EPERM;
+    memset(&state, 0, sizeof state);
+    state.time = (struct timeval){now / SECOND, now % SECOND / MICROSECOND};
+    state.tolerance = 500 << 16; /* As in Linux. */
+    return give(t, address, &state, sizeof state) ?: TIME_OK;
 }
 
 long call_nanosleep(Thread *t) {

@@ -16,6 +16,7 @@ enum {
     TRACK_WRITES,
     TAKE_UNSYNCED,
     BEGIN_RECORDING,
+    SEPARATE_HOSTS,
 };
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -47,6 +48,7 @@ long call_control(Thread *t) {
     case SET_DISK: return set_disk(node, args[0], args[1]);
     case DISK_COUNT: return disk_count(node, args[0]);
     case BEGIN_RECORDING: begin_recording(); return 0;
+    case SEPARATE_HOSTS: separate_hosts = true; return 0;
     case TRACK_WRITES: return track_writes(node);
     case TAKE_UNSYNCED: return take_unsynced(t, node, args[0], args[1]);
     case SET_LINK:

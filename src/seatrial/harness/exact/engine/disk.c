@@ -2,6 +2,7 @@
 #include "engine.h"
 
 #include <limits.h>
+#include <linux/aio_abi.h>
 
 #define SYNC_NS_MIN (200 * MICROSECOND)
 #define SYNC_NS_SPREAD (1800 * MICROSECOND)
@@ -105,21 +106,71 @@ static u64 vector_size(const Thread *t, u64 address, u64 count) {
     return size;
 }
 
+/* A write at an offset. If it `is_vector`, `data` points to `count` parts. */
+typedef struct {
+    int fd;
+    u64 data, count, offset;
+    bool is_vector;
+} Write;
+
+static u64 size_of(const Thread *t, Write write) {
+    return write.is_vector ? vector_size(t, write.data, write.count) : write.count;
+}
+
+static void after_change(const Thread *t, int fd, bool is_durable) {
+    struct stat status;
+    MUST(stat_descriptor(t, fd, &status));
+    touch(t, &status);
+    if (is_durable) mark_synced(&status);
+}
+
 /* pwrite64, pwritev, fallocate and ftruncate */
 long call_change_file(Thread *t) {
     u64 *args = t->call.args;
     long number = t->call.number, result = number == SYS_ftruncate ? 0 : check_write(t, args[0]);
-    struct stat status;
     if (result) return result;
+    Write write = {args[0], args[1], args[2], args[3], number == SYS_pwritev};
     bool writes = number == SYS_pwrite64 || number == SYS_pwritev;
-    if (writes) before_write(t, args[0], args[3], number == SYS_pwritev ? vector_size(t, args[1], args[2]) : args[2]);
+    if (writes) before_write(t, write.fd, write.offset, size_of(t, write));
     result = native(t);
     if (result == -ENOSPC) fail("the run's files no longer fit in memory");
     if (result < 0) return result;
-    MUST(stat_descriptor(t, args[0], &status));
-    touch(t, &status);
-    if (!writes) mark_synced(&status);
-    if (number == SYS_pwrite64) digest_memory(t, args[1], result);
-    if (number == SYS_pwritev) digest_vector(t, args[1], result);
+    after_change(t, write.fd, !writes);
+    if (writes) (write.is_vector ? digest_vector : digest_memory)(t, write.data, result);
     return result;
+}
+
+/* Submit the first request. On a tmpfs, a read or write is complete when the call returns, but a sync or poll is not.
+ */
+long call_io_submit(Thread *t) {
+    u64 *args = t->call.args, address;
+    struct iocb request;
+    if ((long)args[1] <= 0) return native(t);
+    if (!peek(t, args[2], &address, sizeof address) || !peek(t, address, &request, sizeof request)) return -EFAULT;
+    int command = request.aio_lio_opcode;
+    bool writes = command == IOCB_CMD_PWRITE || command == IOCB_CMD_PWRITEV;
+    if (!writes && command != IOCB_CMD_PREAD && command != IOCB_CMD_PREADV) unsupported(t, "a sync or poll request");
+    Write write = {request.aio_fildes, request.aio_buf, request.aio_nbytes, request.aio_offset,
+                   command == IOCB_CMD_PWRITEV};
+    long result = writes ? check_write(t, write.fd) : 0;
+    if (result) return result;
+    if (writes) before_write(t, write.fd, write.offset, size_of(t, write));
+    result = native_as(t, SYS_io_submit, args[0], 1, args[2], 0);
+    if (result < 0) return result;
+    EACH_THREAD(other) {
+        if (other->process == t->process && other->call.number == SYS_io_getevents) other->blocked = false;
+    }
+    if (!writes) return result;
+    after_change(t, write.fd, request.aio_rw_flags & (RWF_DSYNC | RWF_SYNC));
+    (write.is_vector ? digest_vector : digest_memory)(t, write.data, size_of(t, write));
+    return result;
+}
+
+/* Return as soon as there is an event, even if the thread has asked for more. */
+long call_io_getevents(Thread *t) {
+    u64 *args = t->call.args, timeout;
+    long result = peek_time(t, args[4], 1, &timeout) ?: native_as(t, SYS_io_getevents, args[0], 0, args[2], args[3]);
+    if (result || !args[1] || timed_out(t, timeout)) return result;
+    rewind_call(t);
+    return BLOCK;
 }

@@ -33,12 +33,14 @@ typedef uint64_t u64;
 
 #define WORK_DIRECTORY "/seatrial/run"
 #define VDSO_FILE "/seatrial/vdso"
+#define PRELOAD_FILE "/seatrial/preload.so"
 #define OUTPUT_FILE "/seatrial/output"
 #define NEVER UINT64_MAX
 #define NOW (shared->now)
 #define NODES 256 /* Node 0 is the harness. */
 #define CPUS 2
 #define MEMORY_BYTES (8ul << 30)
+#define TICK_NS (10 * MILLISECOND)
 #define PATH_BYTES 4096
 #define ENGINE_FAILED 125
 
@@ -155,6 +157,7 @@ Handler call_sched_yield;
 extern Thread *threads;
 Thread *add_thread(pid_t tid, Process *process, int node);
 Thread *find_thread(pid_t tid);
+u64 start_time(pid_t pid);
 void note_exit(pid_t tid, int status);
 void collect_dead(void);
 const char *program_name(const Thread *t);
@@ -203,7 +206,8 @@ void show_clock(int node);
 void count_clock_reads(int node);
 u64 clock_reads(int node);
 void skew_clock(int node, int64_t offset, int64_t drift_ppm);
-Handler call_clock_gettime, call_clock_getres, call_gettimeofday, call_time, call_nanosleep, call_clock_nanosleep;
+Handler call_clock_gettime, call_clock_getres, call_gettimeofday, call_time, call_nanosleep, call_clock_nanosleep,
+    call_adjtimex;
 
 /* bell.c */
 typedef struct {
@@ -279,7 +283,7 @@ long set_disk_directory(const Thread *t, int node, u64 address);
 long set_disk(int node, u64 setting, u64 value);
 long disk_count(int node, u64 setting);
 Handler call_open, call_readlink, call_ioctl, call_stat, call_getdents, call_utimensat, call_sync, call_truncate,
-    call_change_file;
+    call_change_file, call_io_submit, call_io_getevents;
 
 /* power.c */
 long track_writes(int node);

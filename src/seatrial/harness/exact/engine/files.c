@@ -51,7 +51,7 @@ long call_open(Thread *t) {
     if (!resolve_path(t, t->call.number == SYS_openat ? (int)t->call.args[0] : AT_FDCWD, args[0], path))
         return native(t);
     if (starts_with(path, "/proc/")) return open_proc(t, path, flags);
-    if (!strcmp(path, "/etc/mtab")) return -ENOENT; /* It leads to the host's mounts. */
+    if (!strcmp(path, "/etc/mtab")) return open_proc(t, "/proc/mounts", flags);
     long result = native(t);
     if (result < 0 || !stat_descriptor(t, result, &status)) return result;
     note_input(path, &status);

@@ -49,11 +49,17 @@ static bool reset_process(void) {
            set_limit(RLIMIT_STACK, STACK_BYTES) && set_limit(RLIMIT_CORE, 0) && personality(ADDR_NO_RANDOMIZE) >= 0;
 }
 
+/* The CPU's random numbers cannot be intercepted, so keep the usual libraries from asking for them. */
+static bool avoid_rdrand(void) {
+    return !setenv("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000", 1) && !setenv("LD_PRELOAD", PRELOAD_FILE, 1) &&
+           !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0);
+}
+
 static _Noreturn void become_program(int gate) {
     char go;
     struct sock_fprog program = {LENGTH(filter), filter};
-    if (read(gate, &go, 1) == 1 && reset_process() && !prctl(PR_SET_TSC, PR_TSC_SIGSEGV) &&
-        !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
+    if (read(gate, &go, 1) == 1 && reset_process() && avoid_rdrand() &&
+        !prctl(PR_SET_TSC, PR_TSC_SIGSEGV) && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
         syscall(SYS_execve, options.command[0], options.command, environ);
     dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack and 4096 open files): %s\n", strerror(errno));

@@ -6,7 +6,6 @@
 #include <sys/sysinfo.h>
 #include <sys/times.h>
 
-#define TICK_NS (10 * MILLISECOND)
 #define DISK_BLOCKS (1ul << 24)
 #define DEFAULT_PRIORITY 20
 

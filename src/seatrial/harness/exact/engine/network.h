@@ -12,7 +12,7 @@ typedef struct {
 } Address;
 
 typedef struct Socket {
-    u64 id;
+    u64 id, inode; /* The inode number that programs see. */
     int type, node;
     int error; /* Reported once, by the next call. */
     Address own, peer;
@@ -36,13 +36,16 @@ u64 arrival_time(Link *link, size_t size);
 long set_link(int from, int to, u64 setting, u64 value);
 
 /* addresses.c */
+extern bool separate_hosts;
 long peek_address(const Thread *t, u64 address, u64 size, Address *out);
 long give_address(const Thread *t, u64 address, u64 size_address, Address value);
 bool is_local(Address address);
 struct sockaddr_un name_of(const Socket *socket);
-Address fresh_address(int type, uint32_t ip);
+uint32_t source_ip(int node, Address target);
+Address fresh_address(const Socket *socket, uint32_t ip);
 long bind_socket(Socket *socket, int fd, Address address);
-Socket *find_receiver(int type, Address address);
+void write_listeners(FILE *out, int node);
+Socket *find_receiver(const Socket *sender, Address address);
 
 /* sockets.c and socket_options.c */
 Socket *new_socket(int type, int node);

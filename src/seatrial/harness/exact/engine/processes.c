@@ -63,6 +63,7 @@ long call_set_tid_address(Thread *t) {
 
 long call_prctl(Thread *t) {
     int option = t->call.args[0];
-    if (option == PR_SET_TSC || option == PR_SET_SECCOMP) unsupported(t, "PR_SET_TSC or PR_SET_SECCOMP");
+    if (option == PR_SET_TSC) unsupported(t, "PR_SET_TSC");
+    if (option == PR_SET_SECCOMP || option == PR_GET_SECCOMP) return -EINVAL; /* As in a kernel without seccomp. */
     return option == PR_SET_DUMPABLE ? 0 : native(t); /* The engine must keep its access to the process. */
 }

@@ -1,5 +1,5 @@
 /* /proc. A file there is known to be reproducible, is replaced, or does not exist. */
-#include "engine.h"
+#include "network.h"
 
 #include <fnmatch.h>
 
@@ -9,11 +9,11 @@
 typedef bool Writer(FILE *out, pid_t pid);
 
 static const char *const reproducible_of_process[] = {
-    "cmdline",         "comm", "environ", "exe",    "auxv",    "limits",   "children", "oom_score_adj",
-    "coredump_filter", "fd/*", "cwd/*",   "root/*", "net/tcp", "net/tcp6", "net/udp",  "net/udp6",
+    "cmdline",         "comm", "environ", "exe",    "auxv",     "limits",  "children", "oom_score_adj",
+    "coredump_filter", "fd/*", "cwd/*",   "root/*", "net/tcp6", "net/udp", "net/udp6",
 };
 static const char *const reproducible[] = {
-    "version",  "filesystems",          "net/tcp",           "net/tcp6",           "net/udp",
+    "version",  "filesystems",          "net/tcp6",          "net/udp",
     "net/udp6", "sys/kernel/osrelease", "sys/kernel/ostype", "sys/kernel/hostname"};
 static const struct {
     const char *name, *content;
@@ -24,6 +24,10 @@ static const struct {
     {"cpuinfo", "processor\t: 0\ncpu MHz\t\t: 1000.000\n\nprocessor\t: 1\ncpu MHz\t\t: 1000.000\n\n"},
     {"loadavg", "0.00 0.00 0.00 1/1 1\n"},
     {"uptime", "1000.00 1000.00\n"},
+    {"mounts", "tmpfs / tmpfs rw 0 0\n"},
+    {"mountinfo", "1 1 0:1 / / rw - tmpfs tmpfs rw\n"},
+    {"sys/fs/file-max", "1048576\n"},
+    {"sys/kernel/pid_max", "4194304\n"},
     {"sys/net/core/somaxconn", "4096\n"},
     {"sys/vm/overcommit_memory", "1\n"},
     {"sys/vm/max_map_count", "1048576\n"},
@@ -55,8 +59,8 @@ static bool summarize(pid_t pid, Summary *summary) {
 static bool write_stat(FILE *out, pid_t pid) {
     Summary s;
     if (!summarize(pid, &s)) return false;
-    fprintf(out, "%d (%s) %c %d %d %d 0 -1 %u 0 0 0 0 0 0 0 0 20 0 %d 0 1 4096000 1000", pid, s.name, s.state, s.parent,
-            s.group, s.session, s.flags & PF_FORKNOEXEC, MAX(s.threads, 1));
+    fprintf(out, "%d (%s) %c %d %d %d 0 -1 %u 0 0 0 0 0 0 0 0 20 0 %d 0 %lu 4096000 1000", pid, s.name, s.state,
+            s.parent, s.group, s.session, s.flags & PF_FORKNOEXEC, MAX(s.threads, 1), start_time(pid) / TICK_NS);
     for (int field = 25; field < 52; field++) fputs(" 0", out);
     return fprintf(out, " %d\n", s.exit_status) > 0;
 }
@@ -76,6 +80,19 @@ static bool write_status(FILE *out, pid_t pid) {
 static bool write_statm(FILE *out, pid_t pid) {
     (void)pid;
     return fputs("1000 1000 0 0 0 0 0\n", out) >= 0;
+}
+
+static bool write_uuid(FILE *out, pid_t pid) {
+    (void)pid;
+    u64 bits[2];
+    fill_random(bits, sizeof bits);
+    return fprintf(out, "%08lx-0000-4000-8000-%012lx\n", bits[0] >> 32, bits[1] >> 16) > 0;
+}
+
+static bool write_tcp(FILE *out, pid_t pid) {
+    const Thread *thread = find_thread(pid);
+    if (thread) write_listeners(out, thread->process->node);
+    return thread;
 }
 
 /* Omit the devices and inode numbers. */
@@ -134,15 +151,16 @@ static pid_t skip_process(const Thread *t, const char **name) {
 long open_proc(Thread *t, const char *path, int flags) {
     const char *name = path + strlen("/proc/");
     struct stat status;
+    if (!strncmp(name, "1/fd", 4)) return -EACCES; /* The engine's descriptors depend on its options. */
     if (flags & O_DIRECTORY || (!stat(path, &status) && S_ISDIR(status.st_mode))) return native(t);
     pid_t pid = skip_process(t, &name);
-    if (pid) {
-        for (size_t i = 0; i < LENGTH(writers); i++)
-            if (!strcmp(name, writers[i].name)) return open_replacement(t, flags, NULL, writers[i].write, pid);
-        return pid != getpid() && matches(name, reproducible_of_process, LENGTH(reproducible_of_process)) ? native(t)
-                                                                                                          : -ENOENT;
-    }
+    for (size_t i = 0; pid && i < LENGTH(writers); i++)
+        if (!strcmp(name, writers[i].name)) return open_replacement(t, flags, NULL, writers[i].write, pid);
     for (size_t i = 0; i < LENGTH(constants); i++)
         if (!strcmp(name, constants[i].name)) return open_replacement(t, flags, constants[i].content, NULL, 0);
-    return matches(name, reproducible, LENGTH(reproducible)) ? native(t) : -ENOENT;
+    if (!strcmp(name, "net/tcp")) return open_replacement(t, flags, NULL, write_tcp, pid ?: t->tid);
+    if (!strcmp(name, "sys/kernel/random/uuid")) return open_replacement(t, flags, NULL, write_uuid, 0);
+    if (!pid) return matches(name, reproducible, LENGTH(reproducible)) ? native(t) : -ENOENT;
+    bool exists = pid != getpid() && matches(name, reproducible_of_process, LENGTH(reproducible_of_process));
+    return exists ? native(t) : -ENOENT;
 }

@@ -17,7 +17,8 @@
 #define RECURSIVE 0x8000
 
 __asm__(".pushsection .rodata\nvdso_start: .incbin \"vdso.so\"\nvdso_end:\n.popsection");
-extern const char vdso_start[], vdso_end[];
+__asm__(".pushsection .rodata\npreload_start: .incbin \"preload.so\"\npreload_end:\n.popsection");
+extern const char vdso_start[], vdso_end[], preload_start[], preload_end[];
 
 Shared *shared;
 dev_t private_device, proc_device;
@@ -157,10 +158,15 @@ static void configure_loopback(void) {
     MUST(!sethostname("localhost", strlen("localhost")));
 }
 
+static int create_library(const char *path, const char *start, const char *end) {
+    int fd = open(path, O_RDWR | O_CREAT, 0700);
+    MUST(write(fd, start, end - start) == end - start);
+    return fd;
+}
+
 static void create_shared_page(void) {
-    ssize_t size = vdso_end - vdso_start;
-    int fd = open(VDSO_FILE, O_RDWR | O_CREAT, 0700);
-    MUST(size <= (ssize_t)VDSO_SIZE && write(fd, vdso_start, size) == size && !ftruncate(fd, VDSO_SIZE + SHARED_SIZE));
+    int fd = create_library(VDSO_FILE, vdso_start, vdso_end);
+    MUST(vdso_end - vdso_start <= (ssize_t)VDSO_SIZE && !ftruncate(fd, VDSO_SIZE + SHARED_SIZE));
     void *page = mmap(NULL, SHARED_SIZE, PROT_READ | PROT_WRITE, MAP_SHARED, fd, VDSO_SIZE);
     MUST(page != MAP_FAILED);
     shared = page;
@@ -184,6 +190,7 @@ void enter_sandbox(void) {
     build_root();
     configure_loopback();
     create_shared_page();
+    close(create_library(PRELOAD_FILE, preload_start, preload_end));
     int work = open_directory(WORK_DIRECTORY);
     if (options.import && !copy_tree(import_directory, work))
         fail("cannot copy %s: %s", options.import, strerror(errno));

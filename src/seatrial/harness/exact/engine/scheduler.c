@@ -3,7 +3,8 @@
 
 #define CALL_NS (2 * MICROSECOND)
 #define CLOCK_READS_PER_TURN 500
-#define CLOCK_READS_WITH_STALLS 64
+#define CLOCK_READS_PER_SHORT_TURN 64
+#define SHORT_TURN_RARITY 8
 #define STALL_RARITY_AT_CALLS 100
 #define YIELD_NS_MAX MILLISECOND
 
@@ -21,13 +22,6 @@ long call_sched_yield(Thread *t) {
     t->call.on_signal = WAITS;
     t->call.deadline = NOW + MIN(t->yields * MICROSECOND, YIELD_NS_MAX);
     return t->yields++ ? BLOCK : 0;
-}
-
-/* Computation takes no virtual time, which closes the windows of races. Stalls of the nodes' threads reopen them. */
-static void maybe_stall(Thread *t) {
-    if (!stall_one_in || !t->process->node) return;
-    u64 one_in = stall_one_in * (t->call.number == SYS_sched_yield ? 1 : STALL_RARITY_AT_CALLS);
-    if (!draw(SCHEDULE, one_in)) t->stalled_until = NOW + draw(SCHEDULE, stall_longest);
 }
 
 /* Attempt the thread's call, and return whether the thread can run on. */
@@ -50,15 +44,25 @@ static bool finish_call(Thread *t) {
     return true;
 }
 
+/* Computation takes no virtual time, which closes the windows of races. Stalls of the nodes' threads reopen them.
+ *
+ * A short turn ends at a clock read, so that a stall can begin between two calls. That costs a stop, so it is rare. */
+static void take_turn(Thread *t) {
+    int node = t->process->node;
+    bool may_stall = stall_one_in && node && !draw(SCHEDULE, stall_one_in);
+    bool is_short = may_stall || (stall_one_in && node && !draw(SCHEDULE, SHORT_TURN_RARITY));
+    shared->budget = is_short ? draw(SCHEDULE, CLOCK_READS_PER_SHORT_TURN) : CLOCK_READS_PER_TURN;
+    show_clock(node);
+    resume(t);
+    count_clock_reads(node);
+    if (may_stall && t->in_call && (t->call.number == SYS_sched_yield || !draw(SCHEDULE, STALL_RARITY_AT_CALLS)))
+        t->stalled_until = NOW + draw(SCHEDULE, stall_longest);
+}
+
 static void step(Thread *t) {
     t->blocked = false;
     if (t->tid == t->process->pid) t->process->leader_first = false;
-    if (t->in_call && !finish_call(t)) return;
-    shared->budget = stall_one_in ? draw(SCHEDULE, CLOCK_READS_WITH_STALLS) : CLOCK_READS_PER_TURN;
-    show_clock(t->process->node);
-    resume(t);
-    count_clock_reads(t->process->node);
-    if (t->in_call) maybe_stall(t);
+    if (!t->in_call || finish_call(t)) take_turn(t);
 }
 
 /* Return the time from which the thread can run. */

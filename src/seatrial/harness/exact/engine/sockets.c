@@ -31,6 +31,7 @@ static void register_socket(const Thread *t, int number, Socket *socket) {
     struct stat status;
     MUST(stat_descriptor(t, number, &status));
     map_put(&sockets, 0, status.st_ino, socket);
+    socket->inode = inode_of(status.st_dev, status.st_ino)->number;
 }
 
 static long with_socket(Thread *t, SocketHandler *handler) {
@@ -67,7 +68,7 @@ static long listen_inet(Thread *t, Socket *socket, int fd) {
     if (socket->type != SOCK_STREAM) return -EOPNOTSUPP;
     long error = socket->bound ? 0 : bind_socket(socket, fd, (Address){0});
     if (error) return error;
-    const Socket *other = find_receiver(SOCK_STREAM, socket->own);
+    const Socket *other = find_receiver(socket, socket->own);
     if (other && other != socket && !(other->reuses_port && socket->reuses_port)) return -EADDRINUSE;
     if (listen(fd, BACKLOG)) return -errno;
     socket->listening = true;
@@ -96,7 +97,7 @@ static long connect_inet(Thread *t, Socket *socket, int fd) {
     }
     socket->peer = target;
     socket->connected = true;
-    return socket->bound ? 0 : bind_socket(socket, fd, (Address){INADDR_LOOPBACK, 0});
+    return socket->bound ? 0 : bind_socket(socket, fd, (Address){source_ip(socket->node, target), 0});
 }
 
 /* No fault reaches a Unix socket, so the harness must know if two nodes share one. */

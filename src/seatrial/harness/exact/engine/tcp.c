@@ -118,11 +118,11 @@ static int connect_to_listener(const Socket *listener) {
 }
 
 long open_connection(Socket *client, int fd, Address target) {
-    Socket *listener = find_receiver(SOCK_STREAM, target);
+    Socket *listener = find_receiver(client, target);
     int far = listener ? connect_to_listener(listener) : -1;
     if (far < 0) return -ECONNREFUSED;
-    if (!client->bound) client->own = fresh_address(SOCK_STREAM, INADDR_LOOPBACK);
-    if (!client->own.ip) client->own.ip = INADDR_LOOPBACK;
+    if (!client->bound) client->own = fresh_address(client, source_ip(client->node, target));
+    if (!client->own.ip) client->own.ip = source_ip(client->node, target);
     Socket *server = new_socket(SOCK_STREAM, listener->node), *last = listener;
     server->own = client->peer = target;
     server->peer = client->own;

@@ -4,6 +4,7 @@
 Thread *threads;
 static bool any_died;
 static pid_t root;
+static Map start_times; /* By pid. An entry outlives its process, for a zombie. */
 
 /* Add a thread to `process`, or to a new process of `node` if `process` is NULL. */
 Thread *add_thread(pid_t tid, Process *process, int node) {
@@ -11,6 +12,7 @@ Thread *add_thread(pid_t tid, Process *process, int node) {
         process = allocate(sizeof *process);
         *process = (Process){.pid = tid, .pidfd = syscall(SYS_pidfd_open, tid, 0), .node = node};
         MUST(process->pidfd >= 0);
+        map_put(&start_times, 0, tid, (void *)time_of(node, CLOCK_MONOTONIC));
     }
     if (!root) root = tid;
     Thread **end = &threads;
@@ -26,6 +28,10 @@ Thread *find_thread(pid_t tid) {
         if (t->tid == tid && !t->dead) return t;
     }
     return NULL;
+}
+
+u64 start_time(pid_t pid) {
+    return (u64)map_get(&start_times, 0, pid);
 }
 
 const char *program_name(const Thread *t) {

@@ -22,17 +22,24 @@ static void replace_leader(Thread *t) {
     t->tid = t->process->pid;
 }
 
+static bool is_ordinary(const Thread *t) {
+    return !t->in_call || (t->call.executed && t->call.number != SYS_exit_group && t->call.number != SYS_execve);
+}
+
 /* Return the thread's next stop, or EXITED. With `may_be_overdue`, return OVERDUE if it runs for a whole tick. */
 int next_stop(Thread *t, bool may_be_overdue) {
     if (t->tid == early_child) {
         early_child = 0;
         return SIGTRAP | PTRACE_EVENT_STOP << 8;
     }
+    /* Waiting for any thread takes time in proportion to their number, but a death or exec may be reported only so. */
+    pid_t awaited = is_ordinary(t) ? t->tid : -1;
     for (u64 ticks = 0; !t->dead;) {
         int status;
-        pid_t tid = waitpid(-1, &status, __WALL);
+        pid_t tid = waitpid(awaited, &status, __WALL);
         if (tid < 0) {
-            MUST(errno == EINTR);
+            MUST(errno == EINTR || awaited > 0);
+            awaited = -1;
             if (stop_requested) finish("interrupted", 0);
             if (++ticks > 1 && may_be_overdue) return OVERDUE;
             if (t->in_call) check_progress(t, ticks);

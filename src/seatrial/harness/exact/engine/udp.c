@@ -21,7 +21,7 @@ long send_datagram(Socket *socket, int fd, Address target, const void *data, siz
     if (!is_local(target)) return -ENETUNREACH;
     long error = socket->bound ? 0 : bind_socket(socket, fd, (Address){0});
     if (error) return error;
-    const Socket *receiver = find_receiver(SOCK_DGRAM, target);
+    const Socket *receiver = find_receiver(socket, target);
     if (!receiver) {
         if (socket->connected) socket->error = ECONNREFUSED;
         return size;
@@ -31,7 +31,7 @@ long send_datagram(Socket *socket, int fd, Address target, const void *data, siz
         link->counters[PACKETS_LOST]++;
         return size;
     }
-    Address source = {socket->own.ip ?: INADDR_LOOPBACK, socket->own.port};
+    Address source = {socket->own.ip ?: source_ip(socket->node, target), socket->own.port};
     if (receiver->connected && (receiver->peer.ip != source.ip || receiver->peer.port != source.port)) return size;
     Datagram *datagram = allocate(sizeof *datagram + sizeof source + size), **place = &under_way;
     *datagram = (Datagram){.receiver = receiver, .due = arrival_time(link, size), .size = sizeof source + size};
