@@ -15,7 +15,8 @@ from seatrial.api import Companion, Node, NotReady
 from seatrial.systems.documented import FAILOVERS, lost_in
 from seatrial.systems.postgres import ENTER, SETTINGS, Postgres
 
-VERSION = "3.1.2"  # The last release that accepts a leader lease (`ttl`) under 20 s, which keeps runs short.
+VERSION = "4.1.5"
+SHORT_LEASES = "3.1.2"  # the last release that accepts a leader lease (`ttl`) under 20 s
 # Patroni silently ignores unknown PostgreSQL settings, so the start script checks their names first.
 START = f"""{ENTER}
 for name; do
@@ -42,7 +43,9 @@ class Patroni(Postgres):
     links = "per_destination"  # The nodes publish their addresses in etcd.
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
-        super().__init__(version or (None if shutil.which(self.program) or self.is_user_build else VERSION), options)
+        asked = str((options or {}).get("ttl", ""))
+        default = SHORT_LEASES if asked.isdecimal() and int(asked) < 20 else VERSION
+        super().__init__(version or (None if shutil.which(self.program) or self.is_user_build else default), options)
         # On a host without etcd, fetch its wheel, which takes seconds. Building the current release takes minutes.
         etcd = None if shutil.which(os.environ.get("SEATRIAL_ETCD") or "etcd") else "3.5.1"
         timeouts = {"heartbeat_interval": 50, "election_timeout": 500}
