@@ -84,6 +84,12 @@ def test_the_verbose_summary_has_every_checker_and_anomaly(synthetic: Any) -> No
     assert verdict["report"] in said
 
 
+def test_the_summary_gives_the_version_of_a_system_from_a_file():
+    verdict = {"validity": "VALID", "system": "/work/my.toml"}
+    assert "my.toml 1.7.3" in printed(verdict | {"versions": {"store": "1.7.3", "seatrial": "0.3.0"}})
+    assert "0.3.0" not in printed(verdict | {"versions": {"seatrial": "0.3.0"}})
+
+
 def test_the_summary_of_a_large_failure_fits_the_screen():
     lost = {"name": "lost-write", "message": "key 鍵 lost the value " + "值7 " * 900}
     kinds = {f"fault-{number}": 3 for number in range(30)}

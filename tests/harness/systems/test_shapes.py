@@ -69,8 +69,24 @@ def test_a_file_can_declare_a_service_and_a_client_program(tmp_path):
     assert driver.clients["kv"].command == (f"{tmp_path}/c", "{node}")
 
 
-def test_the_valkey_example_is_a_valid_description():
-    assert by_name(str(Path(__file__).parents[3] / "examples/valkey-cluster/valkey.toml"), None, {}).sharded
+def test_the_examples_are_valid_descriptions():
+    examples = Path(__file__).parents[3] / "examples"
+    valkey = by_name(str(examples / "valkey-cluster/valkey.toml"), None, {})
+    assert (valkey.sharded, valkey.node_count) == (True, 6)
+
+
+def test_a_file_can_set_the_last_index_a_container_and_documented_anomalies(tmp_path):
+    text = """image = "store:1"
+    stop_signal = "SIGINT"
+    documented.lost-write = "asynchronous"
+    status = { url = "http://{http_address}/status", leader = "leader", last_index = "last" }
+    """
+    driver, places = lay_out(tmp_path, HEAD + text)
+    assert (driver.container.stop_signal, driver.container.entrypoint) == ("SIGINT", None)
+    assert (driver.documented("lost-write", ()), driver.documented("crash", ())) == ("asynchronous", None)
+    assert ask_each(driver, places, {1: b'{"leader": 1, "last": 7}'})[1][0].last_index == 7
+    with pytest.raises(ValueError, match=r"(?s)node_count must be a number from 1 to .*stop_signal requires image"):
+        lay_out(tmp_path, HEAD + 'node_count = 0\nstop_signal = "SIGINT"')
 
 
 def ask_each(driver, places, answers):

@@ -3,7 +3,8 @@
 # Only name, command and the port `peer` are required. ./FILE is a file beside this one.
 name = "mystore"
 command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}", "{peers}"]
-image = "mystore:1.2"                   # runs `command` in this image; optional: entrypoint, user, data
+image = "mystore:1.2"                   # runs `command` in this image; optional: entrypoint, user, data,
+                                        # working_dir, stop_signal
 first_command = ["mystore", "--create", "{data_dir}"]   # replaces `command` while the data directory is empty
 join_arguments = ["--join", "{first_address}"]          # appended for every node but the first
 join_command = ["mystore-cli", "join", "{first_address}"]   # run for each of those nodes, once all are ready
@@ -14,6 +15,7 @@ links = "per_link"                      # each node gets its own list of peers; 
 env = "netns"                           # the system needs network namespaces, because of UDP or fixed addresses
 start_timeout = "60s"                   # the time for a node to become ready (20s)
 failover_time = "8s"                    # until a silent leader is replaced; generated faults scale with it
+node_count = 6                          # only if the system needs exactly this many nodes
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
 [ports]
@@ -42,7 +44,7 @@ leader = "raft.leader"                  # keys and list indexes, joined by dots;
 leader_format = "{node}"                # how the system names a node; takes the placeholders of [peers] format
 role = "raft.state"                     # instead of `leader`, if a node reports only its own role
 leader_role = "leader"                  # the value of `role` on the leader
-term = "raft.term"                      # and likewise commit_index, last_applied and digest
+term = "raft.term"                      # and likewise commit_index, last_index, last_applied and digest
 shards = "ranges"                       # a list or object with one entry per shard; the paths above start there
 shard = "id"                            # the shard's name; use it alone if each node belongs to one shard
 
@@ -75,6 +77,9 @@ snapshot-installed = "restored snapshot"
 [excused_assertions]                    # the kinds of fault under which an assertion in the system may fail
 "write failed: *" = ["disk-error"]
 
+[documented]                            # what the manual says about an anomaly; the verdict stays INVALID
+lost-write = "replication is asynchronous"
+
 [failpoints]                            # for the fault `failpoint`; optional: port, path, points
 library = "gofail"                      # or pingcap, or fail-rs
 
@@ -89,7 +94,7 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -103,7 +108,7 @@ from seatrial.harness.containers.container import join_command
 from seatrial.harness.containers.images import source_of
 from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.toml_placeholders import Placeholders, fill, problems_in
-from seatrial.harness.systems.toml_schema import Operations, StatusQuery, load
+from seatrial.harness.systems.toml_schema import IMAGE_KEYS, Operations, StatusQuery, load
 from seatrial.harness.systems.toml_status import StatusReader
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.inputs.durations import seconds
@@ -161,10 +166,8 @@ class TomlDriver(Driver):
         is_used = any(word in repr((system, self._files)) for word in ("{here}", "'./"))
         return Container(
             image=source_of(fill(system.image, self._words.constants), self._here),
-            entrypoint=system.entrypoint or None,
-            user=system.user,
-            data=system.data,
             read_only={here: here} if is_used else {},
+            **{key: value for key in IMAGE_KEYS if (value := getattr(system, key))},
         )
 
     def _set_attributes(self, file: Path) -> None:
@@ -222,6 +225,9 @@ class TomlDriver(Driver):
 
     def packages(self) -> Mapping[str, Any]:
         return self._system.packages
+
+    def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
+        return self._system.documented.get(anomaly)
 
     def unavailable(self) -> str | None:
         if self.container or self._system.packages or shutil.which(self.program) is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from types import UnionType
-from typing import Annotated, Any, Literal, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, get_args, get_origin
 
 import msgspec
 from msgspec import Meta
@@ -17,6 +17,8 @@ from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import nearest, unknown_name_message
+
+IMAGE_KEYS: Final = ("entrypoint", "user", "data", "working_dir", "stop_signal")  # fields of `Container`
 
 # The description of a type completes the sentence "KEY must be ...".
 Text = Annotated[str, Meta(description="text in quotes")]
@@ -70,6 +72,7 @@ class StatusQuery(Table, frozen=True):
     shard: Text = ""
     term: Text = ""
     commit_index: Text = ""
+    last_index: Text = ""
     last_applied: Text = ""
     digest: Text = ""
 
@@ -96,6 +99,11 @@ class SystemFile(Table, frozen=True):
     entrypoint: Command = ()
     user: Name = ""
     data: Names = ()
+    working_dir: Name = ""
+    stop_signal: Name = ""
+    node_count: Annotated[
+        Annotated[int, Meta(ge=1, le=NODES_MAX)] | None, Meta(description=f"a number from 1 to {NODES_MAX}")
+    ] = None
     ports: dict[str, Port] = {}
     first_command: Command = ()
     join_arguments: Annotated[tuple[str, ...], Meta(description="a list of strings")] = ()
@@ -135,6 +143,7 @@ class SystemFile(Table, frozen=True):
     explore_options: dict[str, Any] = {}
     log_events: dict[str, Text] = {}
     excused_assertions: dict[str, Names] = {}
+    documented: dict[str, Name] = {}
     failpoints: Failpoints | None = None
 
 
@@ -200,7 +209,7 @@ def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer
     """Yield the errors that the types cannot express."""
     if "image" not in table:
         yield from ["command is missing"] if "command" not in table else ()
-        yield from (f"{key} requires image" for key in ("entrypoint", "user", "data") if key in table)
+        yield from (f"{key} requires image" for key in IMAGE_KEYS if key in table)
     yield from (f"data must list absolute paths, not {path!r}" for path in system.data if not path.startswith("/"))
     if needs_peer and "peer" not in system.ports:
         yield "[ports] needs `peer`, the port over which the nodes communicate"

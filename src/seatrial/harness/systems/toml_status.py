@@ -48,15 +48,15 @@ class StatusReader:
             role = "leader" if leads else None if query.leader else REPLICA
         if role is None:
             leader = self._node_named(str(find(answer, query.leader)), node, names)
-        term, committed, applied = (
-            _integer(answer, path) if path else None for path in (query.term, query.commit_index, query.last_applied)
-        )
+        paths = (query.term, query.commit_index, query.last_index, query.last_applied)
+        term, committed, last, applied = (_integer(answer, path) if path else None for path in paths)
         return Status(
             group=str(find(answer, query.shard)) if query.shard else shard,
             leader=leader,
             role=role,
             term=term,
             commit_index=committed,
+            last_index=last,
             applied=applied,
             digest=str(find(answer, query.digest)) if query.digest else None,
         )
