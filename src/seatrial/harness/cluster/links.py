@@ -269,16 +269,21 @@ class Links:
         await _all(add(*one) for one in placed)
 
     async def _undo(self, added: Sequence[tuple[Link, Place, str]], fault: LinkFault) -> None:
-        async def undo(link: Link, place: Place, name: str) -> None:
+        async def remove(place: Place, name: str) -> None:
             try:
                 await self._client.remove_toxic(place.proxy, name)
             except ProxyError as error:
                 if error.status != 404:  # A 404 means that `clean` has removed the toxic, or that adding it failed.
                     raise
-            counters = await self._client.counters(place.proxy)
-            count(fault, link, counters.get("toxics", {}).get(name, {}))
 
-        await _all(undo(*one) for one in added)
+        async def collect(proxy: str) -> None:
+            toxics = (await self._client.counters(proxy)).get("toxics", {})
+            for link, place, name in added:
+                if place.proxy == proxy:
+                    count(fault, link, toxics.get(name, {}))
+
+        await _all(remove(place, name) for _, place, name in added)
+        await _all(map(collect, dict.fromkeys(place.proxy for _, place, _ in added)))
 
     async def clean(self) -> None:
         """Remove all faults from all links."""

@@ -7,17 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-import ssl
+import re
 from collections.abc import Iterable, Mapping
+from contextlib import closing
 from typing import Any
 from urllib.parse import quote
-
-import httpx
 
 from seatrial.inputs.addresses import parse_address
 
 REQUEST_TIMEOUT_SECONDS = 30.0  # responses take milliseconds, except on an overloaded host
-_UNUSED_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
 
 class ProxyError(Exception):
@@ -35,7 +33,7 @@ class ProxyClient:
         """Create a client for `host:port`, with or without `http://`. `timeout` is in seconds per request."""
         self.address = address.removeprefix("http://").rstrip("/")
         try:
-            parse_address(self.address, strict=False)
+            self._host, self._port = parse_address(self.address, strict=False)
         except ValueError:
             raise ValueError(f"address of a proxy server must be host:port, not {address!r}") from None
         self._timeout = timeout
@@ -99,16 +97,23 @@ class ProxyClient:
 
     async def _ask(self, method: str, path: str, body: object = None) -> Any:
         """Send a request, and return its JSON response, or None if the response is empty."""
+        # A partition of 25 nodes takes over 600 requests, for which a general HTTP client is too slow. With HTTP/1.0,
+        # the response's body is everything up to the end of the connection.
+        content = b"" if body is None else json.dumps(body).encode()
+        head = f"{method} {path} HTTP/1.0\r\nHost: {self.address}\r\nContent-Length: {len(content)}\r\n\r\n"
         try:
-            # The transport is used directly and without TLS, because creating a full client takes milliseconds.
-            async with asyncio.timeout(self._timeout), httpx.AsyncHTTPTransport(verify=_UNUSED_TLS) as transport:
-                sent = httpx.Request(method, f"http://{self.address}{path}", json=body)
-                response = await transport.handle_async_request(sent)
-                status, answer = response.status_code, await response.aread()
+            async with asyncio.timeout(self._timeout):
+                reader, writer = await asyncio.open_connection(self._host, self._port)
+                with closing(writer):
+                    writer.write(head.encode() + content)
+                    response = await reader.read()
         except TimeoutError:
             raise ProxyError(f"{method} {path}: no response from {self.address} within {self._timeout} s") from None
-        except httpx.HTTPError as error:
+        except OSError as error:
             raise ProxyError(f"{method} {path}: cannot reach {self.address}: {error}") from error
+        if (found := re.match(rb"(?s)HTTP/1\.\d (\d{3}).*?\r\n\r\n", response)) is None:
+            raise ProxyError(f"{method} {path}: the response from {self.address} is not HTTP: {response[:200]!r}")
+        status, answer = int(found[1]), response[found.end() :]
         if status >= 400:
             raise ProxyError(f"{method} {path}: {status} {_reason(answer)}", status)
         try:
