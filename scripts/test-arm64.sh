@@ -1,6 +1,7 @@
 #!/bin/bash
 # Tests disk faults, power failures and exploration on Debian's arm64 kernel, under qemu-system-aarch64.
 # It requires a Debian host with qemu-system-arm and cpio. Arguments select checks of tests/arm64/guest.py.
+# Each planted bug takes about two minutes of CPU time, and the guest prints nothing meanwhile.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 python=${PYTHON:-.venv/bin/python}
