@@ -44,8 +44,9 @@ class Patroni(Postgres):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         asked = str((options or {}).get("ttl", ""))
-        default = SHORT_LEASES if asked.isdecimal() and int(asked) < 20 else VERSION
-        super().__init__(version or (None if shutil.which(self.program) or self.is_user_build else default), options)
+        if not (shutil.which(self.program) or self.is_user_build):
+            self.default_version = SHORT_LEASES if asked.isdecimal() and int(asked) < 20 else VERSION
+        super().__init__(version or self.default_version, options)
         # On a host without etcd, fetch its wheel, which takes seconds. Building the current release takes minutes.
         etcd = None if shutil.which(os.environ.get("SEATRIAL_ETCD") or "etcd") else "3.5.1"
         timeouts = {"heartbeat_interval": 50, "election_timeout": 500}

@@ -95,3 +95,11 @@ def test_the_users_build_runs_and_the_verdict_names_it(tmp_path, capsys):
         verdict = json.loads(capsys.readouterr().out)
         assert (verdict["versions"]["etcd"], verdict["program"]) == ("3.99.0-dev", str(build))
     assert (tmp_path / "ran").exists()
+
+
+def test_a_stored_trial_of_patroni_keeps_its_version(monkeypatch, tmp_path):
+    pytest.importorskip("psycopg")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert resolve({"system": "patroni"}).version == "4.1.5"
+    assert resolve({"system": "patroni", "options": {"ttl": "5"}}).version == "3.1.2"
+    assert resolve({}, {"system": "patroni", "read_from": "leader", "checkers": (), "plan": ()}).version == "3.1.2"

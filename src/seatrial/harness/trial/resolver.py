@@ -24,7 +24,7 @@ from seatrial.harness.trial.sizing import plan_for, sized, tuned
 from seatrial.inputs import plugins
 
 # The default versions of releases that did not record them in a stored trial.
-FORMER_DEFAULTS = {"kafka": "4.3.0", "nats": "2.12.1", "zookeeper": "3.9.4"}
+FORMER_DEFAULTS = {"kafka": "4.3.0", "nats": "2.12.1", "patroni": "3.1.2", "zookeeper": "3.9.4"}
 
 
 def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:
@@ -80,7 +80,7 @@ def _with_program(trial: Trial, options: Mapping[str, Any], file: Mapping[str, A
         return replace(trial, version=options.get("version"))
     if file.get("system", trial.system) != trial.system:
         return replace(trial, version=None)
-    is_stored = {"read_from", "checkers", "plan"} <= file.keys()
+    is_stored = {"read_from", "checkers", "plan"} <= file.keys() and "generated" not in file
     return replace(trial, version=trial.version or FORMER_DEFAULTS.get(trial.system)) if is_stored else trial
 
 

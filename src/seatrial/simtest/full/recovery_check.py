@@ -38,6 +38,8 @@ JOINED: Final = frozenset({NodeState.VOTER, NodeState.JOINING, NodeState.LEARNER
 
 @dataclass
 class RecoveryCheck:
+    """The recovery phase of one run."""
+
     _cluster: Cluster
     _kafka: KafkaLoad
     _kv: KvLoad
