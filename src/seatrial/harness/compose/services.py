@@ -161,7 +161,7 @@ class Services:
             for template in _listed(image.file(TEMPLATES)):
                 for name in _listed(image.file(f"{TEMPLATES}/{template}")):
                     if shutil.which(image.file(path := f"{TEMPLATES}/{template}/{name}")):
-                        found[template].append(Command(service, path))
+                        found[template].append(Command(service, name, path))
         return found
 
     async def wait_for_setup(self) -> None:

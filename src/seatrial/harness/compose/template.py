@@ -34,11 +34,8 @@ class Command(NamedTuple):
     """An executable in the container of a service."""
 
     service: str
+    name: str
     path: str
-
-    @property
-    def name(self) -> str:
-        return self.path.rpartition("/")[2]
 
     @property
     def key(self) -> str:

@@ -91,13 +91,18 @@ class _Log(_Node):
         return (await self.ask("send", {"key": _log(key), "msg": value}, "offset"))["offset"]
 
     async def poll(self, key: str, offset: int) -> Any:
-        return _entry(await self.ask("poll", {"offsets": {_log(key): offset}}, "msgs"), "msgs", key) or []
+        return (await self._by_log("poll", {"offsets": {_log(key): offset}}, "msgs")).get(_log(key)) or []
 
     async def offset_commit(self, key: str, offset: int) -> None:
         await self.ask("commit_offsets", {"offsets": {_log(key): offset}})
 
     async def assign(self, key: str) -> Any:
-        return _entry(await self.ask("list_committed_offsets", {"keys": [_log(key)]}, "offsets"), "offsets", key) or 0
+        return (await self._by_log("list_committed_offsets", {"keys": [_log(key)]}, "offsets")).get(_log(key)) or 0
+
+    async def _by_log(self, request: str, fields: Mapping[str, Any], result: str) -> dict[str, Any]:
+        if not isinstance(found := (await self.ask(request, fields, result))[result] or {}, dict):
+            raise program.ProgramFailed(f"a node answered {request} with {found!r:.300}; {result} must be an object")
+        return found
 
     async def final_read(self, key: str) -> Any:
         records: list[Any] = []
@@ -110,12 +115,6 @@ class _Log(_Node):
 
 def _log(key: str) -> str:
     return key.rpartition(".")[2]
-
-
-def _entry(reply: program.Body, field: str, key: str) -> Any:
-    if not isinstance(reply[field] or {}, dict):
-        raise program.ProgramFailed(f"a node answered with {reply!r:.300}; {field} must be an object")
-    return (reply[field] or {}).get(_log(key))
 
 
 class MaelstromDriver(RoutedDriver):
@@ -144,7 +143,7 @@ class MaelstromDriver(RoutedDriver):
         # The nodes run in their data directories, so the files that the command names need absolute paths.
         first, *rest = program.split_command(system)
         self._command = [str(Path(first).expanduser().absolute()) if "/" in first else first]
-        self._command += [str(Path(word).absolute()) if _is_path(word) else word for word in rest]
+        self._command += map(_absolute, rest)
         program.fill_command(self._command, Node(id=1))  # Report an unknown placeholder before anything starts.
         self.name, self.program = "maelstrom", self._command[0]
 
@@ -177,5 +176,6 @@ class MaelstromDriver(RoutedDriver):
             raise NotReady("it has not answered init; it must flush stdout after each message")
 
 
-def _is_path(word: str) -> bool:
-    return os.path.isfile(word) or ("/" in word and os.path.exists(word))  # noqa: PTH110, PTH113  # It may be too long.
+def _absolute(word: str) -> str:
+    exists = os.path.exists if "/" in word else os.path.isfile  # Unlike Path, these accept a word of any length.
+    return str(Path(word).absolute()) if exists(word) else word

@@ -55,7 +55,6 @@ class Router:
     Attributes:
         ready: The nodes that are up and have answered their first requests.
         failure: How a node broke the protocol, if one did. No verdict is possible then.
-        messages: See `RoutedDriver`.
     """
 
     has_clients = False
@@ -146,26 +145,23 @@ class Router:
         try:
             message = program.decode(line)
         except ValueError as problem:
-            return self._fail(node, problem)
+            self._fail(node, problem)
+            return
         target, body = message.get("dest"), message["body"]
         if not (isinstance(target, str) and isinstance(message.get("src"), str)):
-            return self._fail(node, f"sent a message without the names src and dest: {line[:300]!r}")
-        if target in self._ids:
-            return self._send((node, self._ids[target]), line + b"\n")
-        if target.startswith("c") and target[1:].isdecimal():
-            number = body.get("in_reply_to")
-            if not isinstance(number, int):
-                return self._fail(node, f"sent a client a message without in_reply_to: {line[:300]!r}")
-            if (waiting := self._waiting.get(number)) is not None and not waiting.done():
-                waiting.set_result(body)
-            return None
-        service = self._services.get(target)
-        reply = service(name_of(node), body) if service else error(NO_SUCH_NODE, f"there is no node {target}")
-        self.messages["other"] += 2
-        reply["in_reply_to"] = body.get("msg_id")
-        answer = program.encode(target, name_of(node), reply)
-        asyncio.get_running_loop().call_later(2 * self._latency_s, self._pipes[node].write, answer)
-        return None
+            self._fail(node, f"sent a message without the names src and dest: {line[:300]!r}")
+        elif target in self._ids:
+            self._send((node, self._ids[target]), line + b"\n")
+        elif not (target.startswith("c") and target[1:].isdecimal()):
+            service = self._services.get(target)
+            reply = service(name_of(node), body) if service else error(NO_SUCH_NODE, f"there is no node {target}")
+            answer = program.encode(target, name_of(node), reply | {"in_reply_to": body.get("msg_id")})
+            asyncio.get_running_loop().call_later(2 * self._latency_s, self._pipes[node].write, answer)
+            self.messages["other"] += 2
+        elif not isinstance(number := body.get("in_reply_to"), int):
+            self._fail(node, f"sent a client a message without in_reply_to: {line[:300]!r}")
+        elif (waiting := self._waiting.get(number)) is not None and not waiting.done():
+            waiting.set_result(body)
 
     def _send(self, link: Link, line: bytes) -> None:
         self.messages["nodes" if link[0] != link[1] else "other"] += 1
