@@ -64,6 +64,13 @@ def test_a_client_that_gives_up_during_a_hold_never_reaches_the_server(ours: Any
     assert tools.read_exactly(upstream, 5) == b"fresh"
 
 
+def test_holding_a_client_that_awaits_a_greeting_is_evidence(ours: Any, make_link: Any, tools: Any) -> None:
+    link = make_link(ours)
+    link.add("hold", "upstream")
+    link.dial()
+    tools.until(lambda: link.counters()["toxics"]["hold_upstream"]["connections_held"] == 1, link.counters)
+
+
 def test_an_end_is_held_too(ours: Any, make_link: Any, tools: Any) -> None:
     link = make_link(ours)
     client, upstream = link.connect()

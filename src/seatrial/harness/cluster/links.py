@@ -29,7 +29,7 @@ from seatrial.inputs.wording import plural
 
 # A nonzero value of any of these counters proves that a toxic took effect. The others only show that it was present.
 PROOF = (
-    *("connections_closed", "connections_reset", "bytes_held", "bytes_delayed", "bytes_dropped"),
+    *("connections_held", "connections_closed", "connections_reset", "bytes_held", "bytes_delayed", "bytes_dropped"),
     *("segments_held", "segments_delayed"),  # counters of the simulated network
     *("packets_lost", "packets_duplicated"),  # counters of network namespaces
 )

@@ -168,7 +168,7 @@ class Connection:
             return
         holding = self.upstream.holding()
         if holding is not None:
-            holding.bite()
+            holding.bite(connecting=True)
             return
         self._connecting = self._loop.create_task(self._connect())
 

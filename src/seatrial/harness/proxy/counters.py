@@ -31,6 +31,7 @@ class ToxicCounters:
 
     connections_matched: int = 0
     connections_affected: int = 0
+    connections_held: int = 0
     connections_closed: int = 0
     connections_reset: int = 0
     connections_unreadable: int = 0

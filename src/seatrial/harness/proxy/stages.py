@@ -97,11 +97,12 @@ class Stage:
     def cancel(self) -> None:
         """Stop all timers and discard the buffered data."""
 
-    def bite(self) -> None:
-        """Record that the toxic affected this connection."""
+    def bite(self, *, connecting: bool = False) -> None:
+        """Record that the toxic affected this connection. One that is still `connecting` may never send a byte."""
         if not self._bitten:
             self._bitten = True
             self.counters.connections_affected += 1
+            self.counters.connections_held += connecting
 
     def milliseconds(self, attribute: str) -> float:
         """Return a millisecond attribute in seconds, with negative values as 0."""
