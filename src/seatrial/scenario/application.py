@@ -147,9 +147,7 @@ class Applications:
 
 def _require_kafka(servers: str) -> None:
     if not servers.strip(","):
-        raise NotSupported(
-            "this system has no Kafka topics; feed a URL or a function, and check it with `results` alone"
-        )
+        raise NotSupported("this system has no Kafka topics; feed a URL or a function, and check only `results`")
 
 
 def _is_settled(shape: Shape, seen: Observation, verdict: Verdict) -> bool:

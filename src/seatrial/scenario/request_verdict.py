@@ -55,13 +55,9 @@ async def check_requests(
 async def _effects(cluster: Cluster, results: Any) -> Any:
     if isinstance(results, str):
         return await _select(cluster, results)
-    if callable(results):
-        results = await asyncio.to_thread(lambda: _listed(results()))
+    if callable(results):  # A cursor may only be usable in its own thread.
+        results = await asyncio.to_thread(lambda: rows if inspect.isawaitable(rows := results()) else list(rows))
     return await results if inspect.isawaitable(results) else results
-
-
-def _listed(rows: Any) -> Any:
-    return rows if inspect.isawaitable(rows) else list(rows)  # A cursor may only be usable in its own thread.
 
 
 async def _select(cluster: Cluster, sql: str) -> Sequence[Any]:

@@ -37,10 +37,6 @@ class Mount(msgspec.Struct, frozen=True):
     read_only: bool = False
 
 
-class Dependency(msgspec.Struct, frozen=True):
-    condition: str = "service_started"
-
-
 class Service(msgspec.Struct, frozen=True):
     """The supported keys of a service, in the long syntax."""
 
@@ -53,7 +49,7 @@ class Service(msgspec.Struct, frozen=True):
     user: str = ""
     working_dir: str = ""
     stop_signal: str = ""
-    depends_on: dict[str, Dependency] = {}
+    depends_on: dict[str, dict[str, Any]] = {}
     ports: tuple[dict[str, Any], ...] = ()
     expose: tuple[str | int, ...] = ()
     volumes: tuple[Mount, ...] = ()
@@ -113,11 +109,9 @@ def parse(project: Mapping[str, Any]) -> dict[str, Service]:
     """Return the services in the output of `docker compose config`. Raises ValueError."""
     services = project.get("services") or {}
     problems = [f"{name}: {problem}" for name, service in services.items() for problem in _unsupported(service)]
-    problems += [
-        f"the volume {name} is external or has a driver, which is not supported"
-        for name, volume in (project.get("volumes") or {}).items()
-        if volume and (volume.get("external") or volume.get("driver_opts"))
-    ]
+    for name, volume in (project.get("volumes") or {}).items():
+        if volume and (volume.get("external") or volume.get("driver_opts")):
+            problems.append(f"the volume {name} is external or has a driver, which is not supported")
     if problems or not services:
         raise ValueError("\n  ".join(problems) or "there is no service")
     # Sort numbers by their value, so that the tenth replica is node 10.
@@ -151,7 +145,7 @@ def choose_replicas(services: Mapping[str, Service], given: str) -> list[str]:
             raise ValueError(f"replicas: {unknown_name_message('service', name, services)}")
         return names
     awaited = [pair for service in services.values() for pair in service.depends_on.items()]
-    jobs, needed = {name for name, how in awaited if how.condition == COMPLETED}, {name for name, _ in awaited}
+    jobs, needed = {name for name, how in awaited if how["condition"] == COMPLETED}, {name for name, _ in awaited}
     largest: list[str] = []
     for by_name in (True, False):
         groups = defaultdict(list)

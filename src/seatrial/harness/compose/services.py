@@ -97,7 +97,7 @@ class Services:
     async def _dependencies(self, name: str, among: Collection[str]) -> None:
         for other, how in self._driver.services[name].depends_on.items():
             if other in among:
-                await self._until(f"{other}, on which {name} depends,", partial(self._check, other, how.condition))
+                await self._until(f"{other}, on which {name} depends,", partial(self._check, other, how["condition"]))
 
     async def _check(self, name: str, condition: str) -> None:
         """Raise NoAnswer unless a service meets a condition of `depends_on`."""
