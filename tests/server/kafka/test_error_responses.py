@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from seatrial.harness.faults.kafka_requests import ERRORS
+from seatrial.harness.faults.single_requests import ERRORS
 from seatrial.server.kafka.error_responses import BUILDERS, error_response
 from seatrial.server.kafka.protocol.apis import APIS
 from seatrial.server.kafka.protocol.codec import MessageCodec, Structure, message

@@ -36,7 +36,7 @@ from starlette.routing import Route
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.sql_requests import speaks_sql
+from seatrial.harness.faults.single_requests import speaks_sql
 from seatrial.harness.report.spacetime import draw_messages
 from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
 from seatrial.harness.view.http import PAGE, refusal, refused

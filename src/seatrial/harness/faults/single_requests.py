@@ -1,20 +1,22 @@
-"""Faults of single Kafka requests on the built-in server: errors, lost or late responses, rebalances and fencing.
+"""Faults of single requests: errors, lost or late responses, rebalances and fencing.
 
-On a SQL database, `request-error` and `drop-response` act on commits instead (see `sql_requests`).
-
-The nodes apply them (`server.kafka.request_faults`), and the evidence is the number of requests that they affected.
+The built-in server applies them to Kafka requests itself (`server.kafka.request_faults`). For PostgreSQL and MySQL, the
+proxies apply them to commits. The evidence is the number of affected requests, never an unreadable connection.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
 from itertools import cycle
-from typing import Any, ClassVar, Final
+from typing import Annotated, Any, ClassVar, Final
+
+import msgspec
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.links import CLIENTS
 from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
-from seatrial.harness.faults.sql_requests import SQL_ERRORS, Count, on_requests, speaks_sql
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.wording import plural
@@ -52,19 +54,65 @@ _DRAWN: Final = (
 )
 # Without a response, a client cannot know whether a request of these APIs was applied.
 _WRITES: Final = "Produce,OffsetCommit,EndTxn"
+Count = Annotated[int, msgspec.Meta(ge=1)]
+SQL_ERRORS: Final = ("serialization-failure", "deadlock", "read-only")  # in the order of the toxic's attribute `error`
 
 
-class _RequestFault(Fault):
+def speaks_sql(driver: Driver) -> bool:
+    """Return whether the proxies can read the requests of the system's clients."""
+    return driver.service is not None and bool(driver.service.protocol)
+
+
+async def _on_commits(
+    cluster: Cluster, nodes: tuple[int, ...], toxic: str, attributes: Mapping[str, int], action: str
+) -> AsyncGenerator[Effect, None]:
+    """Apply a toxic to the SQL requests that the nodes receive. `action` describes it."""
+    effect = Effect(description=f"{action} on {node_names(nodes)}")
+    async with cluster.links.applied(toxic, attributes, [(CLIENTS, node) for node in nodes]) as fault:
+        yield effect
+    effect.counted["requests_affected"] = fault.evidence.get("requests_affected", 0)
+    if unreadable := fault.evidence.get("connections_unreadable"):
+        note = f"{plural(unreadable, 'connection')} could not be read; disable TLS and compression in the client"
+        effect.details = {"connections_unreadable": unreadable, "note": note}
+        effect.bit = None if effect.counted["requests_affected"] else False
+    elif not effect.counted["requests_affected"]:
+        effect.details = {"note": "no client committed a write through the target's client address"}
+
+
+class _OnRequests(Fault):
+    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
+    takes_out: ClassVar[bool] = False
+    explicit_only: ClassVar[bool] = True  # it has no effect without a suitable workload
+    duration_range_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)
+
+
+class DropRequest(_OnRequests):
+    """Disconnect instead of forwarding the next `count` SQL commits to each target."""
+
+    needs: ClassVar[str] = "clients"
+    count: Count = 1
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"count": rng.integer(1, 3)}
+
+    def unavailable(self, cluster: Cluster) -> str | None:
+        if not speaks_sql(cluster.driver):
+            return f"{self.name} requires a system that speaks the protocol of PostgreSQL or MySQL"
+        return super().unavailable(cluster)
+
+    def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        action = f"drop {plural(self.count, 'commit')}"
+        return _on_commits(cluster, nodes, "drop_request", {"count": self.count}, action)
+
+
+class _RequestFault(_OnRequests):
     """The base class of faults that make the brokers mishandle certain Kafka requests.
 
     If `client_id` is set, only the requests of that Kafka client are affected.
     """
 
     needs: ClassVar[str] = "messages"
-    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
-    takes_out: ClassVar[bool] = False
-    explicit_only: ClassVar[bool] = True  # it has no effect without a Kafka workload
-    duration_range_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)
     on_sql: ClassVar[bool] = False  # whether it also applies to SQL databases
     client_id: str = ""
 
@@ -145,7 +193,7 @@ class RequestError(_OfApi):
         # A generated fault lists one Kafka error for each of several APIs.
         error = rng.choice(SQL_ERRORS) if "," in self.error else self.error or SQL_ERRORS[0]
         attributes = {"count": self.count, "error": SQL_ERRORS.index(error)}
-        return on_requests(cluster, nodes, "request_error", attributes, f"{error} for {plural(self.count, 'write')}")
+        return _on_commits(cluster, nodes, "request_error", attributes, f"{error} for {plural(self.count, 'write')}")
 
     def rules(self) -> list[dict[str, Any]]:
         errors = cycle(error.strip() for error in self.error.split(","))
@@ -168,7 +216,7 @@ class DropResponse(_OfApi):
         if not speaks_sql(cluster.driver):
             return super().inject(cluster, nodes, rng)
         action = f"drop the response to {plural(self.count, 'commit')}"
-        return on_requests(cluster, nodes, "drop_response", {"count": self.count}, action)
+        return _on_commits(cluster, nodes, "drop_response", {"count": self.count}, action)
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -210,10 +258,8 @@ class Rebalance(_OnCoordinator):
     A member that uses the consumer protocol (KIP-848) is fenced, so it loses its partitions without a revocation.
     """
 
-    duration_range_us: ClassVar[tuple[int, int] | None] = (
-        3_500_000,
-        5_500_000,
-    )  # clients send a heartbeat every 3 to 5 s
+    # Clients send a heartbeat every 3 to 5 s.
+    duration_range_us: ClassVar[tuple[int, int] | None] = (3_500_000, 5_500_000)
     group: str = ""
 
     def rules(self) -> list[dict[str, Any]]:
