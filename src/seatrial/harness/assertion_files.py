@@ -60,10 +60,8 @@ def discard_if_empty(file: Path) -> None:
 
 def stored_in(run: RunDirectory) -> list[Assertion]:
     """Return the assertions of all processes of a run."""
-    owners = ("nodes/*", "services/*", "companions/*/nodes/*")
-    return read(
-        filter(run.holds, sorted(file for one in owners for file in run.root.glob(f"{one}/{DIRECTORY}/*.jsonl")))
-    )
+    patterns = (f"{owner}/{DIRECTORY}/*.jsonl" for owner in ("nodes/*", "services/*", "companions/*/nodes/*"))
+    return read(sorted(file for pattern in patterns for file in run.root.glob(pattern) if run.holds(file)))
 
 
 def read(files: Iterable[Path]) -> list[Assertion]:
@@ -73,8 +71,7 @@ def read(files: Iterable[Path]) -> list[Assertion]:
         owner = file.parents[1]
         node = int(owner.name) if owner.parent.name == "nodes" and owner.name.isdecimal() else None
         try:
-            excuses = _excuses(file.with_name(EXCUSES))
-            for one in _assertions(file, node, excuses):
+            for one in _assertions(file, node):
                 found.setdefault((str(owner), one.name, one.outcome), one)
         except FileNotFoundError:  # It was empty.
             continue
@@ -83,13 +80,10 @@ def read(files: Iterable[Path]) -> list[Assertion]:
     return list(found.values())
 
 
-def _excuses(file: Path) -> dict[str, tuple[str, ...]]:
-    is_there = file.is_file() and not file.is_symlink()
-    return msgspec.json.decode(file.read_bytes(), type=dict[str, tuple[str, ...]]) if is_there else {}
-
-
-def _assertions(file: Path, node: int | None, excuses: Mapping[str, tuple[str, ...]]) -> Iterator[Assertion]:
-    source = file.parents[1].name
+def _assertions(file: Path, node: int | None) -> Iterator[Assertion]:
+    source, stored = file.parents[1].name, file.with_name(EXCUSES)
+    text = stored.read_bytes() if stored.is_file() and not stored.is_symlink() else b"{}"
+    excuses = msgspec.json.decode(text, type=dict[str, tuple[str, ...]])
     with file.open(encoding="utf-8-sig", errors="replace") as lines:
         for number, line in enumerate(iter(lambda: lines.readline(LINE_BYTES_MAX), ""), 1):
             try:
@@ -126,11 +120,8 @@ def _outcome(record: _Record) -> Literal["held", "failed", "not-reached"] | None
 
 
 def _excused_under(name: str, excuses: Mapping[str, tuple[str, ...]]) -> tuple[str, ...] | None:
-    matches = [
-        kinds
-        for pattern, kinds in excuses.items()
-        if re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), name, re.DOTALL)
-    ]
+    patterns = {".*".join(map(re.escape, pattern.split("*"))): kinds for pattern, kinds in excuses.items()}
+    matches = [kinds for pattern, kinds in patterns.items() if re.fullmatch(pattern, name, re.DOTALL)]
     if not matches:
         return None
     return () if () in matches else tuple(kind for kinds in matches for kind in kinds)

@@ -17,7 +17,6 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.kafka.application import (
     Commit,
     Observation,
-    Place,
     TrackedRecord,
     judge_application,
     stood_still,
@@ -123,9 +122,8 @@ class Applications:
         await self.watch.end()
         if shape.group is not None and not seen.committed:
             await _require_group(servers, shape.group)
-        input_times_ms, output_times_ms = observer.append_times_ms()
-        faults = self._faults_since(min(input_times_ms, default=0))
-        stalls: dict[str, Json] = dict(stood_still(output_times_ms, faults))
+        faults = self._faults_since(min(observer.append_times_ms(observer.sources), default=0))
+        stalls: dict[str, Json] = dict(stood_still(observer.append_times_ms(observer.sinks), faults))
         return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:
@@ -187,10 +185,8 @@ async def wait_for_commits(servers: str, topics: Sequence[str], group: str, time
     _require_kafka(servers)
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_s
-    ends: dict[Place, int] = {}
-    for topic in (Topic(servers, name) for name in topics):
-        await topic.read_on()
-        ends |= {(record.topic, record.partition): record.offset + 1 for record in topic.records}
+    records = await _records_of([Topic(servers, name) for name in topics])
+    ends = {(record.topic, record.partition): record.offset + 1 for record in records}
     while True:
         committed = await committed_offsets(servers, group)
         behind = [place for place, end in ends.items() if committed.get(place, 0) < end]
@@ -211,18 +207,15 @@ class _Observer:
 
     def __init__(self, servers: str, shape: Shape, journal: Journal | None, watch: CommitWatch) -> None:
         self._servers, self._shape, self._journal, self._watch = servers, shape, journal, watch
-        self._sources = [Topic(servers, name) for name in shape.inputs]
-        self._sinks = [Topic(servers, name) for name in shape.outputs]
+        self.sources = [Topic(servers, name) for name in shape.inputs]
+        self.sinks = [Topic(servers, name) for name in shape.outputs]
         self._inputs: list[TrackedRecord] = []
         self._compacted: dict[str, bool] = {}  # For each topic with gaps in its offsets, whether it is compacted.
         self._output_count = 0
 
     async def read_inputs(self) -> None:
-        for topic in self._sources:
-            await topic.read_on()
         identify, route = extractor(self._shape.id), self._shape.router()
-        self._inputs = []
-        for record in (record for topic in self._sources for record in topic.records):
+        for record in await _records_of(self.sources):
             id = as_id(extract(identify, record, "id") if self._shape.final is None else record.key or record.offset)
             self._inputs.append(replace(_passed(record, id), routes=route(record, id)))
 
@@ -246,10 +239,8 @@ class _Observer:
         known = {record.id for record in self._inputs}
         if all(output.id in known for output in outputs):
             return outputs
-        for topic in self._sources:
-            await topic.read_on()
         identify = extractor(self._shape.id)
-        later = {as_id(extract(identify, one, "id")) for topic in self._sources for one in topic.records} - known
+        later = {as_id(extract(identify, one, "id")) for one in await _records_of(self.sources)} - known
         return [output for output in outputs if output.id not in later]
 
     def progress(self, seen: Observation) -> object:
@@ -265,14 +256,13 @@ class _Observer:
     async def observe(self) -> Observation:
         shape = self._shape
         committed = None if shape.group is None else await committed_offsets(self._servers, shape.group)
-        for topic in self._sinks:
-            await topic.read_on()
-        for topic in (*self._sources, *self._sinks):
+        records = await _records_of(self.sinks)
+        for topic in (*self.sources, *self.sinks):
             if topic.has_gaps and topic.name not in self._compacted:
                 self._compacted[topic.name] = await topic.is_compacted()
         if self._journal is not None:
             self._journal.read_on()
-        outputs, values = self._from_topics() if shape.results is None else await self._from_test()
+        outputs, values = self._from_topics(records) if shape.results is None else await self._from_test()
         if outputs is not None:
             outputs = await self._without_later_inputs(outputs)
             self._output_count = len(outputs)
@@ -287,9 +277,8 @@ class _Observer:
         commits = self._watch.commits(self._shape.group) if self._journal is None else self._journal.commits
         return [commit for commit in commits if commit.place[0] in self._shape.inputs]
 
-    def _from_topics(self) -> tuple[list[TrackedRecord] | None, dict[str, Json]]:
+    def _from_topics(self, records: list[Any]) -> tuple[list[TrackedRecord] | None, dict[str, Json]]:
         shape = self._shape
-        records = [record for topic in self._sinks for record in topic.records]
         self._output_count = len(records)
         if shape.final is None:
             identify = extractor(shape.output_id or shape.id)
@@ -331,20 +320,13 @@ class _Observer:
         append = self._journal.append_of(place, record.offset)
         return None if append is None else append.position
 
-    def append_times_ms(self) -> tuple[set[int], set[int]]:
-        """Return two sets of times: when the brokers acknowledged the input records, and the output records.
-
-        Both are empty unless the brokers log their appends to a file (`--test-journal`).
-        """
+    def append_times_ms(self, topics: Sequence[Topic]) -> set[int]:
+        """Return when the brokers acknowledged the records of these topics, if they log that (`--test-journal`)."""
         if (journal := self._journal) is None:
-            return set(), set()
-
-        def times_ms(topics: Sequence[Topic]) -> set[int]:
-            records = (record for topic in topics for record in topic.records)
-            appends = (journal.append_of((one.topic, one.partition), one.offset) for one in records)
-            return {append.time_ms for append in appends if append is not None}
-
-        return times_ms(self._sources), times_ms(self._sinks)
+            return set()
+        records = (record for topic in topics for record in topic.records)
+        appends = (journal.append_of((one.topic, one.partition), one.offset) for one in records)
+        return {append.time_ms for append in appends if append is not None}
 
     def _without_superseded(self, seen: Observation) -> Observation:
         """Return the observation, changed so that outputs removed by log compaction are not reported as lost.
@@ -385,12 +367,12 @@ class _Observer:
             skipped["stood_still_ms"] = "this broker keeps no journal of when it appended a record"
         if _is_fixed(shape) and shape.group is not None and seen.uncommitted():
             incomplete = "`results` was taken before the group had committed its input; wait for that first"
-        for topic in self._sources:
+        for topic in self.sources:
             if seen.outputs is not None and topic.is_truncated:
                 skipped["invented"] = f"the beginning of {topic.name} was deleted"
             elif seen.outputs is not None and self._compacted.get(topic.name):
                 skipped["invented"] = f"{topic.name} is compacted"
-        for topic in self._sinks:
+        for topic in self.sinks:
             if topic.has_open_transaction:
                 incomplete = f"an open transaction hides the end of {topic.name}"
             elif topic.is_truncated:
@@ -399,6 +381,12 @@ class _Observer:
                 incomplete = incomplete or why
         approximate = {name: why for name, why in approximate.items() if name not in skipped}
         return replace(seen, not_checked=skipped, approximate=approximate, incomplete=incomplete)
+
+
+async def _records_of(topics: Sequence[Topic]) -> list[Any]:
+    for topic in topics:
+        await topic.read_on()
+    return [record for topic in topics for record in topic.records]
 
 
 def _passed(record: Any, id: str, written: int | None = None) -> TrackedRecord:

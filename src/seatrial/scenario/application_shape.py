@@ -107,17 +107,13 @@ def as_id(value: Any) -> str:
         return as_id(value[0])
     if isinstance(value, bytes):
         return value.decode(errors="backslashreplace")
-    return json.dumps(value, default=str, sort_keys=True) if _is_json(value) else str(value)
-
-
-def _is_json(value: Any) -> bool:
-    return value is None or isinstance(value, bool | dict | list | tuple)
+    is_json = isinstance(value, bool | dict | list | tuple | None)
+    return json.dumps(value, default=str, sort_keys=True) if is_json else str(value)
 
 
 def as_value(value: Any) -> Json:
     """Normalize a key's expected or actual last value for comparison. Bytes are converted to text."""
-    found: Json = as_id(value) if isinstance(value, bytes) else value
-    return found
+    return as_id(value) if isinstance(value, bytes) else value
 
 
 def extractor(how: str | Identify) -> Identify:

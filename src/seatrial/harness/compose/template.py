@@ -132,11 +132,10 @@ class TemplateWorkload:
         ended = [task.result() for task in self._unrecorded if not task.cancelled()]
         return Completion(type=OpType.OK, value=[result for one in ended for result in one.value or ()])
 
-    async def reconnect(self) -> None:
-        pass
-
     async def close(self) -> None:
-        pass
+        """A client has no connection."""
+
+    reconnect = close
 
     def checkers(self) -> Sequence[Checker]:
         return [ScopedChecker(CommandsSucceed(), NAME, f"{NAME}.", has_final_reads=False)]

@@ -55,15 +55,9 @@ class RootFileSystem:
                     raise ValueError("zstd is not supported; use `skopeo copy --dest-compress-format gzip`")
             with tarfile.open(layer, tarinfo=_Entry) as archive:
                 for entry in archive:
-                    self._count(entry)
                     self._add(archive, entry)
         except (tarfile.TarError, OSError, EOFError, ValueError, OverflowError, zlib.error) as error:
             raise BadImage(f"the layer {layer.name[:12]} cannot be unpacked: {error}") from error
-
-    def _count(self, entry: tarfile.TarInfo) -> None:
-        self._bytes, self._entries = self._bytes + max(0, entry.size), self._entries + 1
-        if self._bytes > BYTES_MAX or self._entries > ENTRIES_MAX:
-            raise BadImage(f"the layers exceed the limit of {BYTES_MAX:,} bytes or {ENTRIES_MAX:,} files")
 
     def _name(self, name: str) -> str:
         if ".." in name.split("/"):
@@ -74,6 +68,9 @@ class RootFileSystem:
         return self.root / name.lstrip("/")
 
     def _add(self, archive: tarfile.TarFile, entry: tarfile.TarInfo) -> None:
+        self._bytes, self._entries = self._bytes + max(0, entry.size), self._entries + 1
+        if self._bytes > BYTES_MAX or self._entries > ENTRIES_MAX:
+            raise BadImage(f"the layers exceed the limit of {BYTES_MAX:,} bytes or {ENTRIES_MAX:,} files")
         name = self._name(entry.name)
         parent, _, last = name.rpartition("/")
         if name == "/" or entry.isdev():

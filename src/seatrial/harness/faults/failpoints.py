@@ -19,7 +19,7 @@ import msgspec
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Failpoints
+from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.faults.base import GIVE_UP_S, Effect, Fault, NoTarget, node_names, start_again
 from seatrial.inputs.suggestions import unknown_name_message
@@ -47,9 +47,8 @@ class Failpoint(Fault):
         return {"action": action, "nth": nth, "delay_ms": rng.choice((20, 200))}
 
     def unavailable(self, cluster: Cluster) -> str | None:
-        if reason := super().unavailable(cluster):
-            return reason
-        system = _settings(cluster)
+        if (system := cluster.driver.failpoints) is None or super().unavailable(cluster):
+            return super().unavailable(cluster)
         if not (self.point or system.points or (system.library == "gofail" and system.port)):
             return f"{system.library} cannot list the failpoints: name them in `points`, or set the fault's `point`"
         if system.library == "pingcap" and self.action == "return" and (self.nth > 1 or not self.logged_text()):
@@ -79,17 +78,13 @@ class Failpoint(Fault):
             effect.details.setdefault("note", f"no hit of {point} was observed: check its name and the workload")
 
 
-def _settings(cluster: Cluster) -> Failpoints:
-    assert cluster.driver.failpoints is not None
-    return cluster.driver.failpoints
-
-
 class _Target:
     """The failpoints of one node during one fault."""
 
     def __init__(self, fault: Failpoint, cluster: Cluster, node: int, http: httpx.AsyncClient, effect: Effect) -> None:
         self._fault, self._cluster, self._node, self._http, self._effect = fault, cluster, node, http, effect
-        self._system = _settings(cluster)
+        assert cluster.driver.failpoints is not None
+        self._system = cluster.driver.failpoints
         self._has_counts = self._system.library == "gofail" and bool(self._system.port)
         self._at_start = fault.at_start or not self._system.port
         self._exits = cluster.exits_of(node)
@@ -176,7 +171,8 @@ class _Target:
                 await self._request("DELETE", point)
                 is_clear = True
         await asyncio.sleep(GIVE_UP_S)
-        log = await asyncio.to_thread(self._new_log)
+        parts = [(await asyncio.to_thread(path.read_bytes))[start:] for path, start in self._log_starts.items()]
+        log = b"".join(parts).decode(errors="replace")
         text = self._fault.logged_text()
         panicked, handled = _marker("panic", point) in log, bool(text) and text in log
         counted.update(Counter(panics=panicked, logged_hits=handled or (_marker("hit", point) in log)) + Counter())
@@ -185,9 +181,6 @@ class _Target:
             await cluster.kill(node)
         if panicked or handled:
             cluster.excuse_exits(node, self._exits)
-
-    def _new_log(self) -> str:
-        return b"".join(path.read_bytes()[start:] for path, start in self._log_starts.items()).decode(errors="replace")
 
 
 def _marker(event: str, point: str) -> str:

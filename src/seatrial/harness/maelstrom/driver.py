@@ -24,7 +24,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 LATENCY_S_MAX: Final = 1.0
 _LAUNCH: Final = 'exec >"$2" <"$1" && cd "$3" && shift 3 && exec "$@"'
-# The running routers, by each node's directory. Workloads get their clients from another instance of the driver.
+# The running routers, by the directory of all nodes. Workloads get their clients from another instance of the driver.
 _routers: dict[Path, Router] = {}
 
 
@@ -52,7 +52,7 @@ class _Node(MessageClient):
     echo, generate = _method("echo", "echo", "echo"), _method("generate", result="id")
 
     async def open(self) -> None:
-        self._router = _routers[self.node.directory]
+        self._router = _routers[self.node.directory.parents[1]]
         self._source = f"c{next(self._router.client_numbers)}"
 
     async def create_schema(self) -> None:
@@ -158,20 +158,18 @@ class MaelstromDriver(RoutedDriver):
     async def routing(self, nodes: Sequence[Node], seed: int) -> AsyncIterator[LinkControl]:
         router = Router(nodes, Rng(seed).child("maelstrom"), latency_s=self._latency_s, topology=self._topology)
         self.messages = router.messages
-        _routers.update((node.directory, router) for node in nodes)
+        _routers[nodes[0].directory.parents[1]] = router
         try:
             yield router
         finally:
-            for node in nodes:
-                del _routers[node.directory]
-            router.close()
+            _routers.pop(nodes[0].directory.parents[1]).close()
 
     def start(self, node: Node) -> Sequence[object]:
         command = program.fill_command(self._command, node)
         return ["sh", "-c", _LAUNCH, "sh", *pipe_paths(node), node.directory, *command]
 
     async def ready(self, node: Node) -> None:
-        router = _routers[node.directory]
+        router = _routers[node.directory.parents[1]]
         if node.id not in router.ready and router.failure is None:  # The clients report a failure.
             raise NotReady("it has not answered init; it must flush stdout after each message")
 

@@ -77,10 +77,7 @@ class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /verdict`, which checks an application.
-
-    The fields are the arguments of `ScenarioCluster.check_application`.
-    """
+    """The body of `POST /verdict`. The fields are the arguments of `ScenarioCluster.check_application`."""
 
     input: str | list[str] | None = None
     output: str | list[str] | None = None
