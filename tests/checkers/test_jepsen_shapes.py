@@ -256,3 +256,7 @@ def test_input_beyond_a_limit_is_rejected_in_one_line(
         assert status(tmp_path, text, "kv") == 2
         (line,) = capsys.readouterr().err.splitlines()
         assert cause in line
+
+
+def test_an_acknowledged_request_without_an_id_is_not_a_pass(tmp_path):
+    assert status(tmp_path, edn("0 generate nil -> ok 7", "1 generate nil -> ok nil"), "unique-ids") == 2

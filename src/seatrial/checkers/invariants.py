@@ -94,6 +94,8 @@ class UniqueIds:
         for op in _responses(evidence.history, GENERATE):
             if (other := first.setdefault((op.key, identity(op.value)), op)) is not op:
                 found.add("duplicated", f"the ID {shown(op.value)} was returned more than once", other, op)
+            elif op.value is None:
+                found.undecided.append(f"{op.place}: generate was acknowledged without an ID")
         if not first:
             found.undecided.append("nothing to check: no ID was generated")
         return found.verdict({"distinct": len(first)})
