@@ -10,7 +10,7 @@ from typing import Final
 
 COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
 # A stack frame of Rust, Go, Java or JavaScript, and the line break between the place and the message of Rust's panic.
-NOISE: Final = re.compile(r"(?m)^(?: +\d+: |[ \t]+at |\t/|panic\().*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))")
+NOISE: Final = re.compile(r"(?m)^(?: +\d+: |[ \t]+at |.*\n\t/).*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))")
 LINE_MAX: Final = 400
 SYSTEM_ERRORS: Final = frozenset(os.strerror(number).lower() for number in errno.errorcode)
 

@@ -164,6 +164,10 @@ class Script:
         assert launch is not None
         workload, argv, earlier = subject.new_workload(), launch.argv, start.steps if start else ()
         moved = {str(old.resolve()): f"./{new}" for old, new in copies(subject, self._portable)}
+        # Node.js finds the packages of a program above its file, so the copy needs them too.
+        packages = (parent / "node_modules" for file in moved if file.endswith("js") for parent in Path(file).parents)
+        if modules := next(filter(Path.is_dir, packages), None):
+            (directory / modules.name).symlink_to(modules)
         if embedded_host.__file__ in argv:
             argv = ["python3", *argv[1:]]
             moved[embedded_host.__file__] = Path(shutil.copy(embedded_host.__file__, directory / "host.py")).name
