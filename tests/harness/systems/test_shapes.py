@@ -73,6 +73,7 @@ def test_the_examples_are_valid_descriptions():
     examples = Path(__file__).parents[3] / "examples"
     valkey = by_name(str(examples / "valkey-cluster/valkey.toml"), None, {})
     assert (valkey.sharded, valkey.node_count) == (True, 6)
+    assert by_name(str(examples / "chronik.toml"), None, {}).required_environment == "netns"
 
 
 def test_a_file_can_set_the_last_index_a_container_and_documented_anomalies(tmp_path):
