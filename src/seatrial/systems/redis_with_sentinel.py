@@ -142,9 +142,10 @@ class Redis(Driver):
             f"replica-announce-ip {known_as.host}\nreplica-announce-port {known_as.port}\n"
             + (f"replicaof {first.host} {first.port}\n" if node.id > 1 else "")
         )
+        announced = node.peer(node.id, "sentinel")
         (node.directory / "sentinel.conf").write_text(
             f"bind {sentinel.host}\nport {sentinel.port}\ndir {node.directory}\nprotected-mode no\n"
-            f"sentinel announce-ip {sentinel.host}\n"
+            f"sentinel announce-ip {announced.host}\nsentinel announce-port {announced.port}\n"
         )
 
     def option(self, name: str) -> Any:

@@ -85,7 +85,7 @@ def test_the_verbose_summary_has_every_checker_and_anomaly(synthetic: Any) -> No
 
 
 def test_the_summary_gives_the_version_of_a_system_from_a_file():
-    verdict = {"validity": "VALID", "system": "/work/my.toml"}
+    verdict = {"validity": "VALID", "system": "/srv/my.toml"}
     assert "my.toml 1.7.3" in printed(verdict | {"versions": {"store": "1.7.3", "seatrial": "0.3.0"}})
     assert "0.3.0" not in printed(verdict | {"versions": {"seatrial": "0.3.0"}})
 

@@ -133,5 +133,7 @@ def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[
         verdict: dict[str, Any] = json_library.loads(done.stdout)
     except ValueError:
         return Outcome("UNKNOWN", done.stderr.strip()[-300:] or "no verdict", {}, seconds)
-    found = {each["name"]: each["message"] for one in verdict.get("checkers", ()) for each in one["anomalies"]}
-    return Outcome(verdict["validity"], verdict.get("reason", ""), found, seconds)
+    checkers = verdict.get("checkers", ())
+    found = {each["name"]: each["message"] for one in checkers for each in one["anomalies"]}
+    reasons = "; ".join(one["reason"] for one in checkers if one["validity"] == "UNKNOWN")
+    return Outcome(verdict["validity"], verdict.get("reason", reasons), found, seconds)
