@@ -256,7 +256,8 @@ def test_registers_of_a_scenario(system: str, api: Callable[[Liar], Exchange]) -
         liar = Liar(SEED)
         async with lying_http(liar, api(liar)) as url:
             nodes = Nodes(url)
-            store = KeyValue(nodes, system, Rng(SEED))
+            nodes.system = system
+            store = KeyValue(nodes, Rng(SEED))
 
             async def change(client: int, value: int) -> None:
                 key, retries = f"k{client % 7}", value % 3 > 0
