@@ -68,6 +68,8 @@ class Kafka(Driver):
             "log.dirs": node.directory / "logs",
             "offsets.topic.num.partitions": 1,
             "default.replication.factor": len(node.peers),
+            # By default, a starting broker exits after a minute without a controller, which would count as a crash.
+            "initial.broker.registration.timeout.ms": 3_600_000,
             "log.cleaner.dedupe.buffer.size": 4_000_000,
             **self.options,
         }
