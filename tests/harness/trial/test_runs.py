@@ -200,7 +200,7 @@ def test_an_etcd_without_the_bug_is_valid(tmp_path: Path) -> None:
     version = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout.split()[2]
     status, verdict = run(
         tmp_path / "run", "--system", "etcd", "--etcd-version", version, "--workload", "kv-txn", "--faults", "kill",
-        "--duration", "6s", "--seed", "5",
+        "--duration", "6s", "--seed", "5", "--clients", "6",
     )  # fmt: skip
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
 

@@ -10,6 +10,7 @@ import pytest
 from seatrial.checkers.base import Checker
 from seatrial.env import RealClock, Rng
 from seatrial.harness.workloads.base import Completion, Endpoint, Request
+from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
@@ -261,3 +262,31 @@ def test_a_read_of_many_keys_is_one_operation_a_key_over_the_same_interval() -> 
     assert {op.node for op in completed.values()} == {2}
     assert [op.type for op in history] == [OpType.INVOKE, OpType.INVOKE, OpType.OK, OpType.OK]
     assert len({op.client for op in history}) == 2
+
+
+@pytest.mark.parametrize("is_eased", [False, True])
+def test_an_overloaded_system_recovers_only_if_the_load_is_eased(is_eased):
+    class Backlogged(ScriptedClient):
+        """All clients share a server that takes 0.1 s for each request, even if its client has given up."""
+
+        busy_until = 7.0
+
+        async def perform(self, request):
+            now = asyncio.get_running_loop().time() - began[0]
+            Backlogged.busy_until = max(Backlogged.busy_until, now) + 0.1
+            wait_s = Backlogged.busy_until - now
+            await asyncio.sleep(min(wait_s, 1.5))
+            return ok(request) if wait_s < 1.5 else Completion(type=OpType.INFO, error="timeout")
+
+    began = []
+
+    async def scenario(world):
+        began.append(asyncio.get_running_loop().time())
+        workload, shape, stop = ScriptedWorkload(ok, clients=24, limit=10_000), LoadShape(), asyncio.Event()
+        workload.client = lambda *_: Backlogged(ok)
+        shape.is_eased = is_eased
+        asyncio.get_running_loop().call_later(25, stop.set)
+        await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop, shape=shape)
+        return any(completion.type is OpType.OK for completion in workload.told)
+
+    assert simulate(scenario, seed=1).value is is_eased

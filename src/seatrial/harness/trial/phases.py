@@ -48,6 +48,7 @@ SETUP_TIMEOUT_S = 30.0
 SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
 CONSENSUS_TIMEOUT_S = 30.0
 RECOVERY_FAILOVERS = 3  # The wait for recovery is this many failover times, if that is more than CONSENSUS_TIMEOUT_S.
+EASE_AFTER_S = 3.0  # If recovery takes longer, the load is eased, because it may be the obstacle.
 BLOCKED_S_MAX = 15.0
 SILENT_S = 3.0  # The wait for recovery ends if the clients send nothing that could show it for this long.
 QUIET_READS_MAX = 100  # for each workload and node
@@ -395,8 +396,9 @@ async def _await_recovery(
         if loop.time() - began >= (timeout if any(missing.values()) else SILENT_S):
             break
         collected.shape.directed = [(f"{part.service}.", part.node) for part in missing if part.node is not None]
+        collected.shape.is_eased = loop.time() - began >= EASE_AFTER_S
         await asyncio.sleep(PULSE_S)
-    collected.shape.directed = []
+    collected.shape.directed, collected.shape.is_eased = [], False
 
 
 async def _probe(probes: Probes | None, collected: Collected) -> None:

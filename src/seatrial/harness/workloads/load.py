@@ -28,6 +28,7 @@ QUIET_BEYOND_S: Final = (1.5, 4.0)
 QUIET_S_MAX: Final = 20.0
 # These faults take effect without client traffic.
 QUIET_UNDER: Final = frozenset({"kill", "restart", "terminate", "pause", "partition", "isolate"})
+TURNS_S: Final = 8.0  # While the load is eased, each client has one turn in this time.
 _WRITES: Final = frozenset({"write", "append", "enqueue"})
 
 
@@ -46,6 +47,7 @@ class LoadShape:
         self._last = last
         # Key prefixes, each with a node that must get some of their requests, because it has yet to show that it works.
         self.directed: list[tuple[str, int]] = []
+        self.is_eased = False  # whether clients that got no response take turns
         self._burst_until = -math.inf
         self._quiet_from = self._quiet_until = -math.inf
         self._quiet_under: int | None = None  # the id of the fault that began the quiet period
@@ -94,6 +96,14 @@ class LoadShape:
         """Return the request of the client with this index, addressed to one of the `directed` nodes if it is due."""
         nodes = [node for prefix, node in self.directed if (request.key or "").startswith(prefix)]
         return replace(request, node=nodes[client]) if client < len(nodes) and request.node is None else request
+
+    def must_wait(self, client: int, clients: int, now: float) -> bool:
+        """Return whether a client whose last request got no response must wait for its turn.
+
+        A system keeps working on requests that have timed out. If all clients send again at once, its backlog can grow
+        without end, and it never recovers.
+        """
+        return self.is_eased and client >= len(self.directed) and int(now * clients / TURNS_S) % clients != client
 
     def is_quiet(self, now: float) -> bool:
         return self._quiet_from <= now < self._quiet_until

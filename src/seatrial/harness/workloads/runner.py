@@ -87,6 +87,8 @@ async def run_workload(
             if completion.type is OpType.INFO:
                 logical = record.new_client()
                 await client.reconnect()
+                while shape.must_wait(number, len(clients), loop.time()) and not stop.is_set():
+                    await asyncio.sleep(IDLE_S)
 
     tasks = [asyncio.ensure_future(run(number, client)) for number, client in enumerate(clients)]
     try:
