@@ -268,6 +268,15 @@ class TestCallers:
         link.connect()
         assert link.counters()["callers_unknown"] == 1
 
+    def test_a_reused_descriptor_belongs_to_whoever_is_registered_now(self, ours, make_link):
+        link = make_link(ours)
+        for name, pid in (("first", os.getpid()), ("other", NO_PROCESS), ("second", os.getpid())):
+            ours.ask("PUT", "/callers", {name: [pid]})
+            for _ in range(2):
+                for end in link.connect():
+                    end.close()
+        assert link.counters()["callers"] == {"first": 2, "second": 2}
+
     @pytest.mark.slow
     def test_a_caller_that_restarts_is_known_by_its_new_process(self, ours: Any, make_link: Any, child: Any) -> None:
         link = make_link(ours)

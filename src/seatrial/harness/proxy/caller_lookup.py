@@ -2,7 +2,8 @@
 
 Systems whose nodes advertise a single address (etcd, Kafka, ZooKeeper) allow only one proxy per destination, and on
 loopback every source address is 127.0.0.1. sock_diag(7) returns the inode of the socket with a given 4-tuple, and
-/proc/PID/fd shows which known process holds it. This takes about 0.3 ms per accept and does not need root.
+/proc/PID/fd shows which known process holds it. This does not need root. Searching every descriptor and child of a JVM
+takes milliseconds, so the recently found descriptors are tried first. A process that reconnects in a loop reuses them.
 
 Invariant: the caller is never guessed. A connection whose owner is not found has no caller and is counted as unknown.
 """
@@ -13,10 +14,11 @@ import errno
 import os
 import socket
 import struct
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
-from seatrial.harness.local.subreaper import descendants
+from seatrial.harness.local.subreaper import descendants, list_proc
 from seatrial.harness.proxy.addresses import Address
 from seatrial.harness.proxy.errors import ApiError
 
@@ -24,6 +26,7 @@ NETLINK_SOCK_DIAG = 4
 SOCK_DIAG_BY_FAMILY = 20
 NLM_F_REQUEST = 1
 NO_COOKIE = 0xFFFFFFFF
+RECENT_MAX = 64
 HEADER = struct.Struct("=IHHII")
 # The offset of idiag_inode: the header, then family, state, timer, retrans (4 × u8), sockid (48), expires, rqueue,
 # wqueue and uid.
@@ -35,6 +38,7 @@ class Callers:
 
     def __init__(self) -> None:
         self._pids: dict[str, tuple[int, ...]] = {}
+        self._recent: deque[tuple[str, str | None]] = deque(maxlen=RECENT_MAX)  # /proc/PID/fd/N, and its owner
         self._netlink: socket.socket | None = None
         self._sequence = 0
 
@@ -53,6 +57,7 @@ class Callers:
             except (AttributeError, OSError) as error:
                 raise ApiError(f"cannot identify callers, because sock_diag is unavailable ({error})", 501) from None
         self._pids = {name: tuple(those) for name, those in pids.items()}
+        self._recent.clear()
 
     def identify(self, client: Address, local: Address, holders: Mapping[str, str] | None = None) -> str | None:
         """Return the name of the caller, such as a node, whose process opened this connection, or None if unknown.
@@ -66,7 +71,15 @@ class Callers:
         wanted = f"socket:[{inode}]"
         if holders is not None:
             return holders.get(wanted)
-        return next((name for name, pid in self._processes() if wanted in _open_files(pid)), None)
+        for descriptor, name in self._recent:
+            if _file_of(descriptor) == wanted:
+                return name
+        for name, pid in self._processes():
+            for descriptor in _descriptors(pid):
+                if _file_of(descriptor) == wanted:
+                    self._recent.appendleft((descriptor, name))
+                    return name
+        return None
 
     def is_listening(self, address: tuple[str, int]) -> bool:
         """Return whether a socket listens on this IPv4 address of the host, without connecting to it."""
@@ -75,22 +88,25 @@ class Callers:
     def holders(self) -> dict[str, str]:
         """Map each file that a registered process has open, such as "socket:[INODE]", to the name of its owner.
 
-        Building the whole map takes about as long as one call to `identify`.
+        Building the whole map takes as long as the slowest call to `identify`.
         """
         found: dict[str, str] = {}
         for name, pid in self._processes():
-            for file in _open_files(pid):
-                found.setdefault(file, name)
+            if name is not None:
+                for file in filter(None, map(_file_of, _descriptors(pid))):
+                    found.setdefault(file, name)
         return found
 
-    def _processes(self) -> Iterator[tuple[str, int]]:
+    def _processes(self) -> Iterator[tuple[str | None, int]]:
         """Yield (name, pid) for each registered process, and then for each of their descendants.
 
         Some systems connect from a child of the started process, for example under a launcher or from a forked worker.
+        The process that started the proxy is yielded without a name, because its clients reconnect most often.
         """
         for name, pids in self._pids.items():
             for pid in pids:
                 yield name, pid
+        yield None, os.getppid()
         for name, pids in self._pids.items():
             for pid in pids:
                 with suppress(OSError):  # The process is inaccessible.
@@ -135,15 +151,17 @@ def numeric(address: tuple[str, int]) -> Address:
     return Address(host[7:] if host.startswith("::ffff:") and "." in host else host, address[1])
 
 
-def _open_files(pid: int) -> Iterator[str]:
-    """Yield a process's open files, such as "socket:[INODE]" or a path. Nothing if it is gone or inaccessible."""
-    directory = f"/proc/{pid}/fd"
+def _descriptors(pid: int) -> list[str]:
+    """Return the paths of a process's descriptors, or none if it is gone or inaccessible."""
     try:
-        names = os.listdir(directory)  # noqa: PTH208
+        return [f"/proc/{pid}/fd/{number}" for number in list_proc(f"{pid}/fd")]
     except OSError:
-        return
-    for name in names:
-        try:
-            yield os.readlink(f"{directory}/{name}")  # noqa: PTH115
-        except OSError:
-            continue
+        return []
+
+
+def _file_of(descriptor: str) -> str | None:
+    """Return what a descriptor refers to, such as "socket:[INODE]" or a path, or None if it has been closed."""
+    try:
+        return os.readlink(descriptor)  # noqa: PTH115
+    except OSError:
+        return None

@@ -10,6 +10,7 @@ import asyncio
 import errno
 import re
 import socket
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -24,7 +25,7 @@ from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.toxic import STREAMS, Toxic
 from seatrial.harness.proxy.traffic_log import Segments
 
-ACCEPTS_PER_TURN = 64
+ACCEPT_SECONDS_PER_TURN = 0.005  # A storm of connections must not delay the traffic and the control API.
 ACCEPT_PAUSE_SECONDS = 0.1
 UPSTREAM_POLL_SECONDS = 0.05
 # The number of toxic names whose counters each proxy keeps. The oldest removed toxics are evicted first.
@@ -242,7 +243,8 @@ class Proxy:
 
     def _accept(self) -> None:
         assert self._listener is not None
-        for _ in range(ACCEPTS_PER_TURN):
+        deadline = time.monotonic() + ACCEPT_SECONDS_PER_TURN
+        while time.monotonic() < deadline:
             try:
                 accepted, peer = self._listener.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
