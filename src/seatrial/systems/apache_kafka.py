@@ -5,6 +5,7 @@ seatrial run --system kafka --faults kill
 
 import asyncio
 import json
+import re
 import shlex
 import struct
 from collections.abc import AsyncGenerator, Collection, Sequence
@@ -55,13 +56,19 @@ class Kafka(Driver):
             "BROKER": node.address("broker"),
             "CLIENT": node.address("kafka"),
         }
-        for_clients = node.clients.get("kafka", node.address("kafka"))
+        advertised = {
+            "BROKER": node.peer(node.id, "broker"),
+            "CLIENT": node.clients.get("kafka", node.address("kafka")),
+        }
+        # Since 3.9, a controller tells the others its address. Earlier versions reject this entry.
+        if not re.match(r"3\.[0-8]\.", self.version or ""):
+            advertised["CONTROLLER"] = node.peers[node.id]
         settings = {
             "process.roles": "broker,controller",
             "node.id": node.id,
             "controller.quorum.voters": voters,
             "listeners": ",".join(f"{name}://{address}" for name, address in listens.items()),
-            "advertised.listeners": f"BROKER://{node.peer(node.id, 'broker')},CLIENT://{for_clients}",
+            "advertised.listeners": ",".join(f"{name}://{address}" for name, address in advertised.items()),
             "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in listens),
             "controller.listener.names": "CONTROLLER",
             "inter.broker.listener.name": "BROKER",
