@@ -10,6 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
+from seatrial.api import Driver, Status
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import statuses_of
 from seatrial.harness.cluster.errors import Unavailable
@@ -234,3 +235,25 @@ def test_specs_that_make_no_sense_are_refused_with_the_reason() -> None:
         ClusterSpec(nodes=0)
     with pytest.raises(ValueError, match=r"no environment for processes 'moon'; there are: local"):
         ClusterSpec(environment="moon")
+
+
+@pytest.mark.parametrize(("states", "reported"), [("aa", "a"), ("abcc", "c"), ("abcdefghijklmnopqrstuvwxyz", None)])
+def test_a_digest_counts_only_if_the_state_was_at_rest(tmp_path, states, reported):
+    class Batching(Driver):
+        async def status(self, node):
+            return Status(leader=1, applied=7)
+
+        async def digest(self, node):
+            return next(remaining)
+
+    async def scenario():
+        async with httpx.AsyncClient() as http:
+            return await statuses_of(http, Batching(), place(tmp_path), (1, 2, 3), digest=True)
+
+    remaining = iter(states)
+    assert [status.digest for status in asyncio.run(scenario())] == [reported]
+
+
+def test_the_extension_of_a_system_file_may_be_in_capitals(tmp_path):
+    (tmp_path / "STORE.TOML").write_text('name = "store"\ncommand = ["true"]\nports.peer = 7000\n')
+    assert by_name(str(tmp_path / "STORE.TOML"), None, {}).name == "store"

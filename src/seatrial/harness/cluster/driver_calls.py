@@ -73,7 +73,9 @@ async def statuses_of(
         return (NodeStatus(node=node.id, group=driver.group, role=UP),)
     # A digest is useless if the node's position changed meanwhile, for example through background work. Then try again.
     for _ in range(DIGEST_ATTEMPTS if digest and driver.implements("digest") else 0):
-        value = encodable(str(await ask(http, driver.digest, node)))
+        # A node that applies entries in batches changes its state before its position, so the state must be at rest.
+        first, second = [encodable(str(await ask(http, driver.digest, node))) for _ in range(2)]
+        value = first if first == second else None
         applied = {status.group: status.applied for status in statuses}
         # A committed entry may change the state before the node reports it as applied.
         statuses = [
