@@ -23,6 +23,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 # A name that begins with "exec:" or "maelstrom:" is a command.
 COMPOSE_SUFFIXES = (".yaml", ".yml")
+SYSTEM_SUFFIXES = (".toml", *COMPOSE_SUFFIXES)
 _REFERENCE: Final = re.compile(
     r"(?!exec:|maelstrom:)(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?"
 )
@@ -84,9 +85,14 @@ def find(reference: str) -> object:
     return getattr(module, name)
 
 
+def suffix_of(name: str | Path) -> str:
+    """Return the extension of a file in lower case, because some editors and systems write `.TOML`."""
+    return Path(name).suffix.lower()
+
+
 def file_of(name: str) -> Path | None:
     """Return the user's file in a name such as `mine.py:Sets` or `mystore.toml`, or None for a built-in or a module."""
-    if name.endswith(".toml") and not name.startswith(("exec:", "maelstrom:")):
+    if suffix_of(name) == ".toml" and not name.startswith(("exec:", "maelstrom:")):
         return Path(name)
     match = _REFERENCE.fullmatch(name)
     return Path(match["source"]) if match and match["source"].endswith(".py") else None

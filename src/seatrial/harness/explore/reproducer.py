@@ -171,7 +171,7 @@ class Script:
         if embedded_host.__file__ in argv:
             argv = ["python3", *argv[1:]]
             moved[embedded_host.__file__] = Path(shutil.copy(embedded_host.__file__, directory / "host.py")).name
-        if (file := plugins.file_of(subject.system)) and file.suffix == ".toml":
+        if (file := plugins.file_of(subject.system)) and file.suffix != ".py":
             moved |= {str(file.resolve().with_name(one.name)): f"./code/{one.name}" for one in directory.glob("code/*")}
 
         def fields(step: Step | str) -> dict[str, Any]:

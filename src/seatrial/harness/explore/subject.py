@@ -99,9 +99,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
                 return EXEC + shlex.join(str(new or word) for new, word in zip(news, words, strict=True))
             file = plugins.file_of(name)
             new = None if file is None else move(file)
-            return (
-                name if new is None else str(new) + ("" if name.endswith(".toml") else name[name.index(".py:") + 3 :])
-            )
+            return name if new is None else str(new) + (name[name.index(".py:") + 3 :] if new.suffix == ".py" else "")
 
         named = {field: getattr(self, field) for field in ("system", "workload", "client")}
         changes = {field: moved(name) for field, name in named.items() if name}

@@ -208,11 +208,11 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         return MaelstromDriver(system, version, options)
     if plugins.is_reference(system):
         return _driver_class(system)(version, options)
-    if system.endswith(plugins.COMPOSE_SUFFIXES):
+    if plugins.suffix_of(system) in plugins.COMPOSE_SUFFIXES:
         if version is not None:
             raise ValueError(f"a Compose project does not accept a version; set the images' tags in {system}")
         return ComposeDriver(Path(system), options)
-    if system.endswith(".toml"):
+    if plugins.suffix_of(system) == ".toml":
         if version is not None:
             raise ValueError(f"a system from a file does not accept a version; set it in {system}")
         return TomlDriver(Path(system), options, is_companion=is_companion)

@@ -201,7 +201,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             file = file_of(name)
             if file is None or not file.is_file():
                 return name
-            if file.suffix == ".toml":
+            if file.suffix != ".py":
                 return str(file.resolve())
             same = True
             for source in (file, *local_imports(file)):

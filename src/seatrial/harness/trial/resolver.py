@@ -35,7 +35,7 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, b
     """
     request = {"seed": fresh_seed(), **options} if file is None else {**file, **options}
     trial = _with_program(Trial(**request), options, file or {}, binary)
-    if trial.system.endswith((".toml", *plugins.COMPOSE_SUFFIXES)):
+    if plugins.suffix_of(trial.system) in plugins.SYSTEM_SUFFIXES:
         # With an absolute path, the stored trial and its replay command work from any directory.
         trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
     try:
@@ -86,7 +86,7 @@ def _with_program(trial: Trial, options: Mapping[str, Any], file: Mapping[str, A
 
 def compose_system(file: Path, other: str | None) -> str:
     """Return the system that `--compose` names. `other` is a system that was named too. Raises BadTrial."""
-    if other is not None or file.suffix not in plugins.COMPOSE_SUFFIXES:
+    if other is not None or plugins.suffix_of(file) not in plugins.COMPOSE_SUFFIXES:
         raise BadTrial(f"--compose {file}: give a file that ends in .yaml or .yml, and no other system")
     return str(file)
 

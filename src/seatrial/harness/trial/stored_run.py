@@ -127,7 +127,7 @@ def _driver(trial: Trial, allow_code: bool) -> Driver | None:
 
     A user-defined driver can run arbitrary code, so it is loaded only if `allow_code` is true.
     """
-    is_file = trial.system.endswith((".toml", *plugins.COMPOSE_SUFFIXES))
+    is_file = plugins.suffix_of(trial.system) in plugins.SYSTEM_SUFFIXES
     if (is_file or plugins.is_reference(trial.system)) and not allow_code:
         return None
     try:
@@ -158,7 +158,7 @@ def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker
 
 
 def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
-    clients = driver.clients if driver else {} if trial.system.endswith((".toml", *plugins.COMPOSE_SUFFIXES)) else None
+    clients = driver.clients if driver else {} if plugins.suffix_of(trial.system) in plugins.SYSTEM_SUFFIXES else None
     level = trial.consistency or (trial.generated.levels.get(name) if trial.generated else None)
     if trial.consistency in REGISTER_LEVELS and trial.generated:  # The transactions keep their own level.
         level = trial.generated.levels.get(name, level)
