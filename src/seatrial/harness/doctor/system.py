@@ -103,7 +103,8 @@ async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
     """Wait until the nodes agree, as a trial does, and show each node's answer beside what was read from it."""
     driver = cluster.driver
     if not (driver.implements("status") or driver.implements("leader")):
-        return report.add("note", "the nodes report no status; add [status] so that faults can target the leader")
+        purpose = "the replicas are compared" if driver.leaderless else "faults can target the leader"
+        return report.add("note", f"the nodes report no status; add [status] so that {purpose}")
     try:
         if driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)
