@@ -17,6 +17,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import injected
+from seatrial.harness.faults.machine import OpenFiles
 from seatrial.harness.faults.process import Cpu
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux import rlimits
@@ -99,6 +100,21 @@ def test_a_node_without_open_files_left_takes_no_connection_until_it_has_some() 
                 await asyncio.sleep(1)
                 assert not waiting.done()
             await waiting
+
+    asyncio.run(run())
+
+
+@limited
+@pytest.mark.parametrize("needs_restart", [False, True])
+def test_a_node_is_restarted_after_a_lack_of_files_only_if_its_driver_says_so(needs_restart):
+    async def run():
+        async with spawn_cluster(spec()) as cluster:
+            cluster.driver.restart_after_disk_errors = needs_restart
+            before = cluster.node_state(1).pid
+            async with injected(OpenFiles(), cluster, [1], Rng(1)):
+                pass
+            assert (cluster.node_state(1).pid != before) is needs_restart
+            await put(cluster)
 
     asyncio.run(run())
 

@@ -186,7 +186,7 @@ class Driver:
 
     # True if a running replica may discard entries that it has applied, as in asynchronous replication.
     rolls_back: bool = False
-    # True if a node keeps running after an I/O error, but only recovers when it is restarted.
+    # True if a node keeps running after an I/O error, or a lack of files or memory, but recovers only when restarted.
     restart_after_disk_errors: bool = False
     # True if a node stalls while it waits for a deadline that it computed from a skewed clock.
     restart_after_clock_faults: bool = False

@@ -279,7 +279,7 @@ async def _restart_for_recovery(fault: Fault, cluster: Cluster, injection: Injec
     After I/O errors the nodes restart together, because none of them may be able to serve. After a clock fault that
     left them waiting for distant deadlines, they restart one at a time.
     """
-    had_errors = fault.may_exit and fault.needs in ("disks", "calls") and injection.bit
+    had_errors = fault.may_exit and fault.needs in ("disks", "calls", "limits") and injection.bit
     groups: list[tuple[int, ...]] = []
     if had_errors and cluster.driver.restart_after_disk_errors:
         groups = [injection.targets]
