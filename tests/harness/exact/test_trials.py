@@ -12,6 +12,8 @@ import pytest
 from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.html import render
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.exact import identity_of
+from seatrial.harness.trial.model import Trial
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("engine")]
 
@@ -199,3 +201,12 @@ def test_a_failed_test_replays_in_pytest(tmp_path):
     assert "replayed exactly" not in first
     assert "replayed exactly" in again, again
     assert re.search("drew [0-9a-f]{16}", first)[0] in again
+
+
+def test_a_stored_trial_keeps_its_identity_until_a_setting_changes(tmp_path):
+    trial = Trial(fault_duration_s=(0.2, 9), duration_s=4, seed=1)
+    trial.save(tmp_path / "first.toml")
+    Trial.load(tmp_path / "first.toml").save(tmp_path / "again.toml")
+    Trial(fault_duration_s=(0.2, 9.5), duration_s=4, seed=1).save(tmp_path / "other.toml")
+    first, again, other = (identity_of(tmp_path / f"{name}.toml") for name in ("first", "again", "other"))
+    assert first == again != other

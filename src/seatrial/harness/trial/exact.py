@@ -7,6 +7,7 @@ verdict says so and is never VALID.
 from __future__ import annotations
 
 import os
+import tomllib
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -41,6 +42,12 @@ SPARE_DURATIONS: Final = 5
 OUTPUT_LINES_KEPT: Final = 10
 
 
+def identity_of(trial: Path) -> str:
+    """Return a digest of the settings in a trial file. A default that was stored as 9 is read back as 9.0."""
+    settings = tomllib.loads(trial.read_text(), parse_float=lambda x: int(x[:-2]) if x.endswith(".0") else float(x))
+    return short_digest(repr(settings).encode())
+
+
 class ExactRun:
     """One execution of a trial in a new run directory. `recorded` is the execution that it should repeat, if any."""
 
@@ -53,7 +60,7 @@ class ExactRun:
         try:
             recorded = source and Recording.load(source)
             self._started = begin(self.trial, run, self._workloads)
-            self._identity = short_digest(run.trial.read_bytes())
+            self._identity = identity_of(run.trial)
             self.recorded = recorded if recorded and recorded.subject == self._identity else None
             if must_replay and not self.recorded:
                 raise BadTrial("the settings differ from the recorded ones, so the run cannot be replayed")
