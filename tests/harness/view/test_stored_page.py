@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
+import psutil
 import pytest
 from tests.harness.view.conftest import open_page
 
@@ -84,16 +85,22 @@ def test_the_slider_replays_a_run(old_run: Path) -> None:
 @pytest.mark.external
 def test_a_run_is_shown_while_it_goes_on_and_then_how_it_ended(tmp_path: Path) -> None:
     words = ["run", "--view", "--workload", "kv", "--faults", "kill", "--duration", "15s", "--out", "shown"]
-    # Start the browser first. On a busy machine that can take as long as the run, and the page ends with the run.
     with open_page("about:blank") as page:
         process = subprocess.Popen([*LAUNCH, *words], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
         try:
             assert process.stderr is not None
-            page.goto(next(found[1] for line in process.stderr if (found := re.match(r"view +(\S+)", line))))
+            url = next(found[1] for line in process.stderr if (found := re.match(r"view +(\S+)", line)))
             seen = "document.querySelector('#summary').textContent"
-            page.wait_for_function("document.querySelector('#events').textContent.includes('kill node')")
-            page.wait_for_selector("rect.ok")
-            page.wait_for_function("document.querySelector('path.arrived')?.getAttribute('d').length > 100")
+            # The page's server ends with its input. Keep that open, because a busy browser can be slower than the run.
+            children = psutil.Process(process.pid).children()
+            server = next(child for child in children if "seatrial.harness.view" in child.cmdline())
+            with Path(f"/proc/{server.pid}/fd/0").open("wb"):
+                assert httpx.get(url.rstrip("/") + "/state", timeout=60, trust_env=False).json()["verdict"] is None
+                page.goto(url)
+                page.wait_for_function("document.querySelector('#events').textContent.includes('kill node')")
+                page.wait_for_selector("rect.ok")
+                page.wait_for_function("document.querySelector('path.arrived')?.getAttribute('d').length > 100")
+                page.wait_for_selector("#player")
             process.communicate(timeout=120)
             page.wait_for_function(f"{seen}.includes('seatrial view shown')")
             assert process.returncode == 0

@@ -317,7 +317,6 @@ async function follow() {
     at = playing.from + (performance.now() - playing.since) * 1e6;
     if (at >= last.end_ns) { at = null; stopPlaying(); }
   }
-  await show();
-  setTimeout(follow, playing ? 100 : 500);
+  await show().finally(() => setTimeout(follow, playing ? 100 : 500));
 }
 follow();
