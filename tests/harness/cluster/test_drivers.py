@@ -251,7 +251,11 @@ def test_a_digest_counts_only_if_the_state_was_at_rest(tmp_path, states, reporte
             return await statuses_of(http, Batching(), place(tmp_path), (1, 2, 3), digest=True)
 
     remaining = iter(states)
-    assert [status.digest for status in asyncio.run(scenario())] == [reported]
+    if reported is None:
+        with pytest.raises(NoAnswer, match="digest keeps changing"):
+            asyncio.run(scenario())
+    else:
+        assert [status.digest for status in asyncio.run(scenario())] == [reported]
 
 
 def test_the_extension_of_a_system_file_may_be_in_capitals(tmp_path):

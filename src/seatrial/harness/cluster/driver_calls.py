@@ -72,7 +72,7 @@ async def statuses_of(
     if not statuses and driver.sharded:
         return (NodeStatus(node=node.id, group=driver.group, role=UP),)
     # A digest is useless if the node's position changed meanwhile, for example through background work. Then try again.
-    for _ in range(DIGEST_ATTEMPTS if digest and driver.implements("digest") else 0):
+    for left in reversed(range(DIGEST_ATTEMPTS if digest and driver.implements("digest") else 0)):
         # A node that applies entries in batches changes its state before its position, so the state must be at rest.
         first, second = [encodable(str(await ask(http, driver.digest, node))) for _ in range(2)]
         value = first if first == second else None
@@ -86,6 +86,8 @@ async def statuses_of(
         ]
         if all(status.digest is not None for status in statuses):
             break
+        if not left and value is None and all(s.applied == applied.get(s.group) for s in statuses):
+            raise NoAnswer("its digest keeps changing although it reports no new entries")
     return tuple(node_status(driver, node.id, status, digest=digest) for status in statuses)
 
 
