@@ -52,7 +52,7 @@ def copies(original: Subject, portable: Subject) -> list[tuple[Path, Path]]:
 
 def _companions(file: Path) -> list[Path]:
     """Return the files beside a Python or TOML file that it imports or names."""
-    if file.suffix.lower() != ".toml":
+    if plugins.suffix_of(file) != ".toml":
         return plugins.local_imports(file) if file.suffix == ".py" else []
     text = file.read_text(errors="replace")
     named = [one for one in file.parent.iterdir() if one.is_file() and one != file and one.name in text]
