@@ -172,7 +172,8 @@ class RabbitMq(Driver):
         peer, leader = node.address("peer"), node.address("leader")
         return [
             *("sh", "-c", START, self.program, "-noinput", "-boot", "start_sasl", "+W", "w"),
-            *("+S", "1:1", "+sbwt", "none"),  # no busy waiting, since several nodes share this host
+            # No busy waiting, since several nodes share this host.
+            *("+S", "1:1", "+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none"),
             *("-sname", f"rabbit@n{node.id}", "-setcookie", "seatrial"),
             *("-start_epmd", "false", "-erl_epmd_port", peer.port),  # the port is known, so epmd is not needed
             *("-kernel", "inetrc", f'"{node.directory / "hosts"}"', "inet_dist_use_interface", f"{{{comma(peer)}}}"),

@@ -2,6 +2,10 @@
 #include "engine.h"
 
 #include <getopt.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+
+#define ENGINES_PER_CORE_MAX 64
 
 Options options = {.until = NEVER, .branch_at = NEVER, .spin_seconds = 60};
 volatile sig_atomic_t stop_requested;
@@ -57,21 +61,35 @@ static void parse(int argc, char **argv) {
     options.command = argv + optind;
 }
 
-/* Only one thread runs at a time, and a wake-up on another core costs much more than one on the same core. */
-static void stay_on_this_core(void) {
+/* Take one of a core's places, unless another engine has it. The place is an abstract socket name, which the kernel
+ * releases when the engine ends. */
+static bool claim_place(int claim, int core, int place) {
+    struct sockaddr_un name = {.sun_family = AF_UNIX};
+    snprintf(name.sun_path + 1, sizeof name.sun_path - 1, "seatrial-exact-core-%d-%d", core, place);
+    return bind(claim, (struct sockaddr *)&name, sizeof name) == 0;
+}
+
+/* Only one thread runs at a time, and a wake-up on another core costs much more than one on the same core. The kernel
+ * cannot move a pinned run, so it takes the core with the fewest engines. If that fails, it runs unpinned. */
+static void stay_on_one_core(void) {
     cpu_set_t cores;
-    int core = sched_getcpu();
-    if (core < 0 || core >= CPU_SETSIZE) return;
-    CPU_ZERO(&cores);
-    CPU_SET(core, &cores);
-    sched_setaffinity(0, sizeof cores, &cores);
+    int first = sched_getcpu(), claim = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (first < 0 || claim < 0 || sched_getaffinity(0, sizeof cores, &cores)) return;
+    for (int i = 0; i < CPU_SETSIZE * ENGINES_PER_CORE_MAX; i++) {
+        int core = (first + i) % CPU_SETSIZE;
+        if (!CPU_ISSET(core, &cores) || !claim_place(claim, core, i / CPU_SETSIZE)) continue;
+        CPU_ZERO(&cores);
+        CPU_SET(core, &cores);
+        sched_setaffinity(0, sizeof cores, &cores);
+        return;
+    }
 }
 
 int main(int argc, char **argv) {
     parse(argc, argv);
     open_report();
     seed_streams(options.seed);
-    stay_on_this_core();
+    stay_on_one_core();
     enter_sandbox();
     signal(SIGPIPE, SIG_IGN);
     launch();
