@@ -146,7 +146,7 @@ class _Stream(io.FileIO):
         self.reader_gone = False
         self.is_over = False  # further writes are discarded
         self.failure: OSError | None = None  # the error is raised only once
-        self._told_as = name
+        self._shown_name = name
         encoding = "utf-8" if like is None else like.encoding
         # With PYTHONUNBUFFERED, Python sets `write_through` but not `line_buffering`.
         at_once = getattr(like, "write_through", False)
@@ -165,6 +165,6 @@ class _Stream(io.FileIO):
         except OSError as error:
             if self.fileno() != 2:
                 self.failure = error
-                error.filename = self._told_as
+                error.filename = self._shown_name
                 raise
         return size

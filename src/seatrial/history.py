@@ -263,8 +263,8 @@ class MalformedRecord(ValueError):
 
 def to_json(record: AnyRecord) -> str:
     """Encode a record as one line of JSON, omitting fields that are None."""
-    told = {name: value for name in _FIELDS[type(record)] if (value := getattr(record, name)) is not None}
-    return json.dumps(told, separators=(",", ":"))
+    present = {name: value for name in _FIELDS[type(record)] if (value := getattr(record, name)) is not None}
+    return json.dumps(present, separators=(",", ":"))
 
 
 def load_records(path: Path, kind: type[Record]) -> list[Record]:

@@ -9,18 +9,18 @@ from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
 from seatrial.inputs import plugins
 
 
-def as_checker(brought: Any) -> Checker:
+def as_checker(given: Any) -> Checker:
     """Return a checker for a function `(run) -> anomalies`, a checker, or a checker class."""
-    if isinstance(brought, type):
-        brought = brought()
-    if hasattr(brought, "check"):
-        checker: Checker = brought
+    if isinstance(given, type):
+        given = given()
+    if hasattr(given, "check"):
+        checker: Checker = given
         return checker
-    if not callable(brought):
+    if not callable(given):
         raise plugins.BadExtension(
-            f"{brought!r} is not a checker: write a function that takes the run and yields anomalies"
+            f"{given!r} is not a checker: write a function that takes the run and yields anomalies"
         )
-    return _Function(brought)
+    return _Function(given)
 
 
 class _Function:

@@ -92,8 +92,8 @@ class Queue:
                 found.counts[anomaly.name] += anomaly.detail.get("lost", 1) - 1  # one anomaly covers all lost elements
             found.undecided += judged.undecided(once=self.once)
         elements = [element for queue in queues.values() for element in queue.elements.values()]
-        told_empty = any(queue.drained >= 0 or (self.once and queue.empty) for queue in queues.values())
-        if not told_empty and not any(element.taken for element in elements):
+        seen_empty = any(queue.drained >= 0 or (self.once and queue.empty) for queue in queues.values())
+        if not seen_empty and not any(element.taken for element in elements):
             found.undecided.append("nothing to check: no element was dequeued")
         stats: dict[str, Json] = {
             "enqueued": sum(element.acknowledged for element in elements),
@@ -204,14 +204,14 @@ class _Judged:
             elif end > ends[-1]:
                 ends[-1] = end
                 filled[-1].append(element)
-        for asked, told in self.queue.empty:
+        for asked, answered in self.queue.empty:
             place = bisect_right(begins, asked) - 1
-            if place < 0 or ends[place] < told:
+            if place < 0 or ends[place] < answered:
                 continue
-            there = [one for one in filled[place] if one.end < told and one.out[0] > asked]
+            there = [one for one in filled[place] if one.end < answered and one.out[0] > asked]
             values = ", then ".join(shown(element.value) for element in there[:LISTED_MAX])
             message = f"a dequeue reported an empty queue, although it held {values} for the whole request"
-            yield self._anomaly("not-empty", message, asked, told, *(element.end for element in there[:LISTED_MAX]))
+            yield self._anomaly("not-empty", message, asked, answered, *(element.end for element in there[:LISTED_MAX]))
 
     def out_of_order(self) -> Iterator[Anomaly]:
         """Yield the pairs where the element that was definitely enqueued first was definitely dequeued last."""

@@ -62,14 +62,14 @@ def _anomaly(name: str, message: str, sample: StatusSample) -> Anomaly:
 
 def _two_leaders(samples: Iterable[StatusSample]) -> Iterator[Anomaly]:
     leaders: dict[tuple[str, int], int] = {}
-    told: set[tuple[str, int]] = set()
+    reported: set[tuple[str, int]] = set()
     for sample in samples:
         if sample.role != "leader" or sample.term is None:
             continue
         place = (sample.group, sample.term)
         first = leaders.setdefault(place, sample.node)
-        if first != sample.node and place not in told:
-            told.add(place)
+        if first != sample.node and place not in reported:
+            reported.add(place)
             yield _anomaly(
                 "two-leaders-in-one-term",
                 f"nodes {first} and {sample.node} both led group {sample.group} in term {sample.term}",

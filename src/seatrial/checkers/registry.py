@@ -278,8 +278,8 @@ def by_model(name: str) -> Checker:
 def model(name: str) -> Model:
     """Return the built-in or user model with this name. Raises UnknownModel."""
     if plugins.is_reference(name):
-        brought = as_checker(plugins.find(name))
-        return Model(name, lambda: brought, frozenset(), by_key=False)
+        checker = as_checker(plugins.find(name))
+        return Model(name, lambda: checker, frozenset(), by_key=False)
     name = canonical(name)
     if name in _OVER_THE_RUN:
         raise UnknownModel(

@@ -54,12 +54,12 @@ class Watches:
             except (TypeError, ValueError, AttributeError, LookupError) as error:
                 reason = f"{(ended or request).place}: invalid value for {request.f}: {error!r}"
                 return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason)
-        told = sum(len(answer) for _, _, answers in known.watches for answer in answers)
+        delivered = sum(len(answer) for _, _, answers in known.watches for answer in answers)
         found, order = Findings(self.name, listed_max=10), sorted(known.changes)
         for watch in known.watches:
             found.extend(_wrong(*watch, known, order))
-        stats = {"watches": len(known.watches), "events": told, "changes": len(order), **found.counts}
-        return found.verdict(stats, doubt="" if told else "nothing to check: no watch received an event")
+        stats = {"watches": len(known.watches), "events": delivered, "changes": len(order), **found.counts}
+        return found.verdict(stats, doubt="" if delivered else "nothing to check: no watch received an event")
 
 
 def _learn(known: _Observations, request: Op, ended: Op | None) -> None:
@@ -72,9 +72,9 @@ def _learn(known: _Observations, request: Op, ended: Op | None) -> None:
         for place, written in new.items():
             known.changes.setdefault(place, (written, ended))
     elif request.f == "watch":
-        told = [[(int(at), str(key), _text(value)) for at, key, value in one] for one in ended.value["told"]]
-        known.watches.append((ended, int(ended.value["from"]), told))
-        for revision, key, value in (event for answer in told for event in answer):
+        responses = [[(int(at), str(key), _text(value)) for at, key, value in one] for one in ended.value["told"]]
+        known.watches.append((ended, int(ended.value["from"]), responses))
+        for revision, key, value in (event for answer in responses for event in answer):
             known.changes.setdefault((revision, key), (value, ended))
 
 

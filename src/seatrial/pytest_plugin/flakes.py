@@ -58,8 +58,8 @@ def hunted_in(test: str, properties: Iterable[tuple[str, object]]) -> Hunted | N
 
     Return None if the test was not repeated.
     """
-    told = dict(properties)
-    if "runs" not in told:
+    by_name = dict(properties)
+    if "runs" not in by_name:
         return None
-    failing = tuple(int(seed) for seed in str(told["failing_seeds"]).split())
-    return Hunted(test=test, runs=int(str(told["runs"])), failing=failing)
+    failing = tuple(int(seed) for seed in str(by_name["failing_seeds"]).split())
+    return Hunted(test=test, runs=int(str(by_name["runs"])), failing=failing)

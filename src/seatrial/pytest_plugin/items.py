@@ -138,9 +138,9 @@ def _run_unittest(item: pytest.Function) -> None:
     """
     assert item.cls is not None
     if issubclass(item.cls, unittest.IsolatedAsyncioTestCase):
-        told = f"{item.cls.__name__} runs its own event loop, which is not the cluster's"
+        message = f"{item.cls.__name__} runs its own event loop, which is not the cluster's"
         instead = "derive it from unittest.TestCase instead; tests that use a cluster may then be `async def`"
-        pytest.fail(f"{told}: {instead}", pytrace=False)
+        pytest.fail(f"{message}: {instead}", pytrace=False)
     type(item).runtest(item)
 
 
@@ -159,8 +159,8 @@ def _on_stage(function: Callable[..., Any], running: Running, timeout_s: float) 
         try:
             return running.executor.run(lambda: function(*arguments, **named), timeout_s=timeout_s)
         except TestDeadlineExceeded as overdue:
-            told = str(overdue)
-        pytest.fail(told, pytrace=False)  # Omit the plugin's traceback. The message already has the test's stack.
+            message = str(overdue)
+        pytest.fail(message, pytrace=False)  # Omit the plugin's traceback. The message already has the test's stack.
 
     # Other plugins must see a synchronous function, not the coroutine function that it wraps.
     del on_executor.__wrapped__

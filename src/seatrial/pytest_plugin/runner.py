@@ -165,13 +165,13 @@ class ClusterTestRunner:
         if said:
             reason = f"the test took longer than {order.real_timeout_s:g} s of real time; it was at\n{of_test(said)}"
             order.stacks.unlink()
-        told = [
+        lines = [
             f"seed {order.wanted.seed}, {order.wanted.environment}",
             f"replay with: {order.wanted.replay(item.nodeid)}",
             f"verdict: UNKNOWN: {'the test did not finish' if by_test else 'the simulation failed'}, so the "
             "system was not checked",
         ]
-        return _error(item, reason, when="call" if by_test else "setup", sections=[("seatrial", "\n".join(told))])
+        return _error(item, reason, when="call" if by_test else "setup", sections=[("seatrial", "\n".join(lines))])
 
     def _complete(self, report: pytest.TestReport, wanted: ClusterRequest, runs: Runs) -> None:
         properties: list[tuple[str, Any]] = [
@@ -186,10 +186,10 @@ class ClusterTestRunner:
         if report.failed and self._config.option.usepdb and wanted.environment == "sim":
             report.sections.append(("--pdb", f"the simulated test's process has already exited: {REAL}"))
         if report.failed and len(runs.seeds) > 1:
-            told = f"{len(runs.failing)} of {len(runs.seeds)} runs failed"
+            summary = f"{len(runs.failing)} of {len(runs.seeds)} runs failed"
             if not self._hunts:
-                told = f"run {len(runs.seeds)} of {self._repeat} failed; the earlier runs passed"
-            report.sections.append(("repetition", told))
+                summary = f"run {len(runs.seeds)} of {self._repeat} failed; the earlier runs passed"
+            report.sections.append(("repetition", summary))
 
 
 def _error(item: pytest.Item, reason: str, when: Literal["setup", "call"] = "setup", **more: Any) -> pytest.TestReport:

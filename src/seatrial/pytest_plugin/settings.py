@@ -195,8 +195,8 @@ def _why_not(
     if environment not in can and not (environment in ("netns", "exact") and "local" in can):
         mark = item.get_closest_marker("environments")
         reason = mark.kwargs.get("reason") if mark is not None else None
-        told = f"this test requires the environment {' or '.join(can)}, not {environment}"
-        return f"{told}: {reason}" if reason else told
+        message = f"this test requires the environment {' or '.join(can)}, not {environment}"
+        return f"{message}: {reason}" if reason else message
     demanded = asked.get("system")
     if demanded is not None and demanded != system:
         return f"this test requires the system {demanded}, not {system}"

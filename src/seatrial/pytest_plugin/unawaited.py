@@ -47,15 +47,15 @@ def nothing_forgotten(instead: str) -> Generator[None]:
     except _NOT_FAILED:
         raise
     except BaseException as error:
-        if told := _format_warnings(warned, instead):
-            error.add_note(told)
+        if message := _format_warnings(warned, instead):
+            error.add_note(message)
         raise
     finally:
         for said in warned:
             if not _place(said):
                 warnings.showwarning(said.message, said.category, said.filename, said.lineno)
-    if told := _format_warnings(warned, instead):
-        raise NeverAwaited(told, pytrace=False)
+    if message := _format_warnings(warned, instead):
+        raise NeverAwaited(message, pytrace=False)
 
 
 @contextmanager

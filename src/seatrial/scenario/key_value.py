@@ -22,7 +22,7 @@ from seatrial.history import Json, OpType
 from seatrial.scenario.errors import NotSupported, Refused
 from seatrial.scenario.key_value_protocols import ABSENT, PROTOCOLS, Consistency, KeyValueProtocol, Session
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NoAnswer, until_done
+from seatrial.scenario.retries import NotDone, until_done
 from seatrial.scenario.run_records import recorded
 from seatrial.scenario.waiting import TIMEOUT_S
 
@@ -202,8 +202,8 @@ class KeyValue:
             if not seen:
                 try:
                     found = await protocol.read(http, base, key, "linearizable", seconds)
-                except NoAnswer as error:
-                    raise NoAnswer(str(error), definite=True) from error  # nothing was written yet
+                except NotDone as error:
+                    raise NotDone(str(error), definite=True) from error  # nothing was written yet
                 if _value(found.text) != old:
                     return False
                 seen.append(ABSENT if found.version is None else found.version)
@@ -214,7 +214,7 @@ class KeyValue:
             # applied either.
             seen.clear()
             session = self._next_session(client, protocol)
-            raise NoAnswer("the key changed between the read and the write", definite=True)
+            raise NotDone("the key changed between the read and the write", definite=True)
 
         request = Request(f="cas", key=key, value=[recorded(old), recorded(new)], node=self._at(via))
         return await self._perform(client, request, attempt, timeout, retries)
@@ -255,8 +255,8 @@ class KeyValue:
             node = self._node(request.node, first + turn)
             try:
                 return await attempt(client.http, self._cluster.http_url(node), seconds), node
-            except NoAnswer as error:
-                raise NoAnswer(f"node {node}: {error}", definite=error.definite or is_read) from error
+            except NotDone as error:
+                raise NotDone(f"node {node}: {error}", definite=error.definite or is_read) from error
             except Refused as error:
                 raise Refused(f"node {node}: {error}", code=error.code) from error
 
@@ -280,7 +280,7 @@ class KeyValue:
             return pinned
         running = self._cluster.running()
         if not running:
-            raise NoAnswer("no node is running", definite=True)
+            raise NotDone("no node is running", definite=True)
         return running[turn % len(running)]
 
     def _at(self, via: int | None) -> int | None:

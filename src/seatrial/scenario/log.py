@@ -34,7 +34,7 @@ from seatrial.history import OpType
 from seatrial.scenario.brokers import CLIENT_ID, Brokers
 from seatrial.scenario.errors import Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NoAnswer, until_done
+from seatrial.scenario.retries import NotDone, until_done
 from seatrial.scenario.run_records import recorded
 from seatrial.scenario.waiting import TIMEOUT_S
 
@@ -270,7 +270,7 @@ class Log:
         with records.operation(records.recorder.new_client(), poll) as operation:
             try:
                 answer = await self._brokers.send(via, request, timeout, client_id=reader + demand)
-            except NoAnswer as error:
+            except NotDone as error:
                 raise Unavailable(
                     f"the fetch of {poll.key} from offset {offset} failed at node {via}: {error}", definite=True
                 ) from error
@@ -318,7 +318,7 @@ class Log:
         if via is not None:
             try:
                 answer = await self._brokers.send(via, MetadataRequest([self.topic]), timeout)
-            except NoAnswer as error:
+            except NotDone as error:
                 raise Unavailable(
                     f"node {via} could not name the leader of {self.topic}/{partition}: {error}", definite=True
                 ) from error
@@ -372,7 +372,7 @@ class Log:
                 async with asyncio.timeout(seconds):
                     return await self._read_once(client, partition, start, via, from_leader=from_leader)
             except (Incomplete, *CLIENT_ERRORS) as error:
-                raise NoAnswer(format_error(error), definite=True) from error
+                raise NotDone(format_error(error), definite=True) from error
 
         with records.operation(number, Request(f=f, key=key, node=via)) as operation:
             found, node = await until_done(f"{f} of {key}", attempt, timeout=timeout, attempt_s=READ_ATTEMPT_S)
@@ -407,7 +407,7 @@ class Log:
     # -- one attempt
 
     async def _produce(self, node: int, partition: int, batch: bytes, seconds: float) -> int:
-        """Send one Produce request and return the base offset. Raises NoAnswer or Refused."""
+        """Send one Produce request and return the base offset. Raises NotDone or Refused."""
         request = ProduceRequest(None, -1, max(1, int(seconds * 1000)), [(self.topic, [(partition, batch)])])
         answer = await self._brokers.send(node, request, seconds)
         _, error_code, offset, *_ = answer.topics[0][1][0]
@@ -415,7 +415,7 @@ class Log:
         if error_code in REFUSED:
             raise Refused(f"node {node} rejected the request: {name}")
         if error_code:
-            raise NoAnswer(f"node {node} returned the error {name}", definite=error_code == NOT_ENOUGH_REPLICAS)
+            raise NotDone(f"node {node} returned the error {name}", definite=error_code == NOT_ENOUGH_REPLICAS)
         return int(offset)
 
     async def _producer(self, appender: _Appender) -> tuple[int, int]:
@@ -423,11 +423,11 @@ class Log:
             node = (await self._brokers.client()).get_random_node()
             try:
                 answer = await self._brokers.send(node, InitProducerIdRequest(None, 0), ATTEMPT_S)
-            except NoAnswer as error:  # no record was sent yet
-                raise NoAnswer(f"could not get a producer id: {error}", definite=True) from error
+            except NotDone as error:  # no record was sent yet
+                raise NotDone(f"could not get a producer id: {error}", definite=True) from error
             if answer.error_code:
                 code = for_code(answer.error_code).__name__
-                raise NoAnswer(f"could not get a producer id: node {node} returned {code}", definite=True)
+                raise NotDone(f"could not get a producer id: node {node} returned {code}", definite=True)
             appender.producer = answer.producer_id, answer.producer_epoch
         return appender.producer
 

@@ -18,7 +18,7 @@ import httpx
 
 from seatrial.scenario.errors import NotSupported, Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NoAnswer, until_done
+from seatrial.scenario.retries import NotDone, until_done
 
 MEMBERS = "/api/v1/members"
 TIMEOUT_S = 20.0
@@ -283,12 +283,12 @@ class Members:
         deadline = loop.time() + timeout
         leaving = next((node for node, state in wanted.items() if state is None), None)
         while True:
-            told = await self._ask("GET", path, via=leaving and self._other_than(leaving), timeout=timeout)
-            is_done = all(_states(told).get(node) == wanted[node] for node in wanted) if wanted else told["settled"]
-            if is_done and not told.get("moving"):
+            report = await self._ask("GET", path, via=leaving and self._other_than(leaving), timeout=timeout)
+            is_done = all(_states(report).get(node) == wanted[node] for node in wanted) if wanted else report["settled"]
+            if is_done and not report.get("moving"):
                 return
             if loop.time() >= deadline:
-                waits = json.dumps(told.get("waiting_for")) if told.get("waiting_for") else "an unreported step"
+                waits = json.dumps(report.get("waiting_for")) if report.get("waiting_for") else "an unreported step"
                 raise Unavailable(
                     f"the {what} did not complete within {timeout:g} s; the cluster is waiting for {waits}",
                     definite=False,
@@ -316,7 +316,7 @@ class Members:
         async def attempt(turn: int, seconds: float) -> dict[str, Any]:
             running = self._cluster.running() if via is None else (via,)
             if not running:
-                raise NoAnswer("no node is running", definite=True)
+                raise NotDone("no node is running", definite=True)
             node = running[turn % len(running)]
             try:
                 async with asyncio.timeout(seconds):
@@ -325,7 +325,7 @@ class Members:
                         method, url, params=parameters, content=content, headers=headers
                     )
             except (TimeoutError, httpx.HTTPError) as error:
-                raise NoAnswer(f"node {node}: {type(error).__name__}: {error}", definite=False) from error
+                raise NotDone(f"node {node}: {type(error).__name__}: {error}", definite=False) from error
             answer: dict[str, Any] = response.json()
             if response.status_code < 300:
                 return answer
@@ -333,7 +333,7 @@ class Members:
             text = f"node {node}: HTTP {response.status_code} {code} {answer.get('error', '')}"
             text = text.replace("  ", " ").rstrip()
             if response.status_code >= 500 or code in passing:
-                raise NoAnswer(text, definite=answer.get("definite") is True)
+                raise NotDone(text, definite=answer.get("definite") is True)
             raise Refused(text, code=code)
 
         return await until_done(f"{method} {path}", attempt, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries)
@@ -349,5 +349,5 @@ class Members:
             )
 
 
-def _states(told: Mapping[str, Any]) -> dict[int, str]:
-    return {member["node_id"]: member["state"] for member in told["members"]}
+def _states(report: Mapping[str, Any]) -> dict[int, str]:
+    return {member["node_id"]: member["state"] for member in report["members"]}

@@ -202,3 +202,29 @@ def test_no_process_outlives_the_engine(number, engine, tmp_path):
         os.close(handle)
     assert len(family) >= 3
     assert ("end interrupted" in (tmp_path / "report").read_text()) == (number == signal.SIGTERM)
+
+
+@pytest.mark.skipif(not shutil.which("unshare"), reason="unshare is not installed")
+@pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="there is only one core")
+def test_concurrent_engines_take_different_cores(engine, tmp_path):
+    """In their own network namespace, they do not see the claims of other tests' engines."""
+    shares = [f"--share={path}" for path in Path("/").iterdir() if path.name not in PRIVATE and path.exists()]
+    command = [engine, f"--report={tmp_path}/report", *shares, "--", "/bin/sh", "-c", "echo; while :; do sleep 1; done"]
+    script = """if True:
+        import os, subprocess, sys
+        os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
+        engines = []
+        try:
+            for _ in range(6):
+                engines.append(subprocess.Popen(sys.argv[1:], stdout=subprocess.PIPE))
+                engines[-1].stdout.readline()
+            cores = [tuple(os.sched_getaffinity(engine.pid)) for engine in engines]
+            print([len({*cores[i], *cores[i + 1]}) for i in (0, 2, 4)], {len(each) for each in cores})
+        finally:
+            for engine in engines:
+                engine.terminate()
+                engine.wait()
+    """
+    isolated = ["unshare", "--user", "--map-root-user", "--net", sys.executable, "-c", script]
+    done = subprocess.run([*isolated, *command], capture_output=True, text=True, timeout=120)
+    assert done.stdout == "[2, 2, 2] {1}\n", done

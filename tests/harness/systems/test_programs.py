@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.api import Driver
+from seatrial.api import Address, Driver, Node
 from seatrial.cli import run_arguments
 from seatrial.harness.systems import programs, registry
 from seatrial.harness.systems.etcd import find_binary
@@ -72,6 +72,16 @@ def test_a_new_trial_records_the_default_version_and_a_stored_one_keeps_its_own(
     assert resolve({}, stored | {"version": "4.1.2"}).version == "4.1.2"
     assert resolve({"system": "etcd"}, stored | {"version": "4.1.2"}).version is None
     assert resolve({}, stored | {"version": "4.1.2"}, Path("/jars")).options["binary"] == "/jars"
+
+
+@pytest.mark.parametrize(("version", "is_advertised"), [(None, True), ("3.9.1", True), ("3.8.1", False)])
+def test_a_kafka_controller_advertises_its_proxy_if_the_version_allows_it(version, is_advertised, tmp_path):
+    driver = registry.by_name("kafka", version, {})
+    ports = {name: Address("127.0.0.1", port) for name, port in driver.ports.items()}
+    proxies = {1: Address("127.0.0.1", 20001)}
+    driver.configure(Node(id=1, ports=ports, peers=proxies, reached={"broker": proxies}, directory=tmp_path))
+    settings = dict(line.split("=", 1) for line in (tmp_path / "conf").read_text().splitlines())
+    assert ("CONTROLLER://127.0.0.1:20001" in settings["advertised.listeners"]) == is_advertised
 
 
 def test_an_old_java_is_named(tmp_path, monkeypatch):

@@ -96,14 +96,14 @@ def _outcome(f: str, response: Mapping[str, Json], output: Json, line: int) -> t
     """Return the type of an operation's completion, and its error."""
     error = _first(response, "error", "err") or None
     names = ("status", "outcome", "ok", "success", *(["type"] if str(response.get("type")) in _OUTCOMES else []))
-    told = output if f == "cas" and type(output) is bool else _first(response, *names)
-    if response.get("unknown") or (error and told is None):
+    outcome = output if f == "cas" and type(output) is bool else _first(response, *names)
+    if response.get("unknown") or (error and outcome is None):
         return "info", error
-    if told is False and not error and f == "cas":
+    if outcome is False and not error and f == "cas":
         return "fail", "mismatch"
-    if told is False and not error and "exists" in response:  # Porcupine's etcd model sets `ok` only for a cas
+    if outcome is False and not error and "exists" in response:  # Porcupine's etcd model sets `ok` only for a cas
         return "ok", None
-    kind = "ok" if told is None else _OUTCOMES.get(str(told).strip().lower())
+    kind = "ok" if outcome is None else _OUTCOMES.get(str(outcome).strip().lower())
     if kind is None:
-        raise UnreadableHistory(f"the outcome must be ok, fail or unknown, not {str(told)[:80]}", line)
+        raise UnreadableHistory(f"the outcome must be ok, fail or unknown, not {str(outcome)[:80]}", line)
     return kind, error

@@ -87,13 +87,13 @@ def _transactions(history: History) -> Mapping[str, _Transaction]:
     for begun, over in history.pairs():
         if begun.f != "transform":
             continue
-        told = begun if over is None or over.value is None else over
-        inputs = isinstance(told.value, dict) and told.value.get("inputs")
-        (_TRANSFORM if inputs else _TRANSFORM_OF_NOTHING).parse(told)
-        if told is not over or not inputs:
+        latest = begun if over is None or over.value is None else over
+        inputs = isinstance(latest.value, dict) and latest.value.get("inputs")
+        (_TRANSFORM if inputs else _TRANSFORM_OF_NOTHING).parse(latest)
+        if latest is not over or not inputs:
             continue
-        commits = told.value["commits"] if told.type is OpType.OK else False if told.type is OpType.FAIL else None
-        found[str(told.value["name"])] = _Transaction(tuple(map(str, inputs)), commits, told.index)
+        commits = latest.value["commits"] if latest.type is OpType.OK else False if latest.type is OpType.FAIL else None
+        found[str(latest.value["name"])] = _Transaction(tuple(map(str, inputs)), commits, latest.index)
     return found
 
 
@@ -119,11 +119,11 @@ def _seen(partition: str, records: Iterable[tuple[int, Json]], op: int) -> Itera
 
 
 def _uncommitted(transactions: Mapping[str, _Transaction], seen: Iterable[_Seen]) -> Iterator[Anomaly]:
-    told: set[str] = set()
+    reported: set[str] = set()
     for one in seen:
         known = transactions.get(one.transaction)
-        if known is not None and known.commits is False and one.transaction not in told:
-            told.add(one.transaction)
+        if known is not None and known.commits is False and one.transaction not in reported:
+            reported.add(one.transaction)
             message = (
                 f"transaction {one.transaction} was not committed, but its record {one.value} was read at offset "
                 f"{one.offset} of partition {one.partition}"

@@ -81,14 +81,14 @@ class LogColumns:
                 self.unread.add(node)
         if completed is None or not answered:
             return
-        told = [] if completed.value is None else completed.value
-        if type(told) is not list:
+        records = [] if completed.value is None else completed.value
+        if type(records) is not list:
             raise TypeError
         previous = NOWHERE if is_final else self.positions.get(invoked.client, NOWHERE)
-        self.reads.fromlist([invoked.index, completed.index, len(told), previous, is_complete])
-        if told:
+        self.reads.fromlist([invoked.index, completed.index, len(records), previous, is_complete])
+        if records:
             numbers: list[int] = []
-            for offset, value in told:
+            for offset, value in records:
                 numbers += offset, value
             self.pairs.fromlist(numbers)
             if not is_final:

@@ -85,14 +85,14 @@ def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, li
 def _wrong(op: Op, began: tuple[Op, _Highest, _Highest], before: Op | None) -> Iterator[Anomaly]:
     (invoked, everybody, own), end = began, op.value
     where = "" if op.node is None else f" from node {op.node}"
-    told = f"client {op.client} read the end offset {end} of {op.key}{where}"
+    subject = f"client {op.client} read the end offset {end} of {op.key}{where}"
     anomaly = partial(Anomaly, key=op.key, node=op.node, time_ns=op.time_ns)
     if before is not None and before.index < invoked.index and end < before.value:
-        message = f"{told}, after it had read {before.value}"
+        message = f"{subject}, after it had read {before.value}"
         yield anomaly(name="monotonic-tail", message=message, ops=(before.index, invoked.index, op.index))
     if own.op is not None and own.offset >= end:
-        message = f"{told}, after its own append was acknowledged at {own.offset}"
+        message = f"{subject}, after its own append was acknowledged at {own.offset}"
         yield anomaly(name="read-your-writes", message=message, ops=(own.op.index, invoked.index, op.index))
     elif everybody.op is not None and everybody.offset >= end:
-        message = f"{told}, after an append of client {everybody.op.client} was acknowledged at {everybody.offset}"
+        message = f"{subject}, after an append of client {everybody.op.client} was acknowledged at {everybody.offset}"
         yield anomaly(name="stale-tail", message=message, ops=(everybody.op.index, invoked.index, op.index))

@@ -41,8 +41,8 @@ def is_sound(log: LogColumns) -> bool:
     if not seen[status == OK].all():
         return False
     # Each record has one offset, and each offset has one record.
-    told = np.flatnonzero(offset != NOWHERE)
-    offsets, owner = np.concatenate((offset[told], at)), np.concatenate((told, sent))
+    placed = np.flatnonzero(offset != NOWHERE)
+    offsets, owner = np.concatenate((offset[placed], at)), np.concatenate((placed, sent))
     order = np.lexsort((owner, offsets))
     offsets, owner = offsets[order], owner[order]
     is_first = np.ones(len(offsets), dtype=np.bool_)
@@ -53,7 +53,7 @@ def is_sound(log: LogColumns) -> bool:
     if len(np.unique(owner)) != len(owner):
         return False
     return (
-        _sent_in_order(told, client, start, offset)
+        _sent_in_order(placed, client, start, offset)
         # No append completed before one at a lower offset began.
         and not (end[owner][1:] < np.maximum.accumulate(start[owner])[:-1]).any()
         and _read_in_order(offsets, at, length, previous)
@@ -65,12 +65,12 @@ def _columns(rows: object, count: int) -> Ints:
     return np.frombuffer(rows, dtype=np.int64).reshape(-1, count).T  # type: ignore[call-overload, no-any-return]
 
 
-def _sent_in_order(told: Ints, client: Ints, start: Ints, offset: Ints) -> bool:
+def _sent_in_order(placed: Ints, client: Ints, start: Ints, offset: Ints) -> bool:
     """Return whether each client's records got increasing offsets in the order in which it sent them.
 
-    `client`, `start` and `offset` have one entry per append. `told` indexes the appends whose offset is known.
+    `client`, `start` and `offset` have one entry per append. `placed` indexes the appends whose offset is known.
     """
-    order = told[np.lexsort((start[told], client[told]))]
+    order = placed[np.lexsort((start[placed], client[placed]))]
     same = client[order][1:] == client[order][:-1]
     return not (offset[order][1:] <= offset[order][:-1])[same].any()
 

@@ -178,13 +178,13 @@ class Teller:
         return None
 
     def _listing(self) -> str:
-        told = [self._describe(row) for row in self.certain[:_LISTED_MAX]]
-        more = len(self.certain) - len(told)
+        listed = [self._describe(row) for row in self.certain[:_LISTED_MAX]]
+        more = len(self.certain) - len(listed)
         where = "" if self.columns.key is None else f" on key {self.columns.key}"
         start = "from any starting value" if self.core.initial == ANY_STATE else "from the initial value"
         return (
             f"no order of these operations{where} respects real time and explains every response, {start}: "
-            + "; ".join(told)
+            + "; ".join(listed)
             + (f"; and {more} more" if more else "")
         )
 

@@ -47,7 +47,7 @@ def cycles(
     aborted. It counts as G1c, which the levels forbid that also forbid reading an aborted write.
     """
     answered = [node for node in tangled if node not in unanswered]
-    told: set[frozenset[Edge]] = set()
+    reported: set[frozenset[Edge]] = set()
     for order in _ORDERS if tangled else ():
         anti = {RW, BY_SESSION, BY_TIME} if REALTIME in order else {RW, BY_SESSION} if order else {RW}
         for needed, kinds, apart in (
@@ -60,8 +60,8 @@ def cycles(
             # edges, if it has any.
             through = order | (anti & kinds - {RW}) if order else needed
             for cycle in _some(graph, tangled if WR in kinds else answered, kinds | order, through, apart=apart):
-                if frozenset(cycle) not in told:
-                    told.add(frozenset(cycle))
+                if frozenset(cycle) not in reported:
+                    reported.add(frozenset(cycle))
                     name = name_of(cycle)
                     yield name.replace("G0", "G1c") if unanswered & {edge.source for edge in cycle} else name, cycle
 

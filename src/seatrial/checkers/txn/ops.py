@@ -65,15 +65,15 @@ def transactions(history: History, operations: Collection[str]) -> Transactions:
         if begun.f != TRANSACTION:
             continue
         outcome = None if ended is None else ended.type
-        told = ended if outcome is ok and ended is not None else begun
-        parts = told.value
+        latest = ended if outcome is ok and ended is not None else begun
+        parts = latest.value
         if parts is None and ended is not None:
             parts = ended.value
         if type(parts) is not list:
-            raise _malformed(told, parts, operations)
+            raise _malformed(latest, parts, operations)
         for part in parts:
             if type(part) is not list or not 2 <= len(part) <= 3 or part[0] not in operations:
-                raise _malformed(told, part, operations)
+                raise _malformed(latest, part, operations)
         completion = None if ended is None else ended.index
         made = Transaction(begun.index, completion if outcome is ok else None, completion, begun.client, parts)
         (found.aborted if outcome is fail else found.possible).append(made)

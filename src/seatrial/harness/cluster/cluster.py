@@ -114,8 +114,8 @@ class Cluster(NodeGroup):
         if need == "links":
             return None if self.has_links else "the cluster was started without links (ClusterSpec.links)"
         if need == "clients":
-            told = "clients reach the nodes of this cluster directly (ClusterSpec.clients)"
-            return None if self.has_links and self.links.has_clients else told
+            reason = "clients reach the nodes of this cluster directly (ClusterSpec.clients)"
+            return None if self.has_links and self.links.has_clients else reason
         if need == "messages":
             name = self.driver.name
             how = "they require the built-in server (--system own) with the option test_hooks=true"

@@ -75,9 +75,9 @@ class NodeFilters:
             return
         try:
             response = await self._http.get(f"{self.urls[node]}{PATH}", timeout=COUNTERS_S)
-            told = {one["id"]: one["counters"] for one in response.json()["filters"]}
+            counters = {one["id"]: one["counters"] for one in response.json()["filters"]}
             for number in numbers:
-                self.fault.count(node, told[number])
+                self.fault.count(node, counters[number])
         except (httpx.HTTPError, ValueError, KeyError) as error:
             self.fault.lost.append(f"node {node}, before it was stopped: {error or type(error).__name__}")
 

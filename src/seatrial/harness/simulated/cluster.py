@@ -278,12 +278,12 @@ class SimulatedCluster(Cluster):
                 fault.count(number, next(one for one in filters if one["id"] == filter_number)["counters"])
                 continue
             try:
-                told = await self._as_node(number, partial(_detach, filter_number))
-                fault.count(number, told["counters"])
+                detached = await self._as_node(number, partial(_detach, filter_number))
+                fault.count(number, detached["counters"])
             except ClusterError as error:
                 fault.lost.append(str(error))
 
 
 def _detach(number: int, node: Any) -> dict[str, Any]:
-    told: dict[str, Any] = node.hooks.detach(number, release=True)
-    return told
+    detached: dict[str, Any] = node.hooks.detach(number, release=True)
+    return detached

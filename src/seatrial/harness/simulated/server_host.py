@@ -233,8 +233,8 @@ class ServerHost:
                 on_fatal=self._exited,
             )
             self._observer.attach(self.node_id, node, self.at_point)
-            for told in self.born:
-                told(node)
+            for notify in self.born:
+                notify(node)
             self.node = node
             await node.start()
         except StartError as error:

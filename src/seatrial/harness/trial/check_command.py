@@ -90,8 +90,8 @@ def check_command(
     if merge([verdict]) is not verdict.validity:  # the only checker had nothing to examine
         verdict = replace(verdict, validity=Validity.UNKNOWN, reason=f"not checked: {verdict.not_checked}")
     if json:
-        told = asdict(verdict) | {"validity": verdict.validity.name, "history": str(path), "warnings": [*warnings]}
-        print(printable(json_library.dumps(told, ensure_ascii=False)))
+        document = asdict(verdict) | {"validity": verdict.validity.name, "history": str(path), "warnings": [*warnings]}
+        print(printable(json_library.dumps(document, ensure_ascii=False)))
     else:
         text = _describe(path, events, verdict)
         print(text if verbose or verdict.validity is Validity.UNKNOWN else first_screen(text))

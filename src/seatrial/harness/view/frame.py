@@ -43,14 +43,14 @@ def nodes_at(statuses: Sequence[StatusSample], at_ns: int, nodes: Iterable[int])
         silent[sample.node] = None if sample.role is not None else sample
         if sample.role is not None:
             last[sample.node][sample.group] = sample
-    told = []
+    described = []
     for node, by_group in last.items():
         why = silent.get(node)
         state = "running" if why is None and by_group else _state(why)
         groups = {group: {name: getattr(sample, name) for name in SHOWN} for group, sample in by_group.items()}
         leads = sorted(group for group, said in groups.items() if said["role"] == "leader" and state == "running")
-        told.append({"node": node, "state": state, "leads": leads, "groups": groups if state == "running" else {}})
-    return told
+        described.append({"node": node, "state": state, "leads": leads, "groups": groups if state == "running" else {}})
+    return described
 
 
 def _state(silent: StatusSample | None) -> str:
@@ -107,7 +107,7 @@ def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) 
 
     `totals` holds at least one (time, total committed) sample. Values between samples are interpolated.
     """
-    told = rates([], begin_ns, end_ns)
+    chart = rates([], begin_ns, end_ns)
 
     def total_at(time_ns: int) -> float:
         place = bisect_right(totals, time_ns, key=lambda pair: pair[0])
@@ -115,9 +115,9 @@ def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) 
         share = min(1.0, max(0.0, (time_ns - before_ns) / (after_ns - before_ns))) if after_ns > before_ns else 0.0
         return before + max(0, after - before) * share
 
-    edges = [total_at(told["begin_ns"] + place * told["bin_ns"]) for place in range(len(told["ok"]) + 1)]
-    told["ok"] = [round(max(0.0, after - before) * 1e9 / told["bin_ns"], 1) for before, after in pairwise(edges)]
-    return told | {"what": "Entries committed per second", "p50": [], "p99": []}
+    edges = [total_at(chart["begin_ns"] + place * chart["bin_ns"]) for place in range(len(chart["ok"]) + 1)]
+    chart["ok"] = [round(max(0.0, after - before) * 1e9 / chart["bin_ns"], 1) for before, after in pairwise(edges)]
+    return chart | {"what": "Entries committed per second", "p50": [], "p99": []}
 
 
 def rates(ended: Sequence[Ended], begin_ns: int, end_ns: int) -> dict[str, Any]:

@@ -51,14 +51,14 @@ class EtcdLists(Client):
                 lists, revisions = await self._read(sorted({key for _, key, _ in operations}))
             except (httpx.HTTPError, EtcdError) as error:
                 raise Failed(f"nothing was written: {type(error).__name__}: {error}") from error
-            told: list[Json] = []
+            results: list[Json] = []
             for f, key, value in operations:
                 if f == APPEND:
                     lists[key] = [*lists[key], value]
-                told.append([f, key, value if f == APPEND else lists[key]])
+                results.append([f, key, value if f == APPEND else lists[key]])
             changed = {key: lists[key] for f, key, _ in operations if f == APPEND}
             if not changed or await self._write(changed, self.unchanged(revisions, changed)):
-                return told
+                return results
         raise Failed("aborted by a conflict with other transactions")
 
     def unchanged(self, revisions: Mapping[str, str], changed: Collection[str]) -> Mapping[str, str]:

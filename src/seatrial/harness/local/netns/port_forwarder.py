@@ -116,7 +116,7 @@ class _End:
     file: socket.socket
     waiting: bytes = b""  # data to send to this side
     ended: bool = False  # this side has sent EOF
-    told: bool = False  # EOF was forwarded to this side
+    got_eof: bool = False  # EOF was forwarded to this side
 
 
 @dataclass
@@ -161,10 +161,10 @@ class _Relay:
                 if here.ended or there.waiting:
                     self._follow()
             for end, other in ((here, there), (there, here)):
-                if other.ended and not end.waiting and not end.told:
-                    end.told = True
+                if other.ended and not end.waiting and not end.got_eof:
+                    end.got_eof = True
                     end.file.shutdown(socket.SHUT_WR)
-            if here.told and there.told:
+            if here.got_eof and there.got_eof:
                 self._close()
         except BlockingIOError:
             pass

@@ -33,9 +33,9 @@ function replace(place, children) {
 async function ask(method, path, body) {
   const headers = location.hash ? { Authorization: `Bearer ${decodeURIComponent(location.hash.slice(1))}` } : {};
   const answer = await fetch(path, { method, headers, body: body && JSON.stringify(body) });
-  const told = await answer.json();
-  if (!answer.ok) throw new Error(told.error);
-  return told;
+  const content = await answer.json();
+  if (!answer.ok) throw new Error(content.error);
+  return content;
 }
 
 async function act(method, path, body) {
@@ -51,7 +51,7 @@ async function act(method, path, body) {
 
 const begin = (fault, more) => act("POST", "faults", { fault, ...more });
 const seconds = (ns) => `${(ns / 1e9).toFixed(1)} s`;
-const isStored = (told) => told.end_ns !== undefined; // a stored run, which accepts no faults
+const isStored = (snapshot) => snapshot.end_ns !== undefined; // a stored run, which accepts no faults
 
 function button(id, text, onclick, kind = "") {
   return element("button", { id, class: kind, onclick }, text);
@@ -60,9 +60,9 @@ function button(id, text, onclick, kind = "") {
 const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 
 // A running node is isolated if every link between it and another node is cut.
-function stateOf(one, told) {
-  const isCut = (other) => told.faults.some((fault) => !fault.slows && onLink(`${one.node}-${other.node}`, [fault]));
-  const others = told.nodes.filter((other) => other !== one);
+function stateOf(one, snapshot) {
+  const isCut = (other) => snapshot.faults.some((fault) => !fault.slows && onLink(`${one.node}-${other.node}`, [fault]));
+  const others = snapshot.nodes.filter((other) => other !== one);
   return one.state === "running" && others.length > 0 && others.every(isCut) ? "isolated" : one.state;
 }
 
@@ -72,17 +72,17 @@ function leadership(one, committed) {
   return groups > 1 ? `, leads ${one.leads.length.toLocaleString("en")} of ${count(groups, "group")}` : ", leader";
 }
 
-function node(one, told, committed) {
-  const own = told.faults.filter((fault) => fault.targets?.includes(one.node) && (fault.id === undefined || fault.links.length === 0 || fault.fault === "isolate"));
+function node(one, snapshot, committed) {
+  const own = snapshot.faults.filter((fault) => fault.targets?.includes(one.node) && (fault.id === undefined || fault.links.length === 0 || fault.fault === "isolate"));
   const where = Object.entries(one).filter(([name]) => !["node", "state", "pid", "leads", "groups"].includes(name));
   const behind = Object.entries(one.groups).reduce((sum, [name, group]) => sum + Math.max(0, committed[name] - (group.last_applied ?? committed[name])), 0);
   const log = Object.values(one.groups).reduce((sum, group) => sum + (group.last_applied ?? 0), 0);
   const buttons = own.filter((fault) => fault.id !== undefined).map((fault) =>
     button(`undo-${fault.id}`, `Heal: ${fault.fault}`, () => act("DELETE", `faults/${fault.id}`), "undo"));
-  if (one.state === "running" && !isStored(told)) {
+  if (one.state === "running" && !isStored(snapshot)) {
     for (const [fault, text, settings = {}] of ACTIONS) {
-      if (told.actions.includes(fault) && own.every((other) => other.fault !== fault)) {
-        buttons.push(button(`${fault}-${one.node}`, (told.is_sql && SQL_TEXTS[fault]) || text, () => begin(fault, { target: [one.node], settings })));
+      if (snapshot.actions.includes(fault) && own.every((other) => other.fault !== fault)) {
+        buttons.push(button(`${fault}-${one.node}`, (snapshot.is_sql && SQL_TEXTS[fault]) || text, () => begin(fault, { target: [one.node], settings })));
       }
     }
     buttons.push(button(`restart-${one.node}`, "Restart", () => begin("restart", { target: [one.node], duration_s: 0 })));
@@ -91,14 +91,14 @@ function node(one, told, committed) {
   const applied = hasEntries([one]) ? `${log.toLocaleString("en")} entries applied` : `applied up to position ${log.toLocaleString("en")}`;
   if (one.state === "running" && log) lines.push(`${applied}${behind ? `, ${behind.toLocaleString("en")} behind` : ""}`);
   lines.push(own.filter((fault) => fault.id === undefined).map((fault) => fault.description).join(" · "));
-  return element("article", { class: `card node ${stateOf(one, told)}` },
-    element("h3", {}, `Node ${one.node}`, element("span", {}, stateOf(one, told) + leadership(one, committed))),
+  return element("article", { class: `card node ${stateOf(one, snapshot)}` },
+    element("h3", {}, `Node ${one.node}`, element("span", {}, stateOf(one, snapshot) + leadership(one, committed))),
     ...lines.map((line) => element("p", {}, line)),
     element("div", { class: "buttons" }, ...buttons));
 }
 
-function network(told) {
-  const { nodes, faults } = told;
+function network(snapshot) {
+  const { nodes, faults } = snapshot;
   const places = new Map(nodes.map((one, place) => {
     const angle = (place / nodes.length) * 2 * Math.PI - Math.PI / 2;
     return [one.node, [120 * Math.cos(angle), 105 * Math.sin(angle)]];
@@ -112,7 +112,7 @@ function network(told) {
     const state = fault ? (fault.slows ? "slow" : "cut") : silent ? "silent" : "healthy";
     const [[x1, y1], [x2, y2]] = [places.get(a.node), places.get(b.node)];
     const choose = () => { chosen = chosen === name ? null : name; show(); };
-    const usable = isStored(told) ? { role: "img" } : {
+    const usable = isStored(snapshot) ? { role: "img" } : {
       role: "button", tabindex: 0, onclick: choose,
       onkeydown: (event) => { if (event.key === "Enter" || event.key === " ") { event.preventDefault(); choose(); } },
     };
@@ -123,7 +123,7 @@ function network(told) {
   }));
   for (const one of nodes) {
     const [x, y] = places.get(one.node);
-    const state = stateOf(one, told), leads = state === "running" && one.leads.length > 0;
+    const state = stateOf(one, snapshot), leads = state === "running" && one.leads.length > 0;
     drawn.push(element("g", { class: `${state} ${leads ? "leads" : ""}` },
       element("circle", { cx: x, cy: y, r: 30, class: "dot" }), element("text", { x, y: y + 1 }, `node ${one.node}`),
       element("text", { x, y: y + 14, class: "word" }, leads ? "leader" : state === "running" && Object.keys(one.groups).length ? "follower" : state)));
@@ -157,9 +157,9 @@ function committedBy(nodes) {
 function groups(nodes, committed) {
   const head = ["Group", "Leader", "Term", hasEntries(nodes) ? "Commit index" : "Position", "Largest lag"];
   const rows = Object.keys(committed).sort().map((name) => {
-    const told = nodes.map((one) => [one.node, one.groups[name]]).filter(([, group]) => group);
-    const [leader, group] = told.find(([, one]) => one.role === "leader") ?? [];
-    const behind = Math.max(0, ...told.map(([, one]) => committed[name] - (one.last_applied ?? committed[name])));
+    const replicas = nodes.map((one) => [one.node, one.groups[name]]).filter(([, group]) => group);
+    const [leader, group] = replicas.find(([, one]) => one.role === "leader") ?? [];
+    const behind = Math.max(0, ...replicas.map(([, one]) => committed[name] - (one.last_applied ?? committed[name])));
     return [name, leader ? `node ${leader}` : "none", group?.term ?? "", committed[name] ? committed[name].toLocaleString("en") : "", behind ? behind.toLocaleString("en") : ""];
   });
   const applies = (_, place) => place === 4 || rows.some((cells) => cells[place] !== "");
@@ -175,15 +175,15 @@ function faultLabels(faults, x, width, top) {
 }
 
 // Draws rates and latency over time at the available width, so that the text is not stretched.
-function charts(told) {
-  const rates = told.rates, width = Math.max($("rates").clientWidth, 200), height = 130, top = 16, span = rates.end_ns - rates.begin_ns;
+function charts(snapshot) {
+  const rates = snapshot.rates, width = Math.max($("rates").clientWidth, 200), height = 130, top = 16, span = rates.end_ns - rates.begin_ns;
   const x = (ns) => ((ns - rates.begin_ns) / span) * width, low = height - 16;
   const frame = (name, highest, ...drawn) => element("svg", { viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": name },
     ...rates.faults.map(([from, to, what]) => element("rect", { x: x(from), y: top, width: Math.max(1, x(to) - x(from)), height: low - top, class: "lasted" }, element("title", {}, what))),
     element("line", { x1: 0, x2: width, y1: top, y2: top, class: "grid" }), element("line", { x1: 0, x2: width, y1: low, y2: low, class: "grid" }),
     ...drawn,
     ...faultLabels(rates.faults, x, width, top),
-    element("line", { x1: x(told.now_ns), x2: x(told.now_ns), y1: top, y2: low, class: "now" }),
+    element("line", { x1: x(snapshot.now_ns), x2: x(snapshot.now_ns), y1: top, y2: low, class: "now" }),
     element("text", { x: 0, y: 11 }, highest),
     element("text", { x: 0, y: height - 3 }, seconds(rates.begin_ns)),
     element("text", { x: width / 2, y: height - 3, class: "middle" }, "time since start"),
@@ -232,66 +232,66 @@ function messages(drawn) {
 }
 
 // Shows the result of the last POST /verdict.
-function application(told) {
-  const total = (name) => (told.stats[name] ?? 0).toLocaleString("en");
-  const counts = told.stats.requests
+function application(judged) {
+  const total = (name) => (judged.stats[name] ?? 0).toLocaleString("en");
+  const counts = judged.stats.requests
     ? `${total("lost")} lost, ${total("duplicated")} applied twice, ${total("rejected-but-applied")} rejected but applied`
     : `${total("inputs")} records went in, ${total("outputs")} came out; ${total("lost")} lost, ${total("reordered")} reordered, ${total("repeated")} repeated`;
-  const still = Object.entries(told.stood_still_ms).map(([fault, ms]) => `${ms.toLocaleString("en")} ms after ${fault}`).join(", ");
+  const still = Object.entries(judged.stood_still_ms).map(([fault, ms]) => `${ms.toLocaleString("en")} ms after ${fault}`).join(", ");
   return [
-    element("p", {}, element("span", { class: `badge ${told.validity.toLowerCase()}` }, told.validity),
-      ` ${told.input} → ${told.output} at ${seconds(told.time_ns)}: ${counts}. ${told.reason}`),
-    still && !told.stats.requests && element("p", {}, `Its output stalled for ${still}.`),
-    element("ul", {}, ...told.anomalies.map((anomaly) => element("li", {}, `${anomaly.name}: ${anomaly.message}`))),
+    element("p", {}, element("span", { class: `badge ${judged.validity.toLowerCase()}` }, judged.validity),
+      ` ${judged.input} → ${judged.output} at ${seconds(judged.time_ns)}: ${counts}. ${judged.reason}`),
+    still && !judged.stats.requests && element("p", {}, `Its output stalled for ${still}.`),
+    element("ul", {}, ...judged.anomalies.map((anomaly) => element("li", {}, `${anomaly.name}: ${anomaly.message}`))),
   ].filter(Boolean);
 }
 
-function summary(told) {
-  const running = told.nodes.filter((one) => one.state === "running").length;
-  const hurt = told.faults.length ? count(told.faults.length, "active fault") : "no active faults";
-  return `${told.system}: ${running} of ${count(told.nodes.length, "node")} running, ${hurt}${told.verdict ? `. The run was ${told.verdict}: ${told.sentence}` : ""}`;
+function summary(snapshot) {
+  const running = snapshot.nodes.filter((one) => one.state === "running").length;
+  const hurt = snapshot.faults.length ? count(snapshot.faults.length, "active fault") : "no active faults";
+  return `${snapshot.system}: ${running} of ${count(snapshot.nodes.length, "node")} running, ${hurt}${snapshot.verdict ? `. The run was ${snapshot.verdict}: ${snapshot.sentence}` : ""}`;
 }
 
 async function show() {
-  let told;
+  let snapshot;
   try {
-    told = await ask("GET", at === null ? "state" : `state?at=${Math.round(at)}`);
+    snapshot = await ask("GET", at === null ? "state" : `state?at=${Math.round(at)}`);
   } catch (error) {
     stopPlaying();
     $("summary").textContent = last && isStored(last) && error instanceof TypeError
       ? `The run has ended. To replay it: seatrial view ${last.directory}` : `No response: ${error.message}`;
     return;
   }
-  if (!last && told.verdict && told.rates.faults.length) at = (told.rates.faults[0][0] + told.rates.faults[0][1]) / 2; // start in the middle of the first fault
-  last = told;
-  if (told.nodes.length === 0) {
-    $("summary").textContent = `${told.system}: the cluster is starting …`;
+  if (!last && snapshot.verdict && snapshot.rates.faults.length) at = (snapshot.rates.faults[0][0] + snapshot.rates.faults[0][1]) / 2; // start in the middle of the first fault
+  last = snapshot;
+  if (snapshot.nodes.length === 0) {
+    $("summary").textContent = `${snapshot.system}: the cluster is starting …`;
     return;
   }
-  $("summary").textContent = summary(told);
-  $("player").hidden = !isStored(told);
-  $("heal").hidden = isStored(told);
-  if (isStored(told)) {
-    $("moment").max = told.end_ns / 1e6;
-    $("moment").value = (at ?? told.end_ns) / 1e6;
-    $("clock").textContent = `${seconds(told.now_ns)} of ${seconds(told.end_ns)}`;
+  $("summary").textContent = summary(snapshot);
+  $("player").hidden = !isStored(snapshot);
+  $("heal").hidden = isStored(snapshot);
+  if (isStored(snapshot)) {
+    $("moment").max = snapshot.end_ns / 1e6;
+    $("moment").value = (at ?? snapshot.end_ns) / 1e6;
+    $("clock").textContent = `${seconds(snapshot.now_ns)} of ${seconds(snapshot.end_ns)}`;
   } else $("how").textContent = "Each line is a network link. Select one to cut, delay or heal it.";
-  const committed = committedBy(told.nodes);
-  replace($("network"), network(told));
-  replace($("nodes"), told.nodes.map((one) => node(one, told, committed)));
+  const committed = committedBy(snapshot.nodes);
+  replace($("network"), network(snapshot));
+  replace($("nodes"), snapshot.nodes.map((one) => node(one, snapshot, committed)));
   $("link").hidden = !chosen;
-  replace($("link"), linkButtons(told.faults));
-  replace($("groups"), groups(told.nodes, committed));
-  $("connect").hidden = !Object.keys(told.variables ?? {}).length;
-  const variables = Object.entries(told.variables ?? {}).map(([name, value]) => `${name}=${value}`).join("\n");
+  replace($("link"), linkButtons(snapshot.faults));
+  replace($("groups"), groups(snapshot.nodes, committed));
+  $("connect").hidden = !Object.keys(snapshot.variables ?? {}).length;
+  const variables = Object.entries(snapshot.variables ?? {}).map(([name, value]) => `${name}=${value}`).join("\n");
   if ($("connect").textContent !== variables) $("connect").textContent = variables; // keeps a selection
-  if (hasEntries(told.nodes) || isStored(told)) $("rates").parentElement.hidden = false;
-  if (!$("rates").parentElement.hidden) replace($("rates"), charts(told));
-  $("application").hidden = !told.application;
-  if (told.application) replace($("judged"), application(told.application));
-  $("spacetime").hidden = !told.messages;
-  if (told.messages) replace($("messages"), messages(told.messages));
-  replace($("events"), told.events.reverse().map((event) =>
+  if (hasEntries(snapshot.nodes) || isStored(snapshot)) $("rates").parentElement.hidden = false;
+  if (!$("rates").parentElement.hidden) replace($("rates"), charts(snapshot));
+  $("application").hidden = !snapshot.application;
+  if (snapshot.application) replace($("judged"), application(snapshot.application));
+  $("spacetime").hidden = !snapshot.messages;
+  if (snapshot.messages) replace($("messages"), messages(snapshot.messages));
+  replace($("events"), snapshot.events.reverse().map((event) =>
     element("li", {}, element("time", {}, seconds(event.time_ns)), `${event.type === "heal" ? "healed: " : ""}${event.description}`)));
 }
 

@@ -136,7 +136,7 @@ class WatchClient(EtcdClient):
             if until is None and self._rng.chance(AGAIN_SHARE):
                 self._next = 1
             self._stream = Stream(base, self._next)
-        start, told = self._next, []
+        start, batches = self._next, []
         try:
             async with asyncio.timeout(seconds):
                 while until is None or self._next <= until:
@@ -147,20 +147,20 @@ class WatchClient(EtcdClient):
                         self._next = int(answer.get("compact_revision", self._next))
                         raise EtcdError(f"the watch was cancelled: {answer.get('cancel_reason')}", definite=True)
                     if answer.get("events"):
-                        told.append([_event(event) for event in answer["events"]])
-                        self._next = max(self._next, told[-1][-1][0] + 1)
+                        batches.append([_event(event) for event in answer["events"]])
+                        self._next = max(self._next, batches[-1][-1][0] + 1)
         except TimeoutError:
             if until is not None:
                 raise EtcdError(
                     f"the watch did not deliver revision {until}; it stopped at {self._next - 1}", definite=True
                 ) from None
         except (httpx.HTTPError, EtcdError):
-            if not told:
+            if not batches:
                 raise
             await self._leave()
         if until is None and self._rng.chance(ANEW_SHARE):
             await self._leave()
-        return Completion(type=OpType.OK, value={"from": start, "told": told}, node=node)
+        return Completion(type=OpType.OK, value={"from": start, "told": batches}, node=node)
 
     async def _latest(self, base: str) -> int:
         """Return the highest modification revision among the existing keys."""

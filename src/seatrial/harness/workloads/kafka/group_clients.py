@@ -168,7 +168,7 @@ class GroupMemberClient(AsyncClient):
         left, self._left = self._left, None
         if left is None or not left.offsets or left.generation < 0:
             return Completion(type=OpType.OK, value={})
-        told_of = {str(place.partition): offset for place, offset in sorted(left.offsets.items())}
+        sent = {str(place.partition): offset for place, offset in sorted(left.offsets.items())}
         offsets = [(self._topic, [(place.partition, offset, "") for place, offset in sorted(left.offsets.items())])]
         request = OffsetCommitRequest(
             self._settings["group_id"], left.generation, left.member_id, NO_RETENTION_TIME, offsets
@@ -178,11 +178,11 @@ class GroupMemberClient(AsyncClient):
                 coordinator = await client.coordinator_lookup(CoordinationType.GROUP, self._settings["group_id"])
                 response = await client.send(coordinator, request)
         except CLIENT_ERRORS as error:
-            return Completion(type=OpType.INFO, value=told_of, error=format_error(error))
+            return Completion(type=OpType.INFO, value=sent, error=format_error(error))
         errors = {code for _, partitions in response.topics for _, code in partitions} - {0}
         if errors - REFUSED_BEFORE_COMMIT.keys():
-            return Completion(type=OpType.INFO, value=told_of, error=f"failed with Kafka error codes {sorted(errors)}")
-        return Completion(type=OpType.OK, value={} if errors else told_of)
+            return Completion(type=OpType.INFO, value=sent, error=f"failed with Kafka error codes {sorted(errors)}")
+        return Completion(type=OpType.OK, value={} if errors else sent)
 
     async def reconnect(self) -> None:
         """Leave the group, so that its partitions are reassigned."""
