@@ -31,6 +31,7 @@ CASES = [
     "udp",
     "processes",
     "files",
+    "fifos",
     "asynchronous_io",
     "machine",
     "listeners",

@@ -237,6 +237,36 @@ static void processes(void) {
     FAILS(wait(NULL), ECHILD);
 }
 
+static void fifos(void) {
+    char byte;
+    CHECK(!mkfifo("fifo", 0600));
+    for (int is_late_writer = 0; is_late_writer < 2; is_late_writer++) { /* Either end may come first. */
+        long began = now();
+        pid_t child = fork();
+        if (!child) {
+            usleep(is_late_writer * 30000);
+            CHECK(write(open("fifo", O_WRONLY), "x", 1) == 1);
+            _exit(now() - began < 30 * MS);
+        }
+        usleep(!is_late_writer * 30000);
+        int fd = open("fifo", O_RDONLY);
+        CHECK(now() - began >= 30 * MS && !(fcntl(fd, F_GETFL) & O_NONBLOCK) && status_of(child) == 0);
+        CHECK(read(fd, &byte, 1) == 1 && poll(&(struct pollfd){fd, POLLIN, 0}, 1, -1) == 1 && !read(fd, &byte, 1));
+        close(fd);
+    }
+    sigaction(SIGALRM, &(struct sigaction){.sa_handler = count}, NULL);
+    every(5000);
+    FAILS(open("fifo", O_RDONLY), EINTR);
+    FAILS(open("fifo", O_WRONLY | O_NONBLOCK), ENXIO); /* The interrupted reader has left no end open. */
+    sigaction(SIGALRM, &(struct sigaction){.sa_handler = count, .sa_flags = SA_RESTART}, NULL);
+    pid_t child = fork();
+    if (!child) { /* A waiting reader counts as one. */
+        while (open("fifo", O_WRONLY | O_NONBLOCK) < 0) usleep(20000);
+        pause();
+    }
+    CHECK(open("fifo", O_RDONLY) >= 0 && !kill(child, SIGKILL) && status_of(child) == -SIGKILL);
+}
+
 static void files(void) {
     struct stat before, after;
     int fd = open("file", O_RDWR | O_CREAT, 0600), semaphore = semget(IPC_PRIVATE, 1, 0600);
@@ -286,6 +316,12 @@ static void machine(void) {
     for (int field = 1; field < 22; field++) CHECK(fscanf(own, "%s", line) == 1);
     CHECK(fscanf(own, "%ld", &ticks) == 1 && labs(boot + ticks / 100 - time(NULL)) < 300);
     CHECK(fgets(line, sizeof line, fopen("/proc/sys/kernel/random/uuid", "r")) && strlen(line) == 37);
+    for (long work = 1, took = 0; took <= 1000; work *= 2) { /* A calibration loop ends. */
+        CHECK(work < 1 << 20);
+        long began = now();
+        for (volatile long i = 0; i < work; i++) continue;
+        took = now() - began;
+    }
 }
 
 /* ss, netstat and lsof find the owner of a listening socket in this way. */
@@ -343,7 +379,7 @@ int main(int argc, char **argv) {
 #define CASE(name) if (argc > 1 && !strcmp(argv[1], #name)) return name(), puts("passed"), 0
     setvbuf(stdout, NULL, _IONBF, 0);
     CASE(threads); CASE(thread_exits); CASE(futexes); CASE(signals); CASE(timers); CASE(tcp); CASE(resets); CASE(udp);
-    CASE(processes); CASE(files); CASE(asynchronous_io); CASE(machine); CASE(spins);
+    CASE(processes); CASE(files); CASE(fifos); CASE(asynchronous_io); CASE(machine); CASE(spins);
     CASE(listeners); CASE(chance); CASE(counts_forever); CASE(unknown_call); CASE(deadlock);
     return 2;
 }

@@ -66,6 +66,13 @@ typedef struct {
     bool leader_first; /* Linux offers a process's signal to the main thread first. */
 } Process;
 
+/* The end of a named pipe that a thread has opened. `inode` is 0 if there is none. */
+typedef struct {
+    ino_t inode;
+    int mode, fd;
+    bool connected;
+} FifoWait;
+
 typedef struct {
     long number;
     u64 args[6];
@@ -79,6 +86,7 @@ typedef struct {
     u64 futex; /* The address that the thread waits at. It is 0 after a wake-up. */
     uint32_t futex_bits;
     bool futex_shared;
+    FifoWait fifo;
 } Call;
 
 typedef struct Thread {
@@ -284,6 +292,11 @@ long set_disk(int node, u64 setting, u64 value);
 long disk_count(int node, u64 setting);
 Handler call_open, call_readlink, call_ioctl, call_stat, call_getdents, call_utimensat, call_sync, call_truncate,
     call_change_file, call_io_submit, call_io_getevents;
+
+/* fifo.c */
+long open_fifo(Thread *t, int directory, u64 name, int flags, const char *path, ino_t inode);
+long await_fifo(Thread *t);
+void wake_fifo_waiters(ino_t inode, int flags);
 
 /* power.c */
 long track_writes(int node);

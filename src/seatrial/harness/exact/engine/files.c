@@ -42,18 +42,29 @@ void note_input(const char *path, const struct stat *status) {
     inode->reported = true;
 }
 
+/* Return whether this open may wait. Here, /dev/fd and /dev/stdin would lead to the engine's own descriptors. */
+static bool is_waiting_fifo(const char *path, int flags, struct stat *status) {
+    if (flags & (O_NONBLOCK | O_PATH | O_RDWR) || starts_with(path, "/dev/fd/") || starts_with(path, "/dev/std"))
+        return false;
+    return !stat(path, status) && S_ISFIFO(status->st_mode) && status->st_dev == private_device;
+}
+
 /* open, creat and openat */
 long call_open(Thread *t) {
+    if (t->call.fifo.inode) return await_fifo(t);
     const u64 *args = t->call.args + (t->call.number == SYS_openat);
     int flags = t->call.number == SYS_creat ? O_WRONLY | O_CREAT | O_TRUNC : (int)args[1];
     char path[PATH_BYTES];
     struct stat status;
-    if (!resolve_path(t, t->call.number == SYS_openat ? (int)t->call.args[0] : AT_FDCWD, args[0], path))
-        return native(t);
+    int directory = t->call.number == SYS_openat ? (int)t->call.args[0] : AT_FDCWD;
+    if (!resolve_path(t, directory, args[0], path)) return native(t);
     if (starts_with(path, "/proc/")) return open_proc(t, path, flags);
     if (!strcmp(path, "/etc/mtab")) return open_proc(t, "/proc/mounts", flags);
+    if (is_waiting_fifo(path, flags, &status)) return open_fifo(t, directory, args[0], flags, path, status.st_ino);
     long result = native(t);
     if (result < 0 || !stat_descriptor(t, result, &status)) return result;
+    if (S_ISFIFO(status.st_mode) && status.st_dev == private_device && !(flags & O_PATH))
+        wake_fifo_waiters(status.st_ino, flags);
     note_input(path, &status);
     if (flags & O_TRUNC || (flags & O_CREAT && !status.st_size)) touch(t, &status);
     if (flags & O_TRUNC) mark_synced(&status);

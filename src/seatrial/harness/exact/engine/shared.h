@@ -14,6 +14,8 @@
 #define UPTIME (1000 * SECOND)      /* The monotonic clock at the start of a run. */
 #define EPOCH (1800000000 * SECOND) /* The wall clock minus the monotonic clock. */
 #define CLOCK_READ_NS 200ul
+#define SLOW_CLOCK_READ_NS (2 * MICROSECOND)
+#define SLOW_CLOCK_READ_PERIOD 7
 
 /* One node's clock. Its monotonic time was `base` at the virtual time `since`. */
 typedef struct {
@@ -25,9 +27,17 @@ typedef struct {
     uint64_t now;         /* Virtual nanoseconds since the start of the run. */
     int64_t budget;       /* The clock reads that are left before the running thread must yield. */
     uint64_t reads;       /* The clock reads since the engine last collected them. */
+    uint64_t phase;       /* The clock reads since the last slow one. */
     Clock clock;          /* The clock of the running thread's node. */
     uint64_t scratch[64]; /* Arguments of the calls that the engine makes in a thread's name. */
 } Shared;
+
+/* Computation takes no time, so a loop that doubles its work until that takes a microsecond, as in .NET, needs some
+ * slow reads to end. The period is odd, because such a loop reads the clock in pairs. */
+static inline void charge_clock_read(Shared *page) {
+    page->phase = (page->phase + 1) % SLOW_CLOCK_READ_PERIOD;
+    page->now += page->phase ? CLOCK_READ_NS : SLOW_CLOCK_READ_NS;
+}
 
 static inline int is_wall_clock(long id) {
     return id == 0 || id == 5 || id == 8 || id == 11; /* CLOCK_REALTIME, its coarse and alarm forms, and CLOCK_TAI */

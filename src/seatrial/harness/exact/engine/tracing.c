@@ -85,7 +85,7 @@ static bool emulate_rdtsc(Thread *t) {
     if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs) || !peek(t, regs.rip, code, 2) || code[0] != 0x0f) return false;
     bool with_cpu = code[1] == 0x01 && peek(t, regs.rip, code, 3) && code[2] == 0xf9;
     if (code[1] != 0x31 && !with_cpu) return false;
-    NOW += CLOCK_READ_NS;
+    charge_clock_read(shared);
     u64 cycles = time_of(t->process->node, CLOCK_MONOTONIC);
     regs.rax = (uint32_t)cycles;
     regs.rdx = cycles >> 32;

@@ -11,7 +11,7 @@ static uint64_t read_clock(long id) {
         __asm__ volatile("syscall" : "+a"(call) : : "rcx", "r11", "memory");
     }
     shared->reads++;
-    shared->now += CLOCK_READ_NS;
+    charge_clock_read(shared);
     return clock_value(&shared->clock, shared->now, id);
 }
 
