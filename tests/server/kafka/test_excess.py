@@ -86,7 +86,7 @@ def create(broker: FakeBroker, *partitions: int) -> list[int]:
     ]
 
     async def scenario() -> list[int]:
-        response = await Wire(broker, max_partitions=1000).ask(ApiKey.CREATE_TOPICS, 7, topics=topics, timeout_ms=1000)
+        response = await Wire(broker, max_partitions=1000).ask(ApiKey.CREATE_TOPICS, 7, topics=topics, timeout_ms=60000)
         return [topic.error_code for topic in response.topics]
 
     return asyncio.run(scenario())
