@@ -58,6 +58,15 @@ def test_any_moment_of_an_old_run_is_told(old_run: Path) -> None:
         assert client.get("/state?at=soon").status_code == 400
 
 
+def test_the_chart_follows_a_run_in_which_no_operation_has_ended(tmp_path: Path) -> None:
+    (tmp_path / "status.jsonl").touch()
+    with viewed(".", cwd=tmp_path) as url, (tmp_path / "status.jsonl").open("a") as statuses:
+        for time_ns in (10**9, 5 * 10**9):
+            print(f'{{"time_ns":{time_ns},"node":1,"group":"a","role":"leader"}}', file=statuses, flush=True)
+            rates = httpx.get(f"{url}/state", timeout=60).json()["rates"]
+            assert (set(rates["ok"]), rates["end_ns"]) == ({0}, time_ns + 1)
+
+
 def test_other_machines_need_a_token_and_what_is_no_run_is_refused(old_run: Path) -> None:
     for words, says in ((["run", "--listen", "0.0.0.0:0"], "--listen-token"), (["."], "not a run directory")):
         done = subprocess.run([*LAUNCH, "view", *words], cwd=old_run.parent, capture_output=True, text=True, timeout=60)

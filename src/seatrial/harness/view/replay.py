@@ -41,7 +41,7 @@ class RunView:
         self._run = run
         self._token = token
         self._records = Growing(run)
-        self._rates: tuple[int, dict[str, Any]] = 0, {}  # cached rates, with the number of operations they cover
+        self._rates: tuple[tuple[int, ...], dict[str, Any]] = (), {}  # cached rates, after what they cover
         self.app = Starlette(routes=[*PAGE, Route("/state", self.state)])
 
     async def state(self, request: Request) -> Response:
@@ -80,8 +80,9 @@ class RunView:
 
     def _rates_since(self, begin_ns: int) -> dict[str, Any]:
         records = self._records
-        if begin_ns or self._rates[0] != len(records.ended):
-            self._rates = len(records.ended), rates(records.ended, begin_ns, records.end_ns + 1)
+        covered = len(records.ended), begin_ns, records.end_ns
+        if self._rates[0] != covered:
+            self._rates = covered, rates(records.ended, begin_ns, records.end_ns + 1)
         return self._rates[1]
 
     def _system(self) -> str:
