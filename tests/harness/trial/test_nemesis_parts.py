@@ -56,6 +56,14 @@ def test_an_outage_waits_for_the_one_before_and_never_takes_a_majority(simulate)
     simulate(scenario)
 
 
+@pytest.mark.parametrize(
+    ("kind", "tells_leader", "target"),
+    [("bridge", True, "leader"), ("bridge", False, "half"), ("bridge:one", True, "one")],
+)
+def test_a_spare_split_cuts_a_link_of_the_leader_unless_another_target_was_requested(kind, tells_leader, target):
+    assert [spare.target for spare in spare_faults(parse_kinds(kind), 1, tells_leader)] == [target]
+
+
 def test_a_spare_fault_runs_only_if_its_kind_has_had_no_effect(simulate):
     async def scenario(cluster):
         events, spares = [], spare_faults(parse_kinds("pause,isolate"), 1, True)

@@ -252,11 +252,12 @@ def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> li
     """Plan one fault of each requested kind, for use after the plan if no fault of that kind has taken effect.
 
     Unless a target was requested, it hits the leader, which is the busiest node, or the clients of every node.
+    That includes faults that split the cluster, because the link between two followers may carry nothing.
     """
     spares = []
     for number, choice in enumerate(choices):
         kind = by_name(choice.kind)
-        leader = Target.LEADER if tells_leader and Target.LEADER in kind.targets else None
+        leader = Target.LEADER if tells_leader and {Target.LEADER, Target.HALF} & set(kind.targets) else None
         target = choice.target or (Target.ALL if kind.needs == "clients" else leader)
         fault = plan_one(Choice(choice.kind, target), 0, STEADY, Rng(seed).child(f"spare/{number}"), tells_leader)
         spares.append(replace(fault, settings={**fault.settings, **kind.broadest}))
