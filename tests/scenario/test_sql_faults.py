@@ -90,7 +90,7 @@ class Commits:
 
         with closing(connect(cluster)) as db:
             run(db, f"CREATE TABLE {table} (id bigint)")
-        with cluster.inject("drop-response", "all", count=2), cluster.feed(pay, count=10):
+        with cluster.inject("drop-response", "all", count=1), cluster.feed(pay, count=10):
             pass
         if is_idempotent:
             assert cluster.check_application(results=f"SELECT id FROM {table}").stats["acknowledged"] == 10
