@@ -48,6 +48,11 @@ def run(command, engine, **settings):
     return execution, b"".join(lines).decode()
 
 
+def shell_under(engine, directory, script):
+    shares = [f"--share={path}" for path in Path("/").iterdir() if path.name not in PRIVATE and path.exists()]
+    return [engine, f"--report={directory}/report", *shares, "--", "/bin/sh", "-c", script]
+
+
 def assert_conforms(command, engine, directory):
     on_linux = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=120)
     assert on_linux.stdout.endswith("passed\n"), on_linux
@@ -188,9 +193,7 @@ def test_the_only_call_of_kill_is_aimed_at_the_engines_own_child():
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_no_process_outlives_the_engine(number, engine, tmp_path):
-    shares = [f"--share={path}" for path in Path("/").iterdir() if path.name not in PRIVATE and path.exists()]
-    script = "setsid sleep 9999999 & echo started; while :; do sleep 1; done"
-    command = [engine, f"--report={tmp_path}/report", *shares, "--", "/bin/sh", "-c", script]
+    command = shell_under(engine, tmp_path, "setsid sleep 9999999 & echo started; while :; do sleep 1; done")
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         try:
             assert process.stdout.readline() == b"started\n"
@@ -209,8 +212,7 @@ def test_no_process_outlives_the_engine(number, engine, tmp_path):
 @pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="there is only one core")
 def test_concurrent_engines_take_different_cores(engine, tmp_path):
     """In their own network namespace, they do not see the claims of other tests' engines."""
-    shares = [f"--share={path}" for path in Path("/").iterdir() if path.name not in PRIVATE and path.exists()]
-    command = [engine, f"--report={tmp_path}/report", *shares, "--", "/bin/sh", "-c", "echo; while :; do sleep 1; done"]
+    command = shell_under(engine, tmp_path, "echo; while :; do sleep 1; done")
     script = """if True:
         import os, subprocess, sys
         os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
