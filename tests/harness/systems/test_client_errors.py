@@ -60,6 +60,9 @@ def test_a_silent_nats_server_is_not_an_empty_queue(nats_server) -> None:
         assert await queue.dequeue("queue.main") is None
         await queue.enqueue("queue.main", 1)
         assert await queue.drain("queue.main") == [b"1"]
+        # The server may still hold the last fetch of this connection, and would answer it before it is stopped.
+        await queue.close()
+        await queue.open()
         await queue.enqueue("queue.main", 2)
         server.send_signal(signal.SIGSTOP)
         await asyncio.to_thread(os.waitpid, server.pid, os.WUNTRACED)
