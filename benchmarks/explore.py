@@ -21,7 +21,7 @@ import sys
 import tempfile
 import time
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.conversation import Conversation
 from seatrial.harness.explore.experiments import open_bench, run_experiment
@@ -104,7 +104,7 @@ def main() -> None:
             continue
         try:
             asyncio.run(compare(system, options.rounds))
-        except Unavailable as error:
+        except CannotRunHere as error:
             print(f"{system:16} not run: {error}")
 
 

@@ -17,7 +17,7 @@ from itertools import cycle
 import httpx
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.spawn import spawn_cluster
 
@@ -76,7 +76,7 @@ def main() -> None:
     for system in options.systems.split(","):
         try:
             took = sorted(asyncio.run(rounds(system, options.kills)))
-        except Unavailable as error:
+        except CannotRunHere as error:
             print(f"failover system={system:5} not run: {error}")
             continue
         print(

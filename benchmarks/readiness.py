@@ -15,7 +15,7 @@ from contextlib import AsyncExitStack, closing
 from http.client import HTTPConnection
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
@@ -47,7 +47,7 @@ async def turn(system: str, cluster: Cluster) -> float:
 
 async def compare(system: str, turns: int) -> None:
     if reason := machine_lacks("disks"):
-        raise Unavailable(reason)
+        raise CannotRunHere(reason)
     ready = needed_at_start(NEEDS.keys() - {"images"})  # as `seatrial run` starts it
     kinds = {PLAIN: set(), "ready for every fault": ready, HEALED: ready, 'needs=["power"]': {"power"}}
     async with AsyncExitStack() as stack:
@@ -73,7 +73,7 @@ def main() -> None:
     for system in options.systems.split(","):
         try:
             asyncio.run(compare(system, options.turns))
-        except Unavailable as error:
+        except CannotRunHere as error:
             print(f"{system:5} not run: {error}")
 
 

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Protocol
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.node import Node
 from seatrial.harness.systems.own_server import OwnDriver, rack_of
 
@@ -44,10 +44,10 @@ class Peer(Protocol):
         """Why it cannot run here, or None."""
 
     def prepare(self) -> None:
-        """Fetch what it needs, once for all runs.  Raises Unavailable."""
+        """Fetch what it needs, once for all runs.  Raises CannotRunHere."""
 
     def lay_out(self, place: Node, durability: str) -> None:
-        """Write what a node must find before its first start.  Raises Unavailable."""
+        """Write what a node must find before its first start.  Raises CannotRunHere."""
 
     def command(self, place: Node, durability: str) -> tuple[str, ...]: ...
 
@@ -184,19 +184,19 @@ class LibrdkafkaMock:
         deadline = time.monotonic() + MOCK_START_DEADLINE_S
         while not addresses.exists():
             if time.monotonic() > deadline:
-                raise Unavailable(f"librdkafka's mock cluster did not start within {MOCK_START_DEADLINE_S} s")
+                raise CannotRunHere(f"librdkafka's mock cluster did not start within {MOCK_START_DEADLINE_S} s")
             time.sleep(0.005)
         return addresses.read_text()
 
 
 def _run(command: list[str], deadline_s: float) -> None:
-    """Run one of Java's tools to its end.  Raises Unavailable with the end of what it printed when it does badly."""
+    """Run one of Java's tools to its end.  Raises CannotRunHere with the end of what it printed when it does badly."""
     try:
         ended = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=deadline_s)
     except subprocess.TimeoutExpired as error:
-        raise Unavailable(f"{command[0]} did not end within {deadline_s:.0f} s: {' '.join(command)}") from error
+        raise CannotRunHere(f"{command[0]} did not end within {deadline_s:.0f} s: {' '.join(command)}") from error
     if ended.returncode != 0:
-        raise Unavailable(f"{' '.join(command)}: {ended.stdout[-2000:]}")
+        raise CannotRunHere(f"{' '.join(command)}: {ended.stdout[-2000:]}")
 
 
 def _mock_addresses(place: Node) -> Path:

@@ -13,7 +13,7 @@ from typing import Final
 
 import pytest
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.execution import ORDER, WORK_DIRECTORY, Settings
 from seatrial.harness.exact.launcher import Launcher
 from seatrial.harness.exact.recording import Recording
@@ -71,7 +71,7 @@ def run_outside(
             texts=[str(config.rootpath), *(path.read_text(errors="replace") for path in files)],
             recorded=Recording.load(stored) if stored.exists() else None,
         )
-    except (Unavailable, ValueError) as error:
+    except (CannotRunHere, ValueError) as error:
         raise NoResult(str(error)) from error
     shutil.rmtree(directory, ignore_errors=True)
     output: list[bytes] = []

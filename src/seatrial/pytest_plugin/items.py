@@ -21,7 +21,7 @@ from typing import Any, Final
 import pytest
 from _pytest.runner import runtestprotocol
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.pytest_plugin.artifacts import leave_behind
 from seatrial.pytest_plugin.executors import Executor, TestDeadlineExceeded, open_executor
 from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
@@ -191,7 +191,7 @@ def provide_executor(item: pytest.Item) -> Iterator[Executor]:
         shutil.rmtree(directory, ignore_errors=True)
     try:
         executor = running.executor = open_executor(running.wanted, directory)
-    except Unavailable as error:
+    except CannotRunHere as error:
         pytest.skip(str(error))
     if shared is not None:
         shared.executor, shared.has_failed = executor, False

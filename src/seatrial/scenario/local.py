@@ -55,8 +55,7 @@ async def local(
 
     Raises:
         ValueError: An argument is invalid.
-        Unavailable: The system or environment is not available. This is `cluster.errors.Unavailable`, not the scenario
-            error of the same name.
+        CannotRunHere: The system or environment is not available.
         CheckFailed: At the end of the block, an assertion in the system's own code has failed.
         NodeExited: A node exited during startup.
         DeadlineExceeded: A node did not become ready in time.

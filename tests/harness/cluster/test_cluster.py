@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from seatrial.harness.cluster.cluster import Cluster, LinkContext
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.scenario.waiting import eventually
@@ -239,7 +239,7 @@ def test_a_missing_program_is_unavailable_before_anything_is_started(tmp_path: P
     async def scenario(cluster: Cluster) -> None:
         pytest.fail("it cannot have started")
 
-    with pytest.raises(Unavailable, match="there is no program 'no-such-program' here"):
+    with pytest.raises(CannotRunHere, match="there is no program 'no-such-program' here"):
         with_cluster(scenario, system=str(description))
 
 

@@ -19,7 +19,7 @@ import httpx
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import DelayCall, FailCall
@@ -197,7 +197,7 @@ def test_where_running_processes_cannot_be_held_nodes_have_to_be_started_for_it(
         spec = ClusterSpec(system=f"{NOTEBOOK}:Careful", nodes=1, links=False)
         async with spawn_cluster(spec) as cluster:
             assert "ClusterSpec(needs=" in str(cluster.unsupported_reason("disks"))
-            with pytest.raises(Unavailable, match="started for it"):
+            with pytest.raises(CannotRunHere, match="started for it"):
                 async with cluster.machines.full_disk(1, Counter()):
                     pass
         async with spawn_cluster(replace(spec, needs=["disks"])) as cluster, cluster.machines.full_disk(1, Counter()):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.linux.ext4_images import unavailable
 from seatrial.harness.local.spawn import spawn_cluster
@@ -47,7 +47,7 @@ def test_mapped_memory_is_lost_unless_it_was_synced_and_the_files_outlive_the_im
 def test_a_cluster_that_was_not_started_on_images_refuses_and_kills_nobody():
     async def run():
         async with spawn_cluster(ClusterSpec(system=DUMMY, nodes=1, links=False)) as cluster:
-            with pytest.raises(Unavailable, match=r'needs=\["images"\]'):
+            with pytest.raises(CannotRunHere, match=r'needs=\["images"\]'):
                 await cluster.machines.power_off_images([1])
             assert cluster.node_state(1).state == "running"
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux import ptrace
@@ -205,7 +205,7 @@ def test_without_namespaces_it_is_refused_with_what_to_allow() -> None:
 
 def test_packets_are_lost_in_namespaces_alone() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
-        with pytest.raises(Unavailable, match="--env netns"):
+        with pytest.raises(CannotRunHere, match="--env netns"):
             cluster.packet_loss([(1, 2)], percent=50)
 
     async def run() -> None:

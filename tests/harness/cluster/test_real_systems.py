@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.local.spawn import spawn_cluster
@@ -32,7 +32,7 @@ def with_cluster(scenario: Callable[[Cluster], Awaitable[None]], system: str, ve
         driver = EtcdDriver(version)
         try:
             prepare(driver)
-        except Unavailable as reason:
+        except CannotRunHere as reason:
             pytest.skip(str(reason))
 
     async def run() -> None:

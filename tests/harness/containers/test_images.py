@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.containers.container import join_command
 from seatrial.harness.local.spawn import spawn_cluster
@@ -103,7 +103,7 @@ def test_a_container_has_the_settings_of_its_image_from_a_registry(build, regist
     monkeypatch.setenv("C", "host")
 
     async def scenario():
-        with pytest.raises(Unavailable, match=r"app:12 cannot be fetched: .*manifest unknown"):
+        with pytest.raises(CannotRunHere, match=r"app:12 cannot be fetched: .*manifest unknown"):
             async with spawn_cluster(ClusterSpec(system=describe(tmp_path, f'image = "{name}2"\n{rest}'))):
                 pass
         driver = by_name(describe(tmp_path, f'image = "{name}"\n{rest}'), None, {})

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.build import built
 from seatrial.harness.exact.execution import Settings, execute
 
@@ -16,7 +16,7 @@ def engine():
     """The engine as users get it. Tests are skipped only if the host cannot run it."""
     try:
         path = built()
-    except Unavailable as reason:
+    except CannotRunHere as reason:
         if "failed:" in str(reason):
             raise
         pytest.skip(str(reason))

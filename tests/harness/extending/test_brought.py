@@ -204,7 +204,7 @@ def test_a_users_system_is_configured_started_joined_and_asked(tmp_path: Path) -
 
 
 def test_a_driver_that_fails_is_blamed_with_its_line(tmp_path: Path) -> None:
-    from seatrial.harness.cluster.errors import Unavailable
+    from seatrial.harness.cluster.errors import CannotRunHere
     from seatrial.harness.cluster.spec import ClusterSpec
     from seatrial.harness.local.spawn import spawn_cluster
 
@@ -212,5 +212,5 @@ def test_a_driver_that_fails_is_blamed_with_its_line(tmp_path: Path) -> None:
         async with spawn_cluster(ClusterSpec(system=f"{BROUGHT}:Broken", directory=tmp_path, links=False)):
             pytest.fail("it cannot have started")
 
-    with pytest.raises(Unavailable, match=r"brought\.py:\d+: AttributeError: .*no_such_thing"):
+    with pytest.raises(CannotRunHere, match=r"brought\.py:\d+: AttributeError: .*no_such_thing"):
         asyncio.run(scenario())

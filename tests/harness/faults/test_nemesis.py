@@ -15,7 +15,7 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.links import PROOF
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults import registry
@@ -316,7 +316,7 @@ def test_a_fault_that_is_rejected_when_it_begins_is_not_retried(monkeypatch: pyt
 
     async def reject(node: int) -> None:
         attempts.append(node)
-        raise Unavailable("it uses io_uring")
+        raise CannotRunHere("it uses io_uring")
 
     async def scenario(cluster: Cluster) -> None:
         monkeypatch.setattr(cluster, "pause", reject)

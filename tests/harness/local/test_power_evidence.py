@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import NodeExited, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import PowerFailure
@@ -96,7 +96,7 @@ def test_a_power_failure_is_rejected_for_asynchronous_io(tmp_path, interface, se
 
     async def run():
         async with spawn_cluster(spec_of(tmp_path, action, needed_at_start(["power"]))) as cluster:
-            with pytest.raises(Unavailable, match=f"uses {interface}.* ext4-power-failure"):
+            with pytest.raises(CannotRunHere, match=f"uses {interface}.* ext4-power-failure"):
                 await cluster.machines.power_off([1])
             assert cluster.running() == (1,)
 
@@ -156,7 +156,7 @@ def test_an_io_uring_is_accepted_only_if_it_serves_epoll(tmp_path, opcode, accep
         injection = asyncio.run(cut_power(spec))
         assert injection.bit and injection.evidence["writes_lost"] == 1
     else:
-        with pytest.raises(Unavailable, match=r"uses io_uring.* ext4-power-failure"):
+        with pytest.raises(CannotRunHere, match=r"uses io_uring.* ext4-power-failure"):
             asyncio.run(cut_power(spec))
 
 

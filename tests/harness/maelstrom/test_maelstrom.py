@@ -10,7 +10,7 @@ from seatrial import scenario
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.gossip import Broadcasts, TotalAvailability
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.maelstrom.router import topology_of
 from seatrial.harness.maelstrom.services import STALE_STATES, services
 from seatrial.harness.node import Node
@@ -128,7 +128,7 @@ def test_a_client_returns_to_its_node_after_an_error():
 
 
 def test_up_refuses_nodes_that_no_client_can_reach():
-    with pytest.raises(Unavailable, match="no address for a client"):
+    with pytest.raises(CannotRunHere, match="no address for a client"):
         run("echo", well_known=True)
 
 

@@ -20,7 +20,7 @@ from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups, links_of
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
 from seatrial.harness.cluster.driver_calls import encodable
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import LinkFault, Message
 from seatrial.harness.cluster.machine_faults import Machines
 from seatrial.harness.cluster.message_filters import FilterFault
@@ -172,14 +172,14 @@ class Cluster(NodeGroup):
 
     async def maintain(self, operation: str, node: int) -> None:
         """Run one of the driver's maintenance operations on a node. Raises NoAnswer if it fails."""
-        raise Unavailable(driver_lacks(self.driver, "maintenance", "sim"))
+        raise CannotRunHere(driver_lacks(self.driver, "maintenance", "sim"))
 
     async def operate(self, operation: str, *nodes: int) -> None:
         """Call an optional method of the driver, such as "transfer_leadership", with these nodes as arguments.
 
         `driver.OPERATIONS` lists the valid names. Raises NoAnswer if the operation fails.
         """
-        raise Unavailable(driver_lacks(self.driver, "maintenance", "sim"))
+        raise CannotRunHere(driver_lacks(self.driver, "maintenance", "sim"))
 
     # -- for the clients of tests and faults
 
@@ -331,7 +331,7 @@ class Cluster(NodeGroup):
 
     def _check_packets(self) -> None:
         if reason := self.unsupported_reason("packets"):
-            raise Unavailable(reason)
+            raise CannotRunHere(reason)
 
     def timeout(self, links: Sequence[Link]) -> LinkContext:
         """Drop all bytes on these links, and close their connections when the fault ends."""

@@ -12,8 +12,11 @@ class ClusterError(Exception):
     """A cluster operation failed for a reason outside the harness, such as the host or a node."""
 
 
-class Unavailable(ClusterError):
+class CannotRunHere(ClusterError):
     """This host cannot run what was requested. The message says what to install or change."""
+
+
+Unavailable = CannotRunHere  # the name in earlier releases
 
 
 class DeadlineExceeded(ClusterError, TimeoutError):

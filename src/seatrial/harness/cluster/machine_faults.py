@@ -14,7 +14,7 @@ from typing import Final, Literal, TypeAlias
 
 from seatrial.env import Rng
 from seatrial.former_names import sync_renamed_methods
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.file_corruption import Damage
 
 NEEDS: Final = {
@@ -75,9 +75,9 @@ class Machines(ABC):
     lacks = unsupported_reason  # its name in older releases
 
     def check(self, need: str) -> None:
-        """Raise Unavailable if the capability is missing."""
+        """Raise CannotRunHere if the capability is missing."""
         if reason := self.unsupported_reason(need):
-            raise Unavailable(reason)
+            raise CannotRunHere(reason)
 
     @abstractmethod
     def full_disk(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
@@ -122,7 +122,7 @@ class Machines(ABC):
         The fault starts at the `nth` matching call. It affects `times` calls, or all further ones if `times` is 0.
         `counted` receives the number of affected calls.
         """
-        raise Unavailable(self.unsupported_reason("calls"))
+        raise CannotRunHere(self.unsupported_reason("calls"))
 
     def held_call(
         self, node: int, call: FileCall, *, files: str = "*", nth: int = 1
@@ -133,14 +133,14 @@ class Machines(ABC):
         matches by its old or its new name. All later file operations of the node are suspended too. The node may be
         down when the block is entered.
         """
-        raise Unavailable(simulation_lacks("calls"))
+        raise CannotRunHere(simulation_lacks("calls"))
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         """Corrupt a file of a stopped node by flipping one bit or, with `cut`, by truncating it.
 
         The file is chosen at random among those that match the glob pattern `files`. Raises ClusterError.
         """
-        raise Unavailable(self.unsupported_reason("files"))
+        raise CannotRunHere(self.unsupported_reason("files"))
 
     @abstractmethod
     def skewed_clock(
@@ -159,14 +159,14 @@ class Machines(ABC):
 
         `what` selects the resource. `counted` receives the number of times that a limit was set.
         """
-        raise Unavailable(self.unsupported_reason("limits"))
+        raise CannotRunHere(self.unsupported_reason("limits"))
 
     def stalled_output(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
         """Stop draining the node's output and log during the block, as a hung log collector would.
 
         The node blocks on its next write once the pipe is full. `counted` receives the observed effects.
         """
-        raise Unavailable(self.unsupported_reason("output"))
+        raise CannotRunHere(self.unsupported_reason("output"))
 
     @abstractmethod
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
@@ -185,4 +185,4 @@ class Machines(ABC):
 
         Return the number of files that changed as a result.
         """
-        raise Unavailable(simulation_lacks("images"))
+        raise CannotRunHere(simulation_lacks("images"))

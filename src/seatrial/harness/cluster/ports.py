@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from itertools import pairwise, repeat
 
 from seatrial.env import Rng, fresh_seed
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.inputs.addresses import parse_address
 
 # Source addresses of loopback connections are 127.0.0.1, so no ephemeral port ever collides inside the /24.
@@ -46,7 +46,7 @@ class AddressLease:
 
 
 def lease_addresses() -> AddressLease:
-    """Lease a /24. Raises Unavailable if 200 networks in a row are taken."""
+    """Lease a /24. Raises CannotRunHere if 200 networks in a row are taken."""
     # The network must not depend on the trial's seed, because two runs of one seed may be active at once.
     rng = Rng(fresh_seed())
     for _ in range(ATTEMPTS_MAX):
@@ -55,8 +55,8 @@ def lease_addresses() -> AddressLease:
             return AddressLease(socket.create_server((f"{prefix}.{LEASE_SLOT}", LEASE_PORT)), prefix)
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
-                raise Unavailable(f"cannot listen on the loopback network {prefix}.0/24: {error.strerror}") from error
-    raise Unavailable(f"{ATTEMPTS_MAX} consecutive loopback networks are in use by other clusters; stop some of them")
+                raise CannotRunHere(f"cannot listen on the loopback network {prefix}.0/24: {error.strerror}") from error
+    raise CannotRunHere(f"{ATTEMPTS_MAX} consecutive loopback networks are in use by other clusters; stop some of them")
 
 
 def split_address(address: str) -> tuple[str, int]:
@@ -100,7 +100,7 @@ class ClientAddresses:
 
 
 def claim_for_clients(ports: Mapping[str, int], nodes: int, *, before: int | None = None) -> ClientAddresses:
-    """Reserve client ports on 127.0.0.1 for `nodes` nodes. Raises Unavailable if none are free.
+    """Reserve client ports on 127.0.0.1 for `nodes` nodes. Raises CannotRunHere if none are free.
 
     `ports` holds the system's usual port numbers by name. If these are taken, an offset is added to all of them.
 
@@ -120,4 +120,4 @@ def claim_for_clients(ports: Mapping[str, int], nodes: int, *, before: int | Non
             return found
         if added == before:
             time.sleep(TRY_EVERY_S)
-    raise Unavailable(f"no free client ports on 127.0.0.1 at or above {', '.join(map(str, numbers))}")
+    raise CannotRunHere(f"no free client ports on 127.0.0.1 at or above {', '.join(map(str, numbers))}")

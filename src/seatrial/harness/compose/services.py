@@ -19,7 +19,7 @@ from typing import Any, Final
 from seatrial.env import Rng
 from seatrial.harness import assertion_files
 from seatrial.harness.cluster.driver import NoAnswer
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.compose.driver import ComposeDriver
 from seatrial.harness.compose.project import COMPLETED, HEALTHY
@@ -47,7 +47,7 @@ class Services:
     def __init__(self, cluster: ProcessCluster, driver: ComposeDriver, lease: AddressLease) -> None:
         others = [name for name in driver.services if name not in driver.replicas]
         if len(others) > SERVICES_MAX:
-            raise Unavailable(f"{len(others)} services are not replicas; the limit is {SERVICES_MAX}")
+            raise CannotRunHere(f"{len(others)} services are not replicas; the limit is {SERVICES_MAX}")
         self._cluster, self._driver, self._timeout = cluster, driver, driver.start_timeout or 0
         self._places: dict[str, Node] = {}
         for slot, name in enumerate(others, FIRST_SLOT):
@@ -135,7 +135,7 @@ class Services:
             container, command = driver.container_for(name, cluster.run.root), driver.services[name].command or ()
             argv = create_command(container, command, environment, place.directory, hosts=hosts, shared=[output.parent])
         except (OSError, ValueError) as error:
-            raise Unavailable(f"the service {name} cannot be started: {error}") from error
+            raise CannotRunHere(f"the service {name} cannot be started: {error}") from error
         assert cluster.network is not None
         who, network = f"the service {name}", cluster.network.namespace(place.id)
         self._running[name] = self._spawn(who, argv, environment=clean_environment({}), logs=logs, namespace=network)

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.sim.shim import cache_directory
 
 SOURCES: Final = Path(__file__).with_name("engine")
@@ -32,9 +32,9 @@ def source_digest() -> str:
 
 
 def built(flags: Sequence[str] = ("-O2",)) -> Path:
-    """Return the path of the engine, and compile it with `flags` unless it is cached. Raises Unavailable."""
+    """Return the path of the engine, and compile it with `flags` unless it is cached. Raises CannotRunHere."""
     if (sys.platform, platform.machine()) != ("linux", "x86_64"):
-        raise Unavailable(f"the engine requires Linux on x86-64, and this is {sys.platform} on {platform.machine()}")
+        raise CannotRunHere(f"the engine requires Linux on x86-64, and this is {sys.platform} on {platform.machine()}")
     engine = cache_directory() / "exact" / f"engine-{source_digest()}-{short_digest(' '.join(flags).encode())[:4]}"
     if engine.exists():
         return engine
@@ -43,20 +43,20 @@ def built(flags: Sequence[str] = ("-O2",)) -> Path:
         with tempfile.TemporaryDirectory(dir=engine.parent) as scratch:
             _compile(Path(scratch), flags).replace(engine)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Unavailable(f"the engine cannot be built in {engine.parent}: {error}") from error
+        raise CannotRunHere(f"the engine cannot be built in {engine.parent}: {error}") from error
     return engine
 
 
 def _compile(scratch: Path, flags: Sequence[str]) -> Path:
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
-        raise Unavailable("there is no C compiler; install one (cc, gcc or clang)")
+        raise CannotRunHere("there is no C compiler; install one (cc, gcc or clang)")
 
     def run(*arguments: str | Path) -> str:
         command = [compiler, "-std=gnu11", "-Wall", "-Wextra", *map(str, arguments)]
         done = subprocess.run(command, cwd=scratch, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
         if done.returncode != 0:
-            raise Unavailable(f"{compiler} failed: {done.stderr.strip()[-4000:]}")
+            raise CannotRunHere(f"{compiler} failed: {done.stderr.strip()[-4000:]}")
         return done.stdout
 
     calls = re.findall(r"#define __NR_(\w+) (\d+)", run("-E", "-dM", SOURCES / "engine.h"))

@@ -76,7 +76,7 @@ def execute(
 ) -> Execution:
     """Run the command until its first process exits. `output` is called with each line that it prints.
 
-    Raises Unavailable if the engine cannot be built. On an interrupt, the run's files are still copied out.
+    Raises CannotRunHere if the engine cannot be built. On an interrupt, the run's files are still copied out.
     """
     with tempfile.TemporaryDirectory(prefix="seatrial-exact-") as scratch, tempfile.TemporaryFile() as errors:
         report = Path(scratch) / "report"

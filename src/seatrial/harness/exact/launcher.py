@@ -16,7 +16,7 @@ from seatrial.harness.exact.recording import Launch, Recording, fingerprint
 
 
 class Launcher:
-    """Prepares the host for a driver, and runs Python under the engine. Raises Unavailable or ValueError.
+    """Prepares the host for a driver, and runs Python under the engine. Raises CannotRunHere or ValueError.
 
     Args:
         order: What the harness inside finds in the file `ORDER`.

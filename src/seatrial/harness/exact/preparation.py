@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.systems import registry
 
 
 def prepare(driver: Driver) -> str:
-    """Prepare the host, and return the attributes that this gave to the drivers. Raises Unavailable or ValueError."""
+    """Prepare the host, and return the attributes that this gave to the drivers. Raises CannotRunHere or ValueError."""
     drivers = [driver, *driver.companion_drivers.values()]
     if any(each.container for each in drivers):
         raise ValueError("the exact environment cannot run images or Compose projects, which need their own namespaces")
@@ -27,7 +27,7 @@ def prepare(driver: Driver) -> str:
     try:
         return json.dumps(changes, default=lambda value: {"$path": os.fspath(value)})
     except TypeError as error:
-        raise Unavailable(f"prepare_host may set only attributes that hold plain data or paths: {error}") from error
+        raise CannotRunHere(f"prepare_host may set only attributes that hold plain data or paths: {error}") from error
 
 
 def restore(driver: Driver, prepared: str) -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import seatrial
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.build import short_digest
 from seatrial.harness.exact.execution import HOME
 from seatrial.sim.shim import cache_directory
@@ -63,7 +63,7 @@ def shares(texts: Iterable[str]) -> list[str]:
 
 
 def compile_modules(modules: Sequence[str], variables: Mapping[str, str]) -> None:
-    """Bring the run's own bytecode cache up to date. Raises Unavailable.
+    """Bring the run's own bytecode cache up to date. Raises CannotRunHere.
 
     Whether Python finds a module compiled changes the execution. The usual caches fill up as other programs run, so a
     run reads only this one, which holds exactly `modules` and what they import.
@@ -77,6 +77,6 @@ def compile_modules(modules: Sequence[str], variables: Mapping[str, str]) -> Non
     command = [sys.executable, "-P", "-c", f"import {', '.join(modules)}"]
     done = subprocess.run(command, env=writing, capture_output=True, text=True, timeout=COMPILE_TIMEOUT_S)
     if done.returncode != 0:
-        raise Unavailable(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
+        raise CannotRunHere(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
     with suppress(OSError):  # Without the stamp, the next run only repeats this.
         stamp.write_text(installed)

@@ -21,7 +21,7 @@ import rich.console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.explore import provenance
 from seatrial.harness.explore.bench import WorkloadFailed
 from seatrial.harness.explore.confirmation import LIVE, MODELLED, SECOND_TRIAL
@@ -174,7 +174,7 @@ def _require_support(subject: Subject) -> None:
     except ValueError as error:
         raise BadTrial(str(error)) from error
     if (reason := disk_faults.unavailable()) is not None:
-        raise Unavailable(reason)
+        raise CannotRunHere(reason)
 
 
 def _conclude(run: Callable[[], dict[str, Any]], *, json: bool, junit_file: Path | None) -> int:

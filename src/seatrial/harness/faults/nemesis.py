@@ -21,7 +21,7 @@ from typing import Any
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError, NodeExited, StartTimedOut, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited, StartTimedOut
 from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
 from seatrial.harness.faults.outages import Never, Outages, Stopped
@@ -252,7 +252,7 @@ class _Nemesis:
                 if turn.planned.ordered:  # The later steps wait for this one.
                     deadline_ns = min(deadline_ns, self._now_ns() + int(PATIENCE_S * 1e9))
                 # Retry, because a restarting node or a missing leader is temporary.
-                if isinstance(error, (Never, FaultFailed, Unavailable)) or self._now_ns() >= deadline_ns:
+                if isinstance(error, (Never, FaultFailed, CannotRunHere)) or self._now_ns() >= deadline_ns:
                     break
             finally:
                 self._outages.release(number)

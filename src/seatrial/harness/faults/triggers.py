@@ -19,7 +19,7 @@ from typing import Annotated, Any, Literal, Self, TypeAlias
 import msgspec
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.cluster.status import of_group
 from seatrial.harness.faults.base import CENTURY_MS, node_names
@@ -119,7 +119,7 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
     Raises ClusterError if the nodes cannot be watched.
     """
     if reason := cluster.unsupported_reason(trigger.needs):
-        raise Unavailable(reason)
+        raise CannotRunHere(reason)
     if trigger.leader_change:
         leaders = _Leaders(cluster, trigger.nth)
         await leaders.start()

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.local.bypass import ANY_HOST, listeners_of
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.process_tree import family
@@ -103,11 +103,11 @@ def _written(pids: Sequence[int]) -> Iterator[Path]:
 
 
 def check_health_port(cluster: ProcessCluster) -> None:
-    """Raise Unavailable if the health check can never succeed, because only declared ports lead into a namespace."""
+    """Raise CannotRunHere if the health check can never succeed, because only declared ports lead into a namespace."""
     node = cluster.addresses(cluster.nodes[0])
     found = re.match(rf"\w+://{re.escape(node.address().host)}:(\d+)", node.ready or "")
     if cluster.has_packets and found and int(found[1]) not in {address.port for address in node.ports.values()}:
-        raise Unavailable(
+        raise CannotRunHere(
             f"the health check uses port {found[1]}, which is not declared; add it to [ports], because only declared "
             "ports can be reached in a network namespace"
         )

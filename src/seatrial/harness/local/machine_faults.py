@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited
 from seatrial.harness.cluster.file_corruption import Damage, damaged
 from seatrial.harness.cluster.machine_faults import (
     NEEDS,
@@ -176,7 +176,7 @@ class LocalMachines(Machines):
         The keyword arguments are passed to `DiskCalls.record`. Raises ClusterError if the node is running.
         """
         if reason := machine_lacks("disks"):
-            raise Unavailable(reason)
+            raise CannotRunHere(reason)
         if self._pid(node):
             raise ClusterError(f"node {node} is running; stop it before recording its file operations")
         return await self._calls().record(
@@ -255,7 +255,7 @@ class LocalMachines(Machines):
     def _reject_asynchronous_io(self, nodes: Sequence[int]) -> None:
         for node in nodes:
             if interface := disk_faults.asynchronous_io(family(self._pid(node))):
-                raise Unavailable(disk_faults.describe_asynchronous_io(node, interface))
+                raise CannotRunHere(disk_faults.describe_asynchronous_io(node, interface))
 
     async def power_off_images(self, nodes: Sequence[int]) -> int:
         self.check("images")

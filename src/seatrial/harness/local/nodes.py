@@ -26,7 +26,7 @@ from msgspec import structs
 from seatrial.harness import assertion_files
 from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Container, Driver, NoAnswer, NotReady
 from seatrial.harness.cluster.driver_calls import ask
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited, StartTimedOut
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -218,7 +218,7 @@ class Nodes(NodeGroup):
         return self.driver.client_view(self._node(node).place)
 
     def command(self, node: int) -> Command:
-        """Return the node's command. Configure the node first if it is new or was wiped. Raises Unavailable."""
+        """Return the node's command. Configure the node first if it is new or was wiped. Raises CannotRunHere."""
         this = self._node(node)
         with self.configuration.recording(this.place.directory):
             command = command_of(self.driver, this.place, configure=not this.configured)
@@ -295,14 +295,14 @@ class Nodes(NodeGroup):
         return names
 
     def _in_container(self, this: _Node, container: Container, command: Command) -> Command:
-        """Return the command that runs the node's own command in its container. Raises Unavailable."""
+        """Return the command that runs the node's own command in its container. Raises CannotRunHere."""
         container = structs.replace(container, hostname=container.hostname or f"node{this.place.id}")
         try:
             this.stop_signal = stop_signal(container)
             hosts, shared = self.host_names(), [this.assertion_file.parent]
             argv = create_command(container, *command, this.place.directory, hosts=hosts, shared=shared)
         except (OSError, ValueError) as error:
-            raise Unavailable(f"node {this.place.id} cannot be started: {error}") from error
+            raise CannotRunHere(f"node {this.place.id} cannot be started: {error}") from error
         return Command(tuple(argv), {})
 
     def new_assertion_file(self, logs: Path) -> Path:
@@ -432,7 +432,7 @@ class Nodes(NodeGroup):
 
 
 def command_of(driver: Driver, node: Node, *, configure: bool = True) -> Command:
-    """Ask the driver for a node's command, after it has written the node's files if necessary. Raises Unavailable."""
+    """Ask the driver for a node's command, after it has written the node's files if necessary. Raises CannotRunHere."""
     try:
         if configure or not node.directory.exists():
             node.directory.mkdir(parents=True, exist_ok=True)
@@ -446,7 +446,7 @@ def command_of(driver: Driver, node: Node, *, configure: bool = True) -> Command
         if (points := driver.failpoints) and points.port and (variable := FAILPOINT_VARIABLES[points.library][1]):
             environment.setdefault(variable, str(node.address(points.port)))
     except Exception as error:
-        raise Unavailable(f"node {node.id} cannot be started: {plugins.where(error)}") from error
+        raise CannotRunHere(f"node {node.id} cannot be started: {plugins.where(error)}") from error
     return Command(tuple(map(str, words)), {**({} if driver.container else driver.package_environment), **environment})
 
 

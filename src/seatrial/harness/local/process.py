@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited
 from seatrial.harness.local import reaper
 from seatrial.harness.local.netns.unshare import enter
 from seatrial.inputs import process_lifetime
@@ -186,7 +186,7 @@ class Processes:
     ) -> NodeProcess:
         """Start `argv` with exactly this environment, appending its output to stdout.log and stderr.log in `logs`.
 
-        `inherited` lists extra descriptors to pass to the process. Raises Unavailable if the program does not exist.
+        `inherited` lists extra descriptors to pass to the process. Raises CannotRunHere if the program does not exist.
         """
         prepare = die_with_parent(os.getpid())
         popen, log_starts = self.popen(name, argv, environment, cwd, logs, inherited, prepare)
@@ -224,7 +224,7 @@ class Processes:
                     preexec_fn=prepare,
                 )
             except (FileNotFoundError, PermissionError) as error:
-                raise Unavailable(f"{name}: cannot start {argv[0]}: {error.strerror}") from error
+                raise CannotRunHere(f"{name}: cannot start {argv[0]}: {error.strerror}") from error
         return popen, log_starts
 
     def add(self, process: NodeProcess) -> None:

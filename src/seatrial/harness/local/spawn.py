@@ -17,7 +17,7 @@ from pathlib import Path
 
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, lease_addresses, split_address
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -67,23 +67,23 @@ async def spawn_cluster(
 
     Raises:
         ValueError: The spec is invalid.
-        Unavailable: This host cannot run the cluster.
+        CannotRunHere: This host cannot run the cluster.
         NodeExited: A node exited during startup.
         DeadlineExceeded: A node did not become ready in time.
     """
     spec = ClusterSpec(nodes=what) if isinstance(what, int) else what
     driver = driver or registry.by_name(spec.system, spec.version, spec.options)
     if sys.platform != "linux":
-        raise Unavailable(f"clusters of real processes require Linux, and this is {sys.platform}")
+        raise CannotRunHere(f"clusters of real processes require Linux, and this is {sys.platform}")
     spec = replace(
         spec, environment=driver.required_environment or spec.environment, nodes=driver.node_count or spec.nodes
     )
     if not boot and (late := [name for name, one in driver.companions.items() if one.start != "before"]):
-        raise Unavailable(
+        raise CannotRunHere(
             f"the companion {late[0]} starts after the nodes, so the cluster cannot begin with stopped nodes"
         )
     if spec.environment == "netns" and (reason := await asyncio.to_thread(without_namespaces)):
-        raise Unavailable(reason)
+        raise CannotRunHere(reason)
     if kind is ProcessCluster:
         await installer.interruptibly(partial(registry.prepare, driver))
     async with AsyncExitStack() as stack:
@@ -121,9 +121,11 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
     spec, driver = cluster.spec, cluster.driver
     if isinstance(driver, RoutedDriver):
         if spec.environment == "netns":
-            raise Unavailable(f"the nodes of {driver.name} send no packets; use --env local")
+            raise CannotRunHere(f"the nodes of {driver.name} send no packets; use --env local")
         if spec.well_known:
-            raise Unavailable(f"the nodes of {driver.name} have no address for a client; use `seatrial run` or pytest")
+            raise CannotRunHere(
+                f"the nodes of {driver.name} have no address for a client; use `seatrial run` or pytest"
+            )
         cluster.attach_router(await stack.enter_async_context(driver.routing(cluster.places, spec.seed)))
         return
     if spec.environment == "netns":

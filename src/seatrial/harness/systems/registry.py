@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.compose.driver import ComposeDriver
 from seatrial.harness.containers import images
 from seatrial.harness.containers.layers import BadImage
@@ -126,21 +126,21 @@ def unavailable(driver: Driver) -> str | None:
 
 
 def prepare(driver: Driver) -> None:
-    """Install what the system and its companions need. This may take minutes. Raises Unavailable."""
+    """Install what the system and its companions need. This may take minutes. Raises CannotRunHere."""
     if (reason := unavailable(driver)) is not None:
-        raise Unavailable(reason)
+        raise CannotRunHere(reason)
     for each in (driver, *driver.companion_drivers.values()):
         try:
             each.package_environment = installer.environment(_packages(each), installer.announce)
         except installer.CannotInstall as error:
-            raise Unavailable(f"{each.name} cannot be installed: {error}") from error
+            raise CannotRunHere(f"{each.name} cannot be installed: {error}") from error
         try:
             each.prepare_host()
             if each.container:
                 digest = images.fetch(each.container.image).digest
                 driver.image_digests = {**driver.image_digests, each.container.image: digest}
         except BadImage as error:
-            raise Unavailable(str(error)) from error
+            raise CannotRunHere(str(error)) from error
     programs.identify(driver)
 
 

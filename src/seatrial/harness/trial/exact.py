@@ -18,7 +18,7 @@ import msgspec
 
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
-from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.build import short_digest
 from seatrial.harness.exact.execution import WORK_DIRECTORY, Execution, Settings
 from seatrial.harness.exact.launcher import Launcher
@@ -74,7 +74,7 @@ class ExactRun:
                 texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
                 recorded=self.recorded,
             )
-        except Unavailable as error:
+        except CannotRunHere as error:
             raise CouldNotRun(f"--env exact: {error}") from error
         except ValueError as error:
             raise BadTrial(str(error)) from error

@@ -21,7 +21,7 @@ from functools import cache
 from pathlib import Path
 from typing import IO, ClassVar, Final
 
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.local.netns.unshare import own_mounts
 from seatrial.harness.local.process import die_with_parent
 
@@ -88,7 +88,7 @@ class DiskImages:
             own_mounts()
             DiskImages._owner = self
         elif DiskImages._owner is not self:
-            raise Unavailable("only one cluster per process can use ext4 images at a time")
+            raise CannotRunHere("only one cluster per process can use ext4 images at a time")
         mode = directory.stat().st_mode
         image = self._images[directory] = tempfile.TemporaryFile(dir=directory.parent)  # noqa: SIM115 (see `release`)
         image.truncate(IMAGE_BYTES)

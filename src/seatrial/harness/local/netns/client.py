@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from seatrial.harness.cluster.connectivity import Cuts, Link
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.links import CLIENTS, SEVERING, LinkFault, Links, count
 from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.local.netns.daemon import DESCRIPTORS_MAX, MESSAGE_BYTES
@@ -141,7 +141,7 @@ class Network:
         except OSError as error:  # including TimeoutError
             raise ClusterError(f"{NAME} does not respond: {error or 'timeout'}") from error
         if not answer:
-            raise Unavailable(f"{NAME} has exited: {self._process.log_tail()}")
+            raise CannotRunHere(f"{NAME} has exited: {self._process.log_tail()}")
         found = dict(json.loads(answer))
         if "error" in found:
             raise ClusterError(f"{NAME}: {found['error']}")
