@@ -38,6 +38,9 @@ CASES = [
     "spins",
 ]
 SANITIZED = ("-O0", "-g", "-Werror", "-fsanitize=address,undefined", "-fno-sanitize-recover=all")
+NEEDS_CPUID_FAULT = pytest.mark.skipif(
+    "cpuid_fault" not in Path("/proc/cpuinfo").read_text(), reason="this CPU cannot trap cpuid"
+)
 
 
 def run(command, engine, **settings):
@@ -96,11 +99,32 @@ def test_the_seed_decides_the_schedule_and_all_entropy(conformance, engine):
 
 
 @pytest.mark.skipif(not shutil.which("c++"), reason="c++ is not installed")
-def test_the_random_device_of_cpp_follows_the_seed(engine, tmp_path):
+@pytest.mark.parametrize("flags", [[], pytest.param(["-static-libstdc++"], marks=NEEDS_CPUID_FAULT)])
+def test_the_random_device_of_cpp_follows_the_seed(flags, engine, tmp_path):
     source = '#include <cstdio>\n#include <random>\nint main() { printf("%u", std::random_device()()); }'
-    subprocess.run(["c++", "-x", "c++", "-o", tmp_path / "program", "-"], input=source, text=True, check=True)
+    subprocess.run(["c++", *flags, "-x", "c++", "-o", tmp_path / "program", "-"], input=source, text=True, check=True)
     first, again, other = (run([str(tmp_path / "program")], engine, seed=seed)[1] for seed in (1, 1, 2))
     assert first == again != other
+
+
+@NEEDS_CPUID_FAULT
+def test_cpuid_hides_the_core_and_the_random_numbers_in_every_process(engine, tmp_path):
+    source = """
+        #include <cpuid.h>
+        #include <stdio.h>
+        #include <unistd.h>
+        int main(void) {
+            unsigned a, b, c, d, seeds;
+            if (fork()) sleep(1);
+            __cpuid_count(7, 0, a, seeds, c, d);
+            __cpuid(1, a, b, c, d);
+            printf("core %u, rdrand %d, rdseed %d, sse2 %d\\n", b >> 24, !!(c & bit_RDRND), !!(seeds & bit_RDSEED),
+                   !!(d & bit_SSE2));
+        }
+    """
+    subprocess.run(["cc", "-x", "c", "-o", tmp_path / "program", "-"], input=source, text=True, check=True)
+    output = run(["/bin/sh", "-c", str(tmp_path / "program")], engine, shares=[str(tmp_path)])[1]
+    assert output == "core 0, rdrand 0, rdseed 0, sse2 1\n" * 2
 
 
 @pytest.mark.parametrize(("separate", "printed"), [(True, "1 2\n"), (False, "Address already in use")])

@@ -267,6 +267,10 @@ Handler call_kill, call_tgkill, call_pidfd_send_signal, call_pause, call_sigtime
 Handler call_clone, call_execve, call_exit, call_wait, call_set_tid_address, call_prctl;
 Handler call_times, call_getrusage, call_getcpu, call_sched_getaffinity, call_sysinfo, call_statfs, call_getpriority;
 
+/* instructions.c */
+void allow_own_cpuid(bool allowed);
+bool emulate_instruction(Thread *t);
+
 /* transfer.c */
 long wait_on_socket(Thread *t, int fd, bool writing);
 Handler call_read_write, call_send_receive, call_message, call_messages, call_sendfile;

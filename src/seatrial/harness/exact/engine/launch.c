@@ -1,6 +1,7 @@
 /* Starts the first program, and prepares each new program image. */
 #include "engine.h"
 
+#include <asm/prctl.h>
 #include <elf.h>
 #include <linux/audit.h>
 #include <linux/filter.h>
@@ -49,7 +50,7 @@ static bool reset_process(void) {
            set_limit(RLIMIT_STACK, STACK_BYTES) && set_limit(RLIMIT_CORE, 0) && personality(ADDR_NO_RANDOMIZE) >= 0;
 }
 
-/* The CPU's random numbers cannot be intercepted, so keep the usual libraries from asking for them. */
+/* Where cpuid cannot be disabled, programs see that the CPU has random numbers. Keep the usual libraries from them. */
 static bool avoid_rdrand(void) {
     return !setenv("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000", 1) && !setenv("LD_PRELOAD", PRELOAD_FILE, 1) &&
            !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0);
@@ -102,15 +103,21 @@ static long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u6
 
 static void map_vdso(Thread *t) {
     u64 path = t->regs.rsp - 256, flags = MAP_SHARED | MAP_FIXED_NOREPLACE;
-    u64 mask = swap_signal_mask(t, ~0ul);
-    long code = ptrace(PTRACE_PEEKTEXT, t->tid, t->regs.rip, 0);
-    MUST(!ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, SYSCALL_INSTRUCTION));
     MUST(poke(t, path, VDSO_FILE, sizeof VDSO_FILE));
     long fd = inject(t, SYS_open, path, O_RDWR, 0, 0, 0, 0);
     MUST(inject(t, SYS_mmap, VDSO_ADDRESS, VDSO_SIZE, PROT_READ | PROT_EXEC, flags, fd, 0) == VDSO_ADDRESS);
     MUST(inject(t, SYS_mmap, SHARED_ADDRESS, SHARED_SIZE, PROT_READ | PROT_WRITE, flags, fd, VDSO_SIZE) ==
          SHARED_ADDRESS);
     inject(t, SYS_close, fd, 0, 0, 0, 0, 0);
+}
+
+/* Set up what exec has reset, with calls in place of the program's first instruction. */
+static void inject_setup(Thread *t) {
+    u64 mask = swap_signal_mask(t, ~0ul);
+    long code = ptrace(PTRACE_PEEKTEXT, t->tid, t->regs.rip, 0);
+    MUST(!ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, SYSCALL_INSTRUCTION));
+    map_vdso(t);
+    inject(t, SYS_arch_prctl, ARCH_SET_CPUID, 0, 0, 0, 0, 0); /* This fails unless the CPU has the flag cpuid_fault. */
     ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, code);
     swap_signal_mask(t, mask);
 }
@@ -143,7 +150,7 @@ static void note_mapped_inputs(const Thread *t) {
 void prepare_image(Thread *t) {
     if (t->regs.cs != CODE_SEGMENT_64) fail("%s is a 32-bit program, which the engine cannot run", program_name(t));
     note_mapped_inputs(t);
-    map_vdso(t);
+    inject_setup(t);
     rewrite_auxiliary_vector(t);
     drop_timers(t->process, true);
     t->clear_tid = 0;

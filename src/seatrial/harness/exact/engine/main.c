@@ -93,6 +93,7 @@ int main(int argc, char **argv) {
     enter_sandbox();
     signal(SIGPIPE, SIG_IGN);
     launch();
+    allow_own_cpuid(false);
     start_watchdog();
     schedule();
 }

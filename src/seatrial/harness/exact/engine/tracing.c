@@ -78,26 +78,9 @@ void rewind_call(Thread *t) {
     t->call.executed = false;
 }
 
-/* The time stamp counter is disabled, so rdtsc and rdtscp raise SIGSEGV. */
-static bool emulate_rdtsc(Thread *t) {
-    unsigned char code[3] = {0};
-    struct user_regs_struct regs;
-    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs) || !peek(t, regs.rip, code, 2) || code[0] != 0x0f) return false;
-    bool with_cpu = code[1] == 0x01 && peek(t, regs.rip, code, 3) && code[2] == 0xf9;
-    if (code[1] != 0x31 && !with_cpu) return false;
-    charge_clock_read(shared);
-    u64 cycles = time_of(t->process->node, CLOCK_MONOTONIC);
-    regs.rax = (uint32_t)cycles;
-    regs.rdx = cycles >> 32;
-    regs.rip += with_cpu ? 3 : 2;
-    if (with_cpu) regs.rcx = 0;
-    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
-    return true;
-}
-
 /* Return the signal to deliver when the thread continues from this stop. */
 static int signal_to_deliver(Thread *t, int stop) {
-    if (event_of(stop) || (stop == SIGSEGV && emulate_rdtsc(t))) return 0;
+    if (event_of(stop) || (stop == SIGSEGV && emulate_instruction(t))) return 0;
     siginfo_t info;
     if (stop == SIGCHLD && !ptrace(PTRACE_GETSIGINFO, t->tid, 0, &info)) {
         hide_cpu_times(&info);
@@ -129,8 +112,8 @@ void resume(Thread *t) {
         if (stop == SPINNING || stop == EXITED) return;
         if (event_of(stop) == PTRACE_EVENT_SECCOMP) break;
         number = signal_to_deliver(t, stop);
-        bool read_counter = stop == SIGSEGV && !number;
-        if (read_counter && --shared->budget < 0) return; /* A loop that polls the counter must let others run. */
+        bool emulated = stop == SIGSEGV && !number;
+        if (emulated && --shared->budget < 0) return; /* A loop that polls the counter must let others run. */
     }
     begin_call(t);
     if (probed) rewind_call(t); /* An interrupt that came too late would otherwise disturb the call. */

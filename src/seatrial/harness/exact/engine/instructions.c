@@ -1,0 +1,72 @@
+/* The instructions that would reveal the host. Each is disabled, so it raises SIGSEGV and the engine answers it. */
+#include "engine.h"
+
+#include <asm/prctl.h>
+#include <cpuid.h>
+
+#define BIT(number) (1u << (number))
+#define APIC_ID_BITS 0xff000000u
+
+static const unsigned char CPUID[] = {0x0f, 0xa2}, RDTSC[] = {0x0f, 0x31}, RDTSCP[] = {0x0f, 0x01, 0xf9};
+
+/* The engine itself also runs with cpuid disabled. Otherwise every switch to it would write a register of the CPU,
+ * which is slow in a virtual machine. This fails, and is not needed, unless the CPU has the flag cpuid_fault. */
+void allow_own_cpuid(bool allowed) {
+    syscall(SYS_arch_prctl, ARCH_SET_CPUID, allowed);
+}
+
+/* Describe the host's CPU, without the number of the core and without features whose results are not reproducible. */
+static void answer_cpuid(struct user_regs_struct *regs) {
+    unsigned leaf = regs->rax, subleaf = regs->rcx, eax, ebx, ecx, edx;
+    allow_own_cpuid(true);
+    __cpuid_count(leaf, subleaf, eax, ebx, ecx, edx);
+    allow_own_cpuid(false);
+    if (leaf == 1) {
+        ebx &= ~APIC_ID_BITS;
+        ecx &= ~BIT(30); /* rdrand */
+    } else if (leaf == 7 && subleaf == 0) {
+        ebx &= ~(BIT(4) | BIT(11) | BIT(18)); /* hardware transactions (HLE and RTM), and rdseed */
+        ecx &= ~(BIT(5) | BIT(22));           /* timed waits (WAITPKG), and rdpid */
+    } else if (leaf == 0xb || leaf == 0x1f || leaf == 0x80000026) {
+        edx = 0; /* These leaves describe the topology, and repeat the APIC ID. */
+    } else if (leaf == 0x8000001e) {
+        eax = ebx = ecx = 0; /* AMD's numbers of the thread, the core and the node */
+    }
+    regs->rax = eax;
+    regs->rbx = ebx;
+    regs->rcx = ecx;
+    regs->rdx = edx;
+}
+
+static void answer_rdtsc(const Thread *t, struct user_regs_struct *regs) {
+    u64 cycles = time_of(t->process->node, CLOCK_MONOTONIC);
+    regs->rax = (uint32_t)cycles;
+    regs->rdx = cycles >> 32;
+}
+
+/* If the next instruction is `code`, move past it and return true. */
+static bool skip(const Thread *t, struct user_regs_struct *regs, const unsigned char *code, size_t size) {
+    unsigned char next[sizeof RDTSCP];
+    if (!peek(t, regs->rip, next, size) || memcmp(next, code, size)) return false;
+    regs->rip += size;
+    charge_clock_read(shared); /* Time must pass in a loop that only executes this instruction. */
+    return true;
+}
+
+/* Execute the instruction at which the thread has raised SIGSEGV. Return false if the signal has another cause. */
+bool emulate_instruction(Thread *t) {
+    struct user_regs_struct regs;
+    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs)) return false;
+    if (skip(t, &regs, RDTSC, sizeof RDTSC)) {
+        answer_rdtsc(t, &regs);
+    } else if (skip(t, &regs, RDTSCP, sizeof RDTSCP)) {
+        answer_rdtsc(t, &regs);
+        regs.rcx = 0;
+    } else if (skip(t, &regs, CPUID, sizeof CPUID)) {
+        answer_cpuid(&regs);
+    } else {
+        return false;
+    }
+    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    return true;
+}
