@@ -26,7 +26,7 @@ from seatrial.harness.workloads.generators import READ, RegisterGenerator
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.kv_client import KvClient
-from seatrial.harness.workloads.node_choice import NodeChoice
+from seatrial.harness.workloads.node_choice import NodeChoice, TouringClient
 from seatrial.harness.workloads.user_client import Client as UserClient
 from seatrial.harness.workloads.user_client import Session
 from seatrial.harness.workloads.user_workload import everywhere, integer, prepared, require_methods
@@ -49,6 +49,8 @@ class KvWorkload:
         prefix: The prefix of the workload's keys.
         reads: The fraction of operations that are reads, not counting the final reads.
         dialect: The API that the nodes serve. If None, it is detected during setup.
+        tours: Whether the last of several clients reads from each node in turn. Consistency levels that follow a
+            client's session rule this out.
     """
 
     kind: type[UserClient] | None = None
@@ -65,6 +67,7 @@ class KvWorkload:
     dialect: Dialect | None = None
     consistency: str = LINEARIZABLE  # one of REGISTER_LEVELS
     creates_schema: bool = True
+    tours: bool = True
 
     def __post_init__(self) -> None:
         if self.kind is not None:
@@ -96,10 +99,16 @@ class KvWorkload:
         return _RegisterSession(kind, endpoints, rng, open_http=self.open_http, threads=self.threads)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
-        if self.kind is not None:
-            return self._session(self.kind, endpoints, rng)
+        places = self._places(endpoints)
+        client = self._http_client(places, number, rng) if self.kind is None else self._session(self.kind, places, rng)
+        is_touring = self.tours and self.consistency == LINEARIZABLE and 0 < number == self.clients - 1
+        return TouringClient(client, places) if is_touring else client
+
+    def _places(self, endpoints: Sequence[Endpoint]) -> Sequence[Endpoint]:
+        return endpoints if self.kind is not None else with_http(endpoints, self.name)
+
+    def _http_client(self, speaking: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         assert self.dialect is not None, "`setup` must detect the protocol first"
-        speaking = with_http(endpoints, self.name)
         nodes = NodeChoice(speaking, rng.child("nodes"))
         is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in speaking)
         open_http = self.open_fast_http if self.open_fast_http is not None and is_plain else self.open_http
@@ -111,7 +120,7 @@ class KvWorkload:
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         keys = self._generator.keys if self._generator is not None else ()
-        places = endpoints if self.kind is not None else with_http(endpoints, self.name)
+        places = self._places(endpoints)
         any_node = self.kind is not None and self.kind.any_node
         return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]
 

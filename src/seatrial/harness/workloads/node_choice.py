@@ -6,10 +6,12 @@ makes these choices with its own random number generator.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
+from dataclasses import replace
 
 from seatrial.env import Rng
-from seatrial.harness.workloads.base import Endpoint
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
 
 
 class NodeChoice:
@@ -36,3 +38,21 @@ class NodeChoice:
         others = [node for node in self._endpoints if node != self._current]
         if others:
             self._current = self._rng.choice(others)
+
+
+class TouringClient:
+    """A client wrapper that sends its reads to each node in turn.
+
+    Other clients leave a node at its first error. So nobody would read from a node that is cut off, which is when it is
+    most likely to return stale values.
+    """
+
+    def __init__(self, client: Client, endpoints: Sequence[Endpoint]) -> None:
+        self._client = client
+        self._nodes = itertools.cycle(endpoint.node for endpoint in endpoints)
+        self.reconnect, self.close = client.reconnect, client.close
+
+    async def perform(self, request: Request) -> Completion:
+        if request.f == "read" and request.node is None:
+            request = replace(request, node=next(self._nodes))
+        return await self._client.perform(request)

@@ -81,7 +81,7 @@ _TABLE: Mapping[str, _Row] = {
         KvWorkload,
         "read, write and compare-and-set registers over HTTP (Seatrial's API or etcd's gateway)",
         _ALL,
-        sim={"clients": 6, "per_key": 150},
+        sim={"clients": 6, "per_key": 150, "tours": False},  # Stored simulations must keep their histories.
         test={"clients": 4, "per_key": 150},
     ),
     "set": _Row(
