@@ -33,6 +33,15 @@ atexit.register(gc.freeze)
 TESTS = Path(__file__).parent
 
 
+def pytest_configure(config):
+    """Give each worker a session, because Linux shares the CPU equally between sessions.
+
+    Each node has its own. In one session, all workers and their harnesses together would get the share of one node.
+    """
+    if hasattr(config, "workerinput") and os.getpgrp() != os.getpid():
+        os.setsid()
+
+
 def pytest_addoption(parser):
     parser.addoption("--record-skipped", type=Path, metavar="FILE", help="write the ids of the skipped tests to FILE")
     parser.addoption(
