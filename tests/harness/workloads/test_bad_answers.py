@@ -15,6 +15,7 @@ from liars import HEADER, Liar, answer_of, etcd_api, listening, lying_http, own_
 
 from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.env import RealClock, Rng
+from seatrial.harness.workloads.bad_answers import TolerantClient
 from seatrial.harness.workloads.base import Endpoint, Request, SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 from seatrial.harness.workloads.recorder import Recorder
@@ -191,6 +192,24 @@ def test_a_crash_of_librdkafka_costs_only_the_open_operations():
 
     crashed = cancellation.run(run())
     assert (crashed.type, crashed.error[:26]) == ("info", "the client library crashed")
+
+
+@pytest.mark.parametrize("kind", [SystemError, MemoryError, TypeError])
+def test_an_answer_that_can_be_neither_decoded_nor_printed_leaves_a_write_open(kind):
+    class Garbled:
+        def __repr__(self):
+            raise AttributeError("repr")
+
+    class Library:
+        async def perform(self, request, answer=Garbled()):  # noqa: B008
+            raise kind("bad length")
+
+        async def reconnect(self):
+            pass
+
+    completion = cancellation.run(TolerantClient(Library()).perform(Request("append", "log/0", 1)))
+    assert completion.type == "info"
+    assert completion.error.startswith(f"cannot read the answer to append Garbled ({kind.__name__}")
 
 
 def no_topics(key, body):

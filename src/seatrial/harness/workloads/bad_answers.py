@@ -41,6 +41,8 @@ UNREADABLE: Final = (
     EOFError,
     RecursionError,
     NotImplementedError,  # aiokafka knows none of the versions of a request that the broker offers.
+    SystemError,  # A decoder written in C was given a negative length.
+    MemoryError,  # It was given a huge one.
     struct.error,
     zlib.error,
 )
@@ -52,9 +54,16 @@ def describe(request: str, error: BaseException) -> str:
     """Describe the error that reading the answer to `request` raised, and show that answer if it was decoded."""
     frames = list(traceback.walk_tb(error.__traceback__))
     answers = [at.f_locals[name] for at, _ in frames for name in ("response", "answer") if name in at.f_locals]
-    shown = f" {answers[-1]!r:.300}" if answers else ""
+    shown = f" {_shown(answers[-1]):.300}" if answers else ""
     place = f" at {Path(frames[-1][0].f_code.co_filename).name}:{frames[-1][1]}" if frames else ""
     return f"cannot read the answer to {request}{shown} ({type(error).__name__}{place}: {error!s:.200})"
+
+
+def _shown(answer: object) -> str:
+    try:
+        return repr(answer)
+    except UNREADABLE:  # A library's `repr` assumes a correct answer too.
+        return type(answer).__name__
 
 
 class TolerantClient:
