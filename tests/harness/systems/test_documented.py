@@ -30,3 +30,17 @@ def test_the_groups_name_existing_faults():
 def test_a_statement_covers_only_its_anomalies_and_faults(system, library, options, anomaly, fault, is_covered):
     pytest.importorskip(library)
     assert bool(by_name(system, None, options).documented(anomaly, {fault})) == is_covered
+
+
+@pytest.mark.parametrize(
+    ("system", "library", "anomaly", "faults", "is_covered"),
+    [
+        ("nats", "nats", "nonlinearizable", {"power-failure", "kill"}, True),
+        ("nats", "nats", "nonlinearizable", {"power-failure", "timeout"}, False),
+        ("nats", "nats", "lost-write", {"power-failure", "timeout"}, True),
+        ("redis", "redis", "nonlinearizable", {"power-failure", "timeout"}, True),
+    ],
+)
+def test_a_loss_does_not_excuse_a_read_that_a_former_leader_can_explain(system, library, anomaly, faults, is_covered):
+    pytest.importorskip(library)
+    assert bool(by_name(system, None, {}).documented(anomaly, faults)) == is_covered
