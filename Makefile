@@ -33,7 +33,7 @@ check: lint      ## lint, types and the tests that start no process
 	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not external and not nightly'
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
-test: lint       ## the main test suite, real processes included (under 5 minutes on two cores)
+test: $(STAMP)   ## the main test suite, real processes included (under 5 minutes on two cores)
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
 test-rest: $(STAMP) ## what `make test` omitted or skipped, except unchanged groups; ARGS are passed to pytest
