@@ -18,11 +18,11 @@ from random import Random
 
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.rundir import RecordWriter
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import endpoints_of
-from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.generators import READ
 from seatrial.harness.workloads.recorder import Recorder
@@ -64,7 +64,7 @@ async def bare_rate(endpoints: Sequence[Endpoint]) -> float:
 
 async def harness_rate(endpoints: Sequence[Endpoint], directory: Path) -> float:
     """Return the operations per second of `--workload kv --rate max`, with the history written to a file."""
-    (workload,), _ = plan_of(Trial(system="etcd", workloads=("kv",), clients=CLIENTS, rate=0.0))
+    (workload,) = Prepared.of(Trial(system="etcd", workloads=("kv",), clients=CLIENTS, rate=0.0)).workloads
     await workload.setup(endpoints, timeout=30)
     with closing(RecordWriter(directory / "history.jsonl")) as writer:
         recorder, stop = Recorder(RealClock(), writer.write), asyncio.Event()

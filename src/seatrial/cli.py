@@ -527,7 +527,7 @@ def check(
         seatrial check history.edn --model cas-register
         seatrial check runs/my-run
     """
-    from seatrial.harness.trial.check_command import check_command
+    from seatrial.harness.commands.check_command import check_command
 
     return check_command(
         history,
@@ -556,7 +556,7 @@ def report(
     \b
         seatrial report runs/my-run
     """
-    from seatrial.harness.trial.check_command import report_command
+    from seatrial.harness.commands.check_command import report_command
 
     return report_command(run_directory, allow_code=allow_code)
 

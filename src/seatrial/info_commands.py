@@ -22,7 +22,7 @@ def catalogue(
     \b
         seatrial list faults
     """
-    from seatrial.harness.trial.list_command import catalogue_command
+    from seatrial.harness.commands.list_command import catalogue_command
 
     return catalogue_command(what, json=json)
 
@@ -40,7 +40,7 @@ def docs(
     \b
         seatrial docs first-run
     """
-    from seatrial.harness.trial.docs_command import docs_command
+    from seatrial.harness.commands.docs_command import docs_command
 
     return docs_command(page)
 
@@ -55,6 +55,6 @@ def examples(
     \b
         seatrial examples my-examples
     """
-    from seatrial.harness.trial.docs_command import examples_command
+    from seatrial.harness.commands.docs_command import examples_command
 
     return examples_command(directory)

@@ -11,7 +11,7 @@ from seatrial.checkers import registry
 from seatrial.checkers.formats import decoding
 from seatrial.checkers.txn import levels
 from seatrial.cli import run_arguments
-from seatrial.harness.systems import registry as systems
+from seatrial.harness import registry as systems
 from seatrial.scenario import checking
 
 

@@ -136,7 +136,7 @@ def test_a_defect_of_ours_is_unknown_with_its_place(
     def broken(*_: object, **__: object) -> int:
         raise error
 
-    monkeypatch.setattr("seatrial.harness.trial.check_command.check_command", broken)
+    monkeypatch.setattr("seatrial.harness.commands.check_command.check_command", broken)
     assert cli.run_arguments(["check", "x", "--json"]) == 2
     captured = capsys.readouterr()
     assert "internal error in Seatrial" in captured.err and "in broken" in captured.err

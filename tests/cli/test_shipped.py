@@ -9,7 +9,7 @@ import pytest
 
 from seatrial import systems
 from seatrial.cli import run_arguments
-from seatrial.harness.trial.docs_command import FORMER_PAGES, docs_command
+from seatrial.harness.commands.docs_command import FORMER_PAGES, docs_command
 
 DOCS = Path(__file__).parents[2] / "docs"
 

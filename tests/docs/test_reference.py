@@ -28,16 +28,17 @@ from seatrial.checkers.registry import MODELS, OPERATIONS
 from seatrial.checkers.txn import levels as isolation
 from seatrial.checkers.txn.levels import ALIASES as LEVEL_ALIASES
 from seatrial.cli import command_line
+from seatrial.harness import registry as systems
 from seatrial.harness import rundir
 from seatrial.harness.cluster import spec
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.proxy.process import parser as proxy_parser
-from seatrial.harness.systems import registry as systems
 from seatrial.harness.systems import toml_driver
+from seatrial.harness.systems.own_server import OwnDriver
 from seatrial.harness.trial.model import ENVIRONMENTS, Trial
-from seatrial.harness.trial.run import lacks
+from seatrial.harness.trial.prepared import lacks
 from seatrial.harness.workloads import http_outcomes
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes
@@ -262,7 +263,7 @@ def on_processes(need: str) -> str:
 
 def simulated(need: str) -> str:
     """Return whether the simulator supports a fault with this need."""
-    return "no" if lacks(Trial(environment="sim"), need) else "yes"
+    return "no" if lacks(Trial(environment="sim"), OwnDriver(None, {}), need) else "yes"
 
 
 def faults_page() -> Iterator[str]:
@@ -310,8 +311,8 @@ def support() -> Iterator[str]:
 
     def commands(environment: str, need: str) -> str:
         # Namespaces support every fault, so a reason that also applies there concerns the system or the host.
-        reason = lacks(Trial(environment=environment), need)
-        if reason and (environment == "sim" or reason != lacks(Trial(environment="netns"), need)):
+        reason = lacks(Trial(environment=environment), OwnDriver(None, {}), need)
+        if reason and (environment == "sim" or reason != lacks(Trial(environment="netns"), OwnDriver(None, {}), need)):
             return "no"
         able = [name for name, its in scripted.items() if environment in its and (name, need) != ("`up`", "images")]
         return ", ".join(able)

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from seatrial.harness.registry import by_name
 from seatrial.harness.systems.etcd import find_binary
-from seatrial.harness.systems.registry import by_name
 
 HERE = Path(__file__).parent
 DEADLINE_S = 300

@@ -8,6 +8,7 @@ import importlib
 import re
 import sys
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -41,33 +42,41 @@ MAY_IMPORT = {
     "server.state": "server.raft",
     "server.kafka": "server.state",
     "harness.node": "",
+    "harness.packages": "",
+    "harness.subreaper": "",
     "harness.program": "harness.node",
     "harness.rundir": "",
     "harness.record_file": "",
     "harness.assertion_files": "harness.rundir",
-    "harness.proxy": "harness.local.subreaper",
+    "harness.proxy": "harness.subreaper",
     "harness.cluster": "harness.node harness.proxy",
-    "harness.workloads": "harness.compose.template harness.node harness.program checkers",
+    "harness.workloads": "harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",
     "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
     "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
-    "harness.systems harness.workloads.base harness.workloads.key_scope checkers",
-    "harness.containers": "harness.cluster harness.node harness.systems.installer harness.systems.package_managers",
-    "harness.systems": "harness.cluster harness.compose.driver harness.containers harness.maelstrom "
+    "harness.systems harness.packages harness.workloads checkers",
+    "harness.containers": "harness.cluster harness.node harness.packages",
+    "harness.systems": "harness.cluster harness.containers harness.packages "
     "harness.node harness.workloads.program_client",
     "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
-    "harness.compose harness.containers harness.systems",
+    "harness.containers harness.subreaper harness.systems",
+    "harness.registry": "harness.cluster harness.compose harness.containers harness.maelstrom harness.packages "
+    "harness.systems",
+    "harness.spawn": "harness.cluster harness.compose harness.local harness.node harness.packages harness.proxy "
+    "harness.registry harness.rundir harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
-    "harness.exact": "harness.cluster harness.local harness.node harness.systems sim.shim",
+    "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "
+    "harness.systems sim.shim",
     "harness.report": "harness.record_file harness.rundir checkers",
     "harness.view": "harness.report harness.rundir",
-    "harness.trial": "harness.assertion_files harness.cluster harness.exact "
+    "harness.trial": "harness.assertion_files harness.cluster harness.exact harness.registry harness.spawn "
     "harness.faults harness.local harness.node harness.report harness.rundir "
     "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
     "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
-    "harness.program harness.trial harness.workloads checkers",
+    "harness.packages harness.program harness.registry harness.spawn harness.trial harness.workloads checkers",
+    "harness.commands": "harness checkers",
     "harness.doctor": "harness checkers",
-    "harness.zoo": "harness.local harness.systems harness.trial",
+    "harness.zoo": "harness.local harness.packages harness.systems harness.trial",
 }
 # These packages are pure state machines, so `marks` is the only shared module that they may use.
 PURE = {"server.raft", "server.state", "server.kafka"}
@@ -167,6 +176,17 @@ def test_imports_follow_the_table() -> None:
                     yield f"{path}:{line}: {layer_of(name)} may not import {target}"
 
     nowhere(offences())
+
+
+def test_the_packages_of_the_harness_form_no_cycle():
+    uses = {layer: set() for layer in MAY_IMPORT if is_within(layer, "harness")}
+    for layer, used in uses.items():
+        used.update(map(layer_of, MAY_IMPORT[layer].split()))
+    for path in MODULES:  # An entry that allows all of `harness` does not show what is used.
+        if (layer := layer_of(name_of(path))) in uses:
+            uses[layer].update(layer_of(module.removeprefix("seatrial.")) for module, _ in imports_of(path))
+    order = list(TopologicalSorter({layer: used - {layer} for layer, used in uses.items()}).static_order())
+    assert order.index("harness.local") < order.index("harness.compose") < order.index("harness.trial")
 
 
 def test_the_import_table_applies_inside_the_server_and_the_harness():

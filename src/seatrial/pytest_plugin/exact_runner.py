@@ -13,11 +13,11 @@ from typing import Final
 
 import pytest
 
+from seatrial.harness import registry
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.execution import ORDER, WORK_DIRECTORY, Settings
 from seatrial.harness.exact.launcher import Launcher
 from seatrial.harness.exact.recording import Recording
-from seatrial.harness.systems import registry
 from seatrial.inputs.plugins import file_of
 from seatrial.pytest_plugin.settings import ClusterRequest
 

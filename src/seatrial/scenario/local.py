@@ -19,7 +19,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.exact.cluster import spawn_exact
 from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.scenario.checking import demand_assertions
 from seatrial.scenario.cluster import ScenarioCluster

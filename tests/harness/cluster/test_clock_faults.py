@@ -19,7 +19,7 @@ import pytest
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux import clock_patch, deadlines
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 
 pytestmark = [
     pytest.mark.slow,

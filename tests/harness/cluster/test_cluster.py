@@ -15,7 +15,7 @@ import pytest
 from seatrial.harness.cluster.cluster import Cluster, LinkContext
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.scenario.waiting import eventually
 
 pytestmark = pytest.mark.slow

@@ -13,7 +13,7 @@ from seatrial.harness.cluster.file_corruption import ConfigurationFiles, damaged
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import Fault, injected
 from seatrial.harness.faults.machine import BitFlip, Truncate
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 
 NOTEBOOK = Path(__file__).parent / "testdata" / "notebook.py"
 CONTENT = b"written" + bytes(100)  # with room behind it

@@ -29,7 +29,7 @@ from seatrial.harness.local.linux import seccomp_attach
 from seatrial.harness.local.linux.disk_faults import NAME, unavailable
 from seatrial.harness.local.linux.seccomp_exec import SYNCS, WRITES
 from seatrial.harness.local.machine_faults import needed_at_start
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.scenario.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]

@@ -10,7 +10,7 @@ import pytest
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.linux.ext4_images import unavailable
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 DUMMY = str(Path(__file__).parent / "testdata" / "dummy.toml")

@@ -20,8 +20,8 @@ from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux import ptrace
 from seatrial.harness.local.netns.client import COMMAND, unavailable
 from seatrial.harness.local.process import die_with_parent
-from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.node import Address
+from seatrial.harness.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 TESTDATA = Path(__file__).parent / "testdata"

@@ -11,7 +11,7 @@ import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.linux.ptrace import unavailable
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 CHATTY = Path(__file__).parent / "testdata" / "chatty.py"

@@ -12,7 +12,7 @@ import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.linux.disk_faults import unavailable
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.systems.etcd import find_binary
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]

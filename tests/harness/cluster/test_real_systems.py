@@ -14,9 +14,9 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import StatusByNode
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.registry import prepare
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.systems.etcd import EtcdDriver
-from seatrial.harness.systems.registry import prepare
 
 pytestmark = pytest.mark.slow
 OWN = pytest.param("own", None, id="own")

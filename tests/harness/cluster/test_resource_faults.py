@@ -21,7 +21,7 @@ from seatrial.harness.faults.machine import OpenFiles
 from seatrial.harness.faults.process import Cpu
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux import rlimits
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.scenario.waiting import eventually
 
 pytestmark = pytest.mark.slow

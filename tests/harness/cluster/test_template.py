@@ -12,9 +12,9 @@ from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import statuses_of
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.nodes import command_of
-from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.node import Address, Node
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.registry import by_name
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.systems.toml_status import find
 

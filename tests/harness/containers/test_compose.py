@@ -8,8 +8,8 @@ import pytest
 
 from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.harness.compose import project
-from seatrial.harness.compose.template import TemplateWorkload
 from seatrial.harness.trial.checking import Checks
+from seatrial.harness.workloads.template import TemplateWorkload
 from seatrial.history import History, Op, OpType
 
 COMPOSE = """

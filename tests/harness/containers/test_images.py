@@ -11,8 +11,8 @@ import pytest
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.containers.container import join_command
-from seatrial.harness.local.spawn import spawn_cluster
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.registry import by_name
+from seatrial.harness.spawn import spawn_cluster
 
 # Like the entrypoints of published images, this changes the owner of the volume and switches user if it runs as root.
 ENTRYPOINT = """#!/bin/sh

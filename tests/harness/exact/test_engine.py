@@ -15,7 +15,7 @@ import pytest
 import seatrial
 from seatrial.harness.exact.build import SOURCES, built
 from seatrial.harness.exact.execution import PRIVATE, Settings, execute
-from seatrial.harness.local.subreaper import descendants
+from seatrial.harness.subreaper import descendants
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 

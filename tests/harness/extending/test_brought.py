@@ -14,8 +14,8 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.run import plan_of
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.user_client import Session
@@ -115,7 +115,7 @@ def test_a_system_is_tried_with_its_own_workload_and_client() -> None:
     system = f"{BROUGHT}:Store"
     for named, expected in ({}, "set"), ({"workloads": ("kv",)}, "kv"):
         trial = resolve({"system": system, "seed": 1, **named})
-        (workload,), _ = plan_of(trial)
+        (workload,) = Prepared.of(trial).workloads
         assert isinstance(workload, KvWorkload) and workload.kind and workload.name == expected
 
 
@@ -188,7 +188,7 @@ def test_a_read_that_failed_changed_nothing() -> None:
 @pytest.mark.slow
 def test_a_users_system_is_configured_started_joined_and_asked(tmp_path: Path) -> None:
     from seatrial.harness.cluster.spec import ClusterSpec
-    from seatrial.harness.local.spawn import spawn_cluster
+    from seatrial.harness.spawn import spawn_cluster
 
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(system=f"{BROUGHT}:Dummy", directory=tmp_path)) as cluster:
@@ -206,7 +206,7 @@ def test_a_users_system_is_configured_started_joined_and_asked(tmp_path: Path) -
 def test_a_driver_that_fails_is_blamed_with_its_line(tmp_path: Path) -> None:
     from seatrial.harness.cluster.errors import CannotRunHere
     from seatrial.harness.cluster.spec import ClusterSpec
-    from seatrial.harness.local.spawn import spawn_cluster
+    from seatrial.harness.spawn import spawn_cluster
 
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(system=f"{BROUGHT}:Broken", directory=tmp_path, links=False)):

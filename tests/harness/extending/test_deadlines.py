@@ -15,7 +15,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults import base as faults
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.workloads import user_client
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.user_client import Client, Session

@@ -12,8 +12,8 @@ import psutil
 import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.spawn import spawn_cluster
-from seatrial.harness.systems.registry import BUILT_IN, by_name, systems
+from seatrial.harness.registry import BUILT_IN, by_name, systems
+from seatrial.harness.spawn import spawn_cluster
 
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")

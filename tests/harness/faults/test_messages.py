@@ -20,7 +20,7 @@ from seatrial.harness.faults.messages import MESSAGE_RULES, Messages
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.history import FaultEvent
 from seatrial.scenario.waiting import eventually
 from seatrial.server.transport.filters import RULES

@@ -23,7 +23,7 @@ from seatrial.harness.faults.base import NoTarget, choose_nodes, injected
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.history import FaultEvent, to_json
 from seatrial.scenario.waiting import eventually
 

@@ -14,13 +14,13 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.local.nodes import command_of
-from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.node import Address, Node
+from seatrial.harness.registry import by_name as system_named
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.systems.etcd import find_binary
-from seatrial.harness.systems.registry import by_name as system_named
 from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.user_client import Session
 from seatrial.inputs.plugins import BadExtension
@@ -135,9 +135,9 @@ def test_a_driver_may_use_names_that_were_free_in_earlier_releases():
 def test_a_fault_that_the_driver_cannot_perform_is_rejected_before_the_run():
     assert "does not implement remove_member and add_member" in driver_lacks(Reporting(), "membership")
     with pytest.raises(BadTrial, match="does not implement transfer_leadership"):
-        plan_of(Trial(faults=("transfer-leadership",)))
+        Prepared.of(Trial(faults=("transfer-leadership",)))
     with pytest.raises(BadTrial, match="require real processes"):
-        plan_of(Trial(faults=("maintenance",), environment="sim"))
+        Prepared.of(Trial(faults=("maintenance",), environment="sim"))
 
 
 def test_a_toml_driver_fills_in_tunables_and_runs_its_operations_at_the_leader(tmp_path):

@@ -13,9 +13,9 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.prepared import Prepared
 
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
 MINUTE_US = 60_000_000
@@ -196,8 +196,8 @@ def test_a_trigger_that_the_trial_cannot_observe_is_rejected_before_the_run(snap
         ({}, {"log": "a", "on": [4]}, "there is no node 4"),
     ]:
         with pytest.raises(BadTrial, match=message):
-            plan_of(Trial(plan=(fault(when=when),), **fields))
+            Prepared.of(Trial(plan=(fault(when=when),), **fields))
     with pytest.raises(BadTrial, match="does not report its leader"):
-        plan_of(Trial(system=snapshots["system"], workloads=("kv",), plan=(fault(when={"leader_change": True}),)))
+        Prepared.of(Trial(system=snapshots["system"], workloads=("kv",), plan=(fault(when={"leader_change": True}),)))
     with pytest.raises(ValueError, match="requires a plan"):
         parse_kinds("kill:trigger")

@@ -7,7 +7,7 @@ import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.machine_faults import machine_lacks
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 
 REASON = machine_lacks("power") or machine_lacks("images")
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.skipif(REASON is not None, reason=str(REASON))]

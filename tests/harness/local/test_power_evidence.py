@@ -20,7 +20,7 @@ from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.local.linux import disk_faults, ptrace
 from seatrial.harness.local.linux.disk_faults import cannot_attach, unavailable
 from seatrial.harness.local.machine_faults import needed_at_start
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.scenario.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]

@@ -17,6 +17,7 @@ import psutil
 import pytest
 
 from seatrial.env import Rng
+from seatrial.harness import subreaper
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import Effect, Fault, injected
@@ -37,10 +38,9 @@ from seatrial.harness.faults.machine import (
     Truncate,
 )
 from seatrial.harness.faults.process import Cpu, Kill, Pause, Restart, Terminate
-from seatrial.harness.local import subreaper
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.local.process_tree import unless_gone
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 
 pytestmark = pytest.mark.slow
 TESTDATA = Path(__file__).parent / "testdata"

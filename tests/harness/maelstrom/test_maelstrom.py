@@ -15,7 +15,7 @@ from seatrial.harness.maelstrom.router import topology_of
 from seatrial.harness.maelstrom.services import STALE_STATES, services
 from seatrial.harness.node import Node
 from seatrial.harness.program import ProgramFailed
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.registry import by_name
 from seatrial.harness.trial.earned import Claims, excused_kinds
 from seatrial.harness.trial.phases import _missed_traffic
 from seatrial.harness.workloads import runner

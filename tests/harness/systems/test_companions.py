@@ -22,8 +22,8 @@ from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.local.process_tree import inspect
-from seatrial.harness.local.spawn import spawn_cluster
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.registry import by_name
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial.checking import verdict_of_exits
 from seatrial.harness.trial.resolver import resolve
 

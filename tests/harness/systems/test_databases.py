@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from seatrial.api import Failed, Node, Rng
+from seatrial.harness import registry
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.spawn import spawn_cluster
-from seatrial.harness.systems import registry
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.user_client import Session

@@ -3,7 +3,7 @@
 import pytest
 
 from seatrial.harness.faults.registry import names
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.registry import by_name
 from seatrial.systems.documented import FAILOVERS
 
 

@@ -17,8 +17,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from seatrial.harness.systems import installer, package_managers
-from seatrial.harness.systems.installer import MANIFEST, CannotInstall, Packages, environment
+from seatrial.harness.packages import installer, package_managers
+from seatrial.harness.packages.installer import MANIFEST, CannotInstall, Packages, environment
 from seatrial.harness.systems.unprivileged import as_nobody
 
 GREETER = Packages(debian={"greeter": "greeter"})

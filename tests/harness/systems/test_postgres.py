@@ -15,7 +15,7 @@ import pytest
 from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.cli import run_arguments
 from seatrial.harness.local.linux import rlimits
-from seatrial.harness.systems.registry import by_name, systems
+from seatrial.harness.registry import by_name, systems
 from seatrial.harness.systems.unprivileged import NOBODY, as_nobody
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.sizing import workloads_of

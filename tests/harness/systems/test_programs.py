@@ -7,7 +7,8 @@ import pytest
 
 from seatrial.api import Address, Driver, Node
 from seatrial.cli import run_arguments
-from seatrial.harness.systems import programs, registry
+from seatrial.harness import registry
+from seatrial.harness.systems import programs
 from seatrial.harness.systems.etcd import find_binary
 from seatrial.harness.trial.model import BadTrial
 from seatrial.harness.trial.resolver import resolve

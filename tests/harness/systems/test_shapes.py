@@ -22,9 +22,9 @@ from seatrial.harness.cluster.status import disagreement, shard_leaders
 from seatrial.harness.faults.base import choose_nodes, injected
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.local.nodes import command_of
-from seatrial.harness.local.spawn import node_places, spawn_cluster
+from seatrial.harness.registry import by_name
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.spawn import node_places, spawn_cluster
 
 NODE = Path(__file__).parents[1] / "cluster" / "testdata" / "dummy_node.py"
 DUMMY = [sys.executable, "-I", "-S", str(NODE), "{node}", "{data_dir}", "{peer_address}", "{http_address}", "{peers}"]

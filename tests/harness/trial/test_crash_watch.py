@@ -19,8 +19,8 @@ from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import OpenFiles
 from seatrial.harness.faults.process import Pause
 from seatrial.harness.local import cluster as local_cluster
-from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial import crash_watch
 from seatrial.harness.trial.stored_run import check_run
 

@@ -7,13 +7,14 @@ import pytest
 
 from seatrial.checkers.base import Validity
 from seatrial.env import RealClock
+from seatrial.harness import registry
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems import registry
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import Watch
 from seatrial.harness.trial.phases import Collected, files_of
-from seatrial.harness.trial.run import begin, conclude, plan_of
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.run import begin, conclude
 from seatrial.harness.trial.stored_run import check_run, checkers_of
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
@@ -65,15 +66,16 @@ NOT_UNDONE = FaultEvent(time_ns=1, type="heal", id=0, fault="cut", description="
 
 
 def through_run(trial, directory, ops, statuses, faults):
-    run, (workloads, _) = RunDirectory(directory / "run"), plan_of(trial)
-    started, recorder = begin(trial, run, workloads), Recorder(RealClock())
+    run = RunDirectory(directory / "run")
+    prepared = Prepared.of(trial)
+    started, recorder = begin(prepared, run), Recorder(RealClock())
     with files_of(run) as sinks:
         for sink, records in ((sinks.history, ops), (sinks.status, statuses), (sinks.faults, faults)):
             for record in records:
                 sink(record)
     recorder.events = len(ops)
     collected = Collected(recorder=recorder, faults=faults, in_files=True, faults_ns=100)
-    return conclude(trial, run, workloads, collected, Idle(trial.system), started)
+    return conclude(prepared, run, collected, Idle(trial.system), started)
 
 
 def through_check(trial, directory, *records):
@@ -122,6 +124,6 @@ def test_a_stored_transaction_run_is_checked_at_its_level_without_its_client(tmp
     source = "from seatrial.api import Client\nclass C(Client):\n    consistency = 'read-committed'\n"
     (tmp_path / "c.py").write_text(source + "    def txn(self, steps): ...\n")
     trial, run = Trial(workloads=("txn",), client=f"{tmp_path}/c.py:C"), RunDirectory(tmp_path / "run")
-    begin(trial, run, plan_of(trial)[0])
+    begin(Prepared.of(trial), run)
     (scoped,) = checkers_of(run)
     assert scoped.checker.consistency == "read-committed"

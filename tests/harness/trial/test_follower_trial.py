@@ -14,6 +14,7 @@ from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.simulated import run_simulated
 from seatrial.history import OpType
 
@@ -43,7 +44,7 @@ def reading(seed: int, *faults: str, **more: Any) -> Trial:
 
 def test_a_trial_that_reads_from_followers_is_judged_by_the_log_and_by_its_sessions(tmp_path: Path) -> None:
     run = RunDirectory(tmp_path / "run")
-    verdict = run_simulated(reading(3, "partition", "kill", duration_s=8.0), run, quiet=True)
+    verdict = run_simulated(Prepared.of(reading(3, "partition", "kill", duration_s=8.0)), run, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
     checkers = {checker["checker"]: checker for checker in verdict["checkers"]}
     assert checkers["log-sessions (log)"]["stats"]["tails"] > 20

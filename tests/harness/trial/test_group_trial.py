@@ -9,6 +9,7 @@ from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.simulated import run_simulated
 from seatrial.history import OpType
 
@@ -19,12 +20,12 @@ def test_a_group_loses_nothing_while_nodes_are_killed_and_cut_off_and_the_run_ca
     """With this seed, before the error stood at each partition, aiokafka took a refused OffsetFetch for "nothing"."""
     trial = Trial(environment="sim", workloads=("groups",), faults=("cut", "kill", "isolate"), duration_s=10.0, seed=1)
     first, again = RunDirectory(tmp_path / "first"), RunDirectory(tmp_path / "again")
-    verdict = run_simulated(trial, first, quiet=True)
+    verdict = run_simulated(Prepared.of(trial), first, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
     assert verdict["faults"]["bit"]["kill"] > 0
     history = first.load_history()
     for f in ("append", "consume", "offset-commit", "late-commit", "offset-fetch", "drain"):
         assert any(op.f == f and op.type is OpType.OK for op in history), f"no {f} was answered"
     assert_no_violation_in_a_beginning(first)
-    run_simulated(trial, again, quiet=True)
+    run_simulated(Prepared.of(trial), again, quiet=True)
     assert first.history.read_bytes() == again.history.read_bytes()

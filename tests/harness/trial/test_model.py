@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.run import plan_of
 
 WORDS = st.text("abcdefgh-", min_size=1, max_size=8)
 TRIALS = st.builds(
@@ -39,7 +39,7 @@ def test_a_trial_survives_its_file(trial: Trial, tmp_path_factory: pytest.TempPa
 @given(seed=st.integers(0, 2**32), nodes=st.integers(3, 9))
 def test_a_seed_has_one_plan_on_loopback_and_in_network_namespaces(seed: int, nodes: int) -> None:
     plans = [
-        plan_of(resolve({"environment": environment, "faults": ("all",), "seed": seed, "nodes": nodes}))[1]
+        Prepared.of(resolve({"environment": environment, "faults": ("all",), "seed": seed, "nodes": nodes})).plan
         for environment in ("local", "netns")
     ]
     assert plans[0] == plans[1] and plans[0].faults
@@ -156,6 +156,6 @@ def test_a_plan_that_names_a_node_which_is_not_there_is_refused_before_anything_
     def trial(target: int) -> Trial:
         return resolve({"plan": ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": [target]},)})
 
-    assert plan_of(trial(3))[1].faults[0].target == (3,)
+    assert Prepared.of(trial(3)).plan.faults[0].target == (3,)
     with pytest.raises(BadTrial, match=f"kill: there is no node {node}; the cluster has 1 to 3"):
-        plan_of(trial(node))
+        Prepared.of(trial(node))

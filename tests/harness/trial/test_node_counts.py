@@ -8,6 +8,7 @@ import pytest
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.simulated import run_simulated
 
 
@@ -16,6 +17,6 @@ from seatrial.harness.trial.simulated import run_simulated
 def test_a_sound_cluster_of_any_size_is_valid(nodes: int, tmp_path: Path) -> None:
     faults = ("kill", "partition") if nodes > 2 else ("pause",)
     trial = Trial(environment="sim", nodes=nodes, faults=faults, duration_s=8.0, seed=nodes)
-    verdict = run_simulated(trial, RunDirectory(tmp_path / "run"), quiet=True)
+    verdict = run_simulated(Prepared.of(trial), RunDirectory(tmp_path / "run"), quiet=True)
     assert verdict["validity"] == "VALID", [c for c in verdict["checkers"] if c["validity"] != "VALID"]
     assert verdict["stats"]["acknowledged"]["append"] > 0

@@ -14,7 +14,8 @@ from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.simulated import named, run_simulated
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.simulated import run_simulated
 from seatrial.history import OpType
 
 pytestmark = pytest.mark.slow
@@ -31,7 +32,7 @@ def seatrial(*arguments: str, **environment: str) -> subprocess.CompletedProcess
 def test_the_same_trial_gives_the_same_history_in_another_process_watched_or_not(tmp_path: Path) -> None:
     trial = Trial(environment="sim", faults=("kill", "messages"), duration_s=6.0, seed=11)
     quiet = RunDirectory(tmp_path / "quiet")
-    verdict = run_simulated(trial, quiet, quiet=True)
+    verdict = run_simulated(Prepared.of(trial), quiet, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
     assert verdict["faults"]["bit"]["kill"] > 0 and verdict["faults"]["bit"]["messages"] > 0
     assert_no_violation_in_a_beginning(quiet)
@@ -125,4 +126,4 @@ class Registers(Client):
 )
 def test_what_cannot_be_simulated_is_refused_before_anything_is_run(changes: dict[str, Any], says: str) -> None:
     with pytest.raises(BadTrial, match=says):
-        named(Trial(environment="sim", **{"workloads": ("kv",), **changes}))
+        Prepared.of(Trial(environment="sim", **{"workloads": ("kv",), **changes}))

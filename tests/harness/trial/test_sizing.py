@@ -10,8 +10,9 @@ from msgspec.structs import asdict, replace
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
+from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.resolver import describe_plan, resolve
-from seatrial.harness.trial.run import begin, options_of, plan_of
+from seatrial.harness.trial.run import begin
 from seatrial.harness.trial.sizing import generated_plan
 
 SECOND = 1_000_000
@@ -151,7 +152,7 @@ def test_a_plan_crashes_every_node_and_ends_with_a_short_outage(slow_system, see
 def test_a_trial_with_episodes_that_release_0_2_stored_keeps_its_plan():
     faults = ("kill", "partition", "pause", "slow-disk")
     stored = {"system": "etcd", "faults": faults, "seed": 7, "duration_s": 120.0, "fault_duration_s": (0.2, 9)}
-    plan = plan_of(resolve({}, stored | {"planner": 2, "tunables": {}}))[1]
+    plan = Prepared.of(resolve({}, stored | {"planner": 2, "tunables": {}})).plan
     assert hashlib.sha256(json.dumps(plan.to_data()).encode()).hexdigest()[:16] == "94d4bb8a39a598e3"
 
 
@@ -166,22 +167,22 @@ def test_a_stored_trial_with_planner_2_and_no_range_keeps_its_short_faults(slow_
 
 def test_the_plan_is_announced_with_a_warning_if_no_fault_outlasts_a_failover(slow_system):
     request = {"system": slow_system, "faults": ("isolate",), "seed": 1}
-    (line,) = describe_plan(resolve(request))
+    (line,) = describe_plan(Prepared.of(resolve(request)))
     assert line.endswith("by planner 2")
-    _, warning = describe_plan(resolve({}, request))
+    _, warning = describe_plan(Prepared.of(resolve({}, request)))
     assert "which takes 8 s; use --planner 2" in warning
 
 
 def test_a_replay_uses_the_stored_plan_until_a_setting_that_it_came_from_changes(slow_system, tmp_path):
     trial = resolve({"system": slow_system, "faults": ("kill",), "seed": 1})
     run = RunDirectory(tmp_path / "run")
-    begin(trial, run, plan_of(trial)[0])
-    assert plan_of(Trial.load(run.trial))[1] == plan_of(trial)[1]
+    begin(Prepared.of(trial), run)
+    assert Prepared.of(Trial.load(run.trial)).plan == Prepared.of(trial).plan
     # As if another release had generated it.
     run.trial.write_text(run.trial.read_text().replace('kind = "kill"', 'kind = "terminate"'))
 
     def kinds(**options):
-        return {fault.kind for fault in plan_of(resolve(options, Trial.read_fields(run.trial)))[1].faults}
+        return {fault.kind for fault in Prepared.of(resolve(options, Trial.read_fields(run.trial))).plan.faults}
 
     assert kinds() == kinds(rate=5.0) == {"terminate"}
     assert kinds(seed=2) == kinds(duration_s=99.0) == {"kill"}

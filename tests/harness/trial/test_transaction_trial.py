@@ -9,6 +9,7 @@ from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.simulated import run_simulated
 from seatrial.history import OpType
 
@@ -19,7 +20,7 @@ def test_each_input_has_its_effect_once_while_nodes_are_killed_and_cut_off(tmp_p
     faults = ("cut", "kill", "isolate")
     trial = Trial(environment="sim", workloads=("transactions",), faults=faults, duration_s=10.0, seed=1)
     directory = RunDirectory(tmp_path / "run")
-    verdict = run_simulated(trial, directory, quiet=True)
+    verdict = run_simulated(Prepared.of(trial), directory, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
     assert verdict["faults"]["bit"]["kill"] > 0
     history = directory.load_history()

@@ -20,7 +20,7 @@ from liars import Exchange, Liar, LyingBroker, etcd_api, lying_http, lying_zooke
 from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.env import RealClock, Rng
 from seatrial.harness.node import Address, Node
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.registry import by_name
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.etcd.watch import WatchWorkload
 from seatrial.harness.workloads.http_outcomes import open_client

@@ -13,9 +13,9 @@ from seatrial import scenario
 from seatrial.api import Address, Client, Node
 from seatrial.checkers.base import Evidence, Validity, merge, run_checkers
 from seatrial.env import RealClock, Rng
-from seatrial.harness.local.subreaper import descendants
 from seatrial.harness.program import ProgramFailed, fill_command
-from seatrial.harness.systems.registry import by_name
+from seatrial.harness.registry import by_name
+from seatrial.harness.subreaper import descendants
 from seatrial.harness.workloads.base import Endpoint, SetupFailed
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.registry import by_names

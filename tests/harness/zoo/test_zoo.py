@@ -10,8 +10,8 @@ import pytest
 from seatrial.cli import run_arguments
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.local.linux.disk_faults import unavailable
-from seatrial.harness.systems import installer
-from seatrial.harness.systems.installer import CannotInstall, Packages, environment
+from seatrial.harness.packages import installer
+from seatrial.harness.packages.installer import CannotInstall, Packages, environment
 from seatrial.harness.zoo.entry import Entry, entries
 from seatrial.harness.zoo.page import Figures, write
 

@@ -20,7 +20,7 @@ from seatrial.harness.compose.project import Mount
 from seatrial.harness.containers import images
 from seatrial.harness.containers.container import incarnation_of, join_command, volume_of
 from seatrial.harness.node import Node
-from seatrial.harness.systems.installer import announce
+from seatrial.harness.packages.installer import announce
 from seatrial.harness.systems.toml_driver import output_of
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.structs import parse_struct

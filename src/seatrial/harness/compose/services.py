@@ -23,7 +23,6 @@ from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.compose.driver import ComposeDriver
 from seatrial.harness.compose.project import COMPLETED, HEALTHY
-from seatrial.harness.compose.template import Command, projects
 from seatrial.harness.containers import enter, images
 from seatrial.harness.containers.container import create_command, join_command
 from seatrial.harness.local.cluster import ProcessCluster
@@ -32,6 +31,7 @@ from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.local.process import NodeProcess, Processes
 from seatrial.harness.node import Address, Node
 from seatrial.harness.workloads.base import Completion, Unsupported
+from seatrial.harness.workloads.template import Command, projects
 from seatrial.history import OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message

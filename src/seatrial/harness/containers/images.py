@@ -20,8 +20,8 @@ import msgspec
 
 from seatrial.harness.containers.layers import BadImage, RootFileSystem
 from seatrial.harness.containers.paths import resolve_in
-from seatrial.harness.systems.installer import announce, cache_directory
-from seatrial.harness.systems.package_managers import run_to_end
+from seatrial.harness.packages.installer import announce, cache_directory
+from seatrial.harness.packages.package_managers import run_to_end
 
 ARCHIVES: Final = ("docker-archive:", "oci-archive:", "oci:", "dir:")  # The transports that start with a path.
 TRANSPORTS: Final = ("docker://", "docker-daemon:", "containers-storage:", *ARCHIVES)

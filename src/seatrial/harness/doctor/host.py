@@ -11,10 +11,10 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.commands.list_command import environment_lacks
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.local.machine_faults import host_lacks
-from seatrial.harness.systems import package_managers
-from seatrial.harness.trial.list_command import environment_lacks
+from seatrial.harness.packages import package_managers
 from seatrial.harness.trial.model import ENVIRONMENTS
 
 

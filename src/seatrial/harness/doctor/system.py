@@ -19,13 +19,13 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.diagnosis import file_findings, port_findings
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, endpoints_of
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.probes import Probes
 from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.run import plan_of
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
@@ -60,7 +60,7 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     if options.get("environment") == "sim":
         raise BadTrial("doctor examines real processes: use --env local or --env netns")
     trial = resolve({**options, "faults": ()})
-    workloads, _ = plan_of(trial)
+    workloads = Prepared.of(trial).workloads
     report = Report(quiet=json)
     cancellation.run(_examine(trial, workloads, report))
     is_ready = not report.entries["problem"]

@@ -10,6 +10,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from seatrial.env import Rng
+from seatrial.harness import registry
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.links import Links
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -20,9 +22,8 @@ from seatrial.harness.exact.links import ExactLinks
 from seatrial.harness.exact.machines import ExactMachines
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.process import NodeProcess
-from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.node import Address, Node
-from seatrial.harness.systems import registry
+from seatrial.harness.spawn import spawn_cluster
 
 # The errors that a program gets from the engine, but would not get from the host.
 DEPARTURES: Final = {
@@ -71,9 +72,11 @@ class ExactCluster(ProcessCluster):
 
 
 @asynccontextmanager
-async def spawn_exact(spec: ClusterSpec, *, boot: bool = True) -> AsyncIterator[ProcessCluster]:
+async def spawn_exact(
+    spec: ClusterSpec, *, boot: bool = True, driver: Driver | None = None
+) -> AsyncIterator[ProcessCluster]:
     """Begin the recorded execution, and start a cluster as `spawn_cluster` does. Threads stall once it is up."""
-    driver = registry.by_name(spec.system, spec.version, spec.options)
+    driver = driver or registry.by_name(spec.system, spec.version, spec.options)
     preparation.restore(driver, (WORK_DIRECTORY / PREPARED).read_text(encoding="utf-8"))
     (WORK_DIRECTORY / PREPARED).unlink()
     if driver.required_environment:  # The engine does the work of network namespaces.

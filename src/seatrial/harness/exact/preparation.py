@@ -8,9 +8,9 @@ import os
 from pathlib import Path
 from typing import Any
 
+from seatrial.harness import registry
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.systems import registry
 
 
 def prepare(driver: Driver) -> str:

@@ -18,7 +18,7 @@ from seatrial.harness.explore.node_bench import NodeBench
 from seatrial.harness.explore.program_bench import ProgramBench
 from seatrial.harness.explore.records import CORRUPTIONS, OUTAGES, Experiment, Injection, Outcome, Symptom
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.spawn import spawn_cluster
 from seatrial.inputs import cancellation, plugins
 
 # The kinds of fault by which a driver excuses an assertion under each mode. All other modes are power failures.

@@ -22,8 +22,8 @@ from typing import Final, NamedTuple
 
 from seatrial.harness.local.linux.seccomp_calls import copy_descriptor
 from seatrial.harness.local.process_tree import unless_gone
-from seatrial.harness.local.subreaper import list_proc
 from seatrial.harness.node import Address
+from seatrial.harness.subreaper import list_proc
 
 LISTEN, TIME_WAIT = "0A", "06"
 ANY_HOST: Final = "0.0.0.0"

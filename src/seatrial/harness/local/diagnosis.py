@@ -16,8 +16,8 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.local.bypass import ANY_HOST, listeners_of
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.process_tree import family
-from seatrial.harness.local.subreaper import list_proc
 from seatrial.harness.node import Node
+from seatrial.harness.subreaper import list_proc
 from seatrial.inputs.plugins import file_of
 
 USE_NETNS: Final = 'set env = "netns"'

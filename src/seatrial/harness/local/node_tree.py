@@ -17,8 +17,9 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from seatrial.harness import subreaper
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
-from seatrial.harness.local import process_tree, subreaper
+from seatrial.harness.local import process_tree
 from seatrial.harness.local.process import NodeProcess, Processes, die_with_parent
 from seatrial.harness.local.process_tree import ProcessInfo
 from seatrial.inputs import process_lifetime

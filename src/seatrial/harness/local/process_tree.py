@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import PurePath
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.local.subreaper import descendants, list_proc, read_proc
+from seatrial.harness.subreaper import descendants, list_proc, read_proc
 from seatrial.inputs.cancellation import run_shielded
 
 AGAIN_S = 0.05

@@ -23,8 +23,8 @@ from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status, a
 from seatrial.harness.cluster.driver_calls import fetch_json, request
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.node import Node
-from seatrial.harness.systems import installer
-from seatrial.harness.systems.package_managers import pip_command
+from seatrial.harness.packages import installer
+from seatrial.harness.packages.package_managers import pip_command
 from seatrial.inputs.suggestions import unknown_name_message
 
 CURRENT = "3.7.5"

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.systems.package_managers import announce, describe_failure, run_to_end
+from seatrial.harness.packages.package_managers import announce, describe_failure, run_to_end
 
 OPTION: Final = "binary"  # the option that `--system-binary` sets
 VERSION_S: Final = 60.0

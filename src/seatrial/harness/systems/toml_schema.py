@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from seatrial.harness.cluster.driver import Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
-from seatrial.harness.systems.installer import Packages
+from seatrial.harness.packages.installer import Packages
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from seatrial.harness.systems.installer import cache_directory
+from seatrial.harness.packages.installer import cache_directory
 
 NOBODY: Final = 65534
 CAP_DAC_READ_SEARCH: Final = 2

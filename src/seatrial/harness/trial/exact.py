@@ -18,6 +18,7 @@ import msgspec
 
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
+from seatrial.harness import registry as systems
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.build import short_digest
 from seatrial.harness.exact.execution import WORK_DIRECTORY, Execution, Settings
@@ -25,13 +26,13 @@ from seatrial.harness.exact.launcher import Launcher
 from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.console import Console
 from seatrial.harness.rundir import RunDirectory, writing
-from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial import exact_inside
 from seatrial.harness.trial.crash_watch import load_crashes
 from seatrial.harness.trial.exact_inside import MARK, OUTCOME, Message, Order, Outcome
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.phases import Collected, CouldNotRun
-from seatrial.harness.trial.run import begin, conclude, options_of, plan_of
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.run import begin, conclude
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
 from seatrial.inputs.plugins import file_of, local_imports
@@ -51,15 +52,16 @@ def identity_of(trial: Path) -> str:
 class ExactRun:
     """One execution of a trial in a new run directory. `recorded` is the execution that it should repeat, if any."""
 
-    def __init__(self, trial: Trial, run: RunDirectory, console: Console, *, must_replay: bool = False) -> None:
+    def __init__(self, prepared: Prepared, run: RunDirectory, console: Console, *, must_replay: bool = False) -> None:
+        trial = prepared.trial
         source = None if trial.recording is None else Path(trial.recording)
         self.trial, self.run, self._console = msgspec.structs.replace(trial, recording=None), run, console
-        self._workloads, plan = plan_of(self.trial)
-        self._driver = systems.by_name(trial.system, trial.version, options_of(trial, plan))
+        self._prepared = replace(prepared, trial=self.trial)
+        self._driver = prepared.driver
         self._output: list[str] = []
         try:
             recorded = source and Recording.load(source)
-            self._started = begin(self.trial, run, self._workloads)
+            self._started = begin(self._prepared, run)
             self._identity = identity_of(run.trial)
             self.recorded = recorded if recorded and recorded.subject == self._identity else None
             if must_replay and not self.recorded:
@@ -148,12 +150,12 @@ class ExactRun:
             faults_ns=outcome.faults_ns,
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
-        return conclude(self.trial, self.run, self._workloads, collected, tested, self._started, more=more)
+        return conclude(self._prepared, self.run, collected, tested, self._started, more=more)
 
 
-def run_exact(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Json]:
+def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[str, Json]:
     """Run or replay the trial, and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
-    exact = ExactRun(trial, run, console)
+    exact = ExactRun(prepared, run, console)
     return exact.conclude(exact.execute())
 
 

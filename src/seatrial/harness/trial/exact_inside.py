@@ -24,7 +24,8 @@ from seatrial.harness.trial.crash_watch import store_crashes
 from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import CouldNotRun
-from seatrial.harness.trial.run import on_processes, plan_of
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.run import on_processes
 from seatrial.history import Assertion
 from seatrial.inputs import cancellation
 
@@ -72,15 +73,14 @@ def _send(*message: object) -> None:
 
 def _carry_out(order: Order, run: RunDirectory) -> Outcome:
     os.chdir(order.directory)
-    trial = order.trial
-    workloads, plan = plan_of(trial)
+    prepared = Prepared.of(order.trial)
     relay = _Relay(sys.stderr, quiet=True)
     with client_log_of(run):
-        collected, cluster = cancellation.run(on_processes(trial, run, workloads, plan, relay, True, spawn_exact))
+        collected, cluster = cancellation.run(on_processes(prepared, run, relay, True, spawn_exact))
     if collected.crashes:
         store_crashes(run, collected.crashes)
     observed = collected.observed
-    if observed is not None and any("links" in fault.needs for fault in plan.faults):
+    if observed is not None and any("links" in fault.needs for fault in prepared.plan.faults):
         observed = replace(observed, bypasses=unix_bypasses(cluster.nodes))
     return Outcome(
         nodes=tuple(cluster.nodes),

@@ -18,6 +18,7 @@ from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.exact import ExactRun
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run_command import fresh_directory
 from seatrial.harness.trial.verdict import write
 from seatrial.history import OpType
@@ -42,7 +43,7 @@ def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Seq
         raise BadTrial(f"{run.root} already holds a run; give another --out")
     console = Console(sys.stderr)
     try:
-        exact = ExactRun(trial, run, console, must_replay=True)
+        exact = ExactRun(Prepared.of(trial), run, console, must_replay=True)
         assert exact.recorded is not None
         origin_ns, end_ns, calls = exact.recorded.origin_ns, exact.recorded.elapsed_ns, run.root / "calls.log"
         if (until_ns := origin_ns + round(until_s * 1e9)) >= end_ns:
@@ -85,7 +86,7 @@ def report_inevitable(run: RunDirectory, recurs: Callable[[Mapping[str, Any]], b
 
     def fails(at_ns: int, future: int) -> bool:
         try:
-            exact = ExactRun(trial, place, Console(sys.stderr, quiet=True), must_replay=True)
+            exact = ExactRun(Prepared.of(trial), place, Console(sys.stderr, quiet=True), must_replay=True)
             execution = exact.execute(branch_ns=recorded.origin_ns + at_ns, branch_seed=future)
             if reason := exact.launcher.divergence(execution, before_ns=recorded.origin_ns + at_ns):
                 raise CouldNotRun(reason)

@@ -41,6 +41,7 @@ from seatrial.inputs.plugins import BadExtension
 if TYPE_CHECKING:
     from seatrial.harness.report.console import Progress
     from seatrial.harness.trial.crash_watch import CrashWatch
+    from seatrial.harness.trial.prepared import Prepared
     from seatrial.harness.trial.probes import Probes
 
 LEADER_TIMEOUT_S = 20.0
@@ -147,11 +148,9 @@ def endpoints_of(cluster: Cluster) -> list[Endpoint]:
 
 
 async def carry_out(
-    trial: Trial,
+    prepared: Prepared,
     cluster: Cluster,
-    workloads: Sequence[Workload],
     endpoints: Sequence[Endpoint],
-    plan: FaultPlan,
     *,
     clock: Clock,
     sinks: Sinks,
@@ -167,6 +166,7 @@ async def carry_out(
     with the object that collects the records, so that the caller has them even if the run never finishes. If the
     awaitable `violation` completes, the faults and the load end early. Raises CannotRecord.
     """
+    trial, workloads, plan = prepared.trial, prepared.workloads, prepared.plan
     async with AsyncExitStack() as stack:
         recorder = Recorder(clock, lambda op: _record_op(collected, sinks, op), keep=not sinks.are_only_copy)
         poll = StatusPoll(cluster, sinks.status, recorder.now_ns, keep=not sinks.are_only_copy)

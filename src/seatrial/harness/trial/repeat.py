@@ -31,8 +31,8 @@ from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
 from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.process_pool import in_batches, init_worker
-from seatrial.harness.trial.run import plan_of
 from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.harness.trial.verdict import write
 from seatrial.inputs.terminal import printable
@@ -84,7 +84,7 @@ def repeat_command(
     `then` is called at the end with the directory and the verdict of the first INVALID run, if there is one. Raises
     BadTrial.
     """
-    plan_of(trial)
+    Prepared.of(trial)
     require_place_for_junit(junit_file)
     root = out or fresh_directory(trial)
     if RunDirectory(root).trial.exists():

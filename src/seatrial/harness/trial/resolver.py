@@ -12,19 +12,17 @@ from typing import Any
 from msgspec.structs import replace
 
 from seatrial.env import fresh_seed
+from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
-from seatrial.harness.systems import registry as systems
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
-from seatrial.harness.trial.model import BadTrial, Generated, Trial
-from seatrial.harness.trial.run import lacks
-from seatrial.harness.trial.sizing import plan_for, sized, tuned
+from seatrial.harness.trial.earlier_releases import upgraded
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.prepared import Prepared, lacks
+from seatrial.harness.trial.sizing import sized, tuned
 from seatrial.inputs import plugins
-
-# The default versions of releases that did not record them in a stored trial.
-FORMER_DEFAULTS = {"kafka": "4.3.0", "nats": "2.12.1", "patroni": "3.1.2", "zookeeper": "3.9.4"}
 
 
 def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:
@@ -33,55 +31,59 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, b
     A file differs from options in two defaults, because stored trials rely on them: its seed is 0 instead of a new
     one, and its planner is 1. `binary` is the user's build of the system. Raises BadTrial.
     """
+    try:
+        return _resolve(options, None if file is None else upgraded(file, options), binary)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None, binary: Path | None) -> Trial:
     request = {"seed": fresh_seed(), **options} if file is None else {**file, **options}
     trial = _with_program(Trial(**request), options, file or {}, binary)
     if plugins.suffix_of(trial.system) in plugins.SYSTEM_SUFFIXES:
         # With an absolute path, the stored trial and its replay command work from any directory.
         trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
-    try:
-        driver = systems.by_name(trial.system, trial.version, trial.options)
-        if driver.node_count is not None:
-            if request.get("nodes", driver.node_count) != driver.node_count:
-                raise BadTrial(f"{trial.system} has {driver.node_count} replicas; omit --nodes")
-            trial = replace(trial, nodes=driver.node_count)
-        if needed := driver.required_environment:
-            if request.get("environment", needed) not in (needed, "exact"):
-                raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
-            trial = replace(trial, environment=request.get("environment", needed))
-        if trial.version is None and not driver.is_user_build and trial.system in systems.BUILT_IN:
-            trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
-        trial = replace(trial, faults=_expanded_faults(trial))
-        if "workloads" not in request:
-            trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
-        if file is not None and trial.planner != 2:
-            return trial
-        if file is not None and "tunables" in file:  # A run stored it. The tunables belong to its seed and system.
-            stored = Trial(**file)
-            if (stored.seed, stored.system) != (trial.seed, trial.system):
-                return tuned(trial, driver)
-            if trial.faults and trial.generated is None:  # Release 0.2 stored no plan.
-                plan = tuple(plan_for(trial, driver, closes=False).to_data())
-                return replace(trial, generated=Generated(inputs=trial.plan_inputs, plan=plan))
-            return trial
-        trial = tuned(sized(trial, driver, may_grow="duration_s" not in request), driver)
-    except ValueError as error:
-        raise BadTrial(str(error)) from error
+    driver = systems.by_name(trial.system, trial.version, trial.options)
+    trial = _with_defaults_of(driver, trial, request)
+    if file is not None and trial.planner != 2:
+        return trial
+    if file is not None and "tunables" in file:  # A run stored it. The tunables belong to its seed and system.
+        stored = Trial(**file)
+        is_same_run = (stored.seed, stored.system) == (trial.seed, trial.system)
+        return trial if is_same_run else tuned(trial, driver)
+    trial = tuned(sized(trial, driver, may_grow="duration_s" not in request), driver)
     # The load varies only if the faults are long enough for the system to react while the clients are quiet.
     if trial.load_shape is None and trial.faults and trial.fault_duration_s is not None:
         return replace(trial, load_shape="varied")
     return trial
 
 
+def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) -> Trial:
+    """Return the trial with the settings that its system decides. `request` holds the fields that the user set."""
+    if driver.node_count is not None:
+        if request.get("nodes", driver.node_count) != driver.node_count:
+            raise BadTrial(f"{trial.system} has {driver.node_count} replicas; omit --nodes")
+        trial = replace(trial, nodes=driver.node_count)
+    if needed := driver.required_environment:
+        if request.get("environment", needed) not in (needed, "exact"):
+            raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
+        trial = replace(trial, environment=request.get("environment", needed))
+    if trial.version is None and not driver.is_user_build and trial.system in systems.BUILT_IN:
+        trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
+    if "workloads" not in request:
+        trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
+    return replace(trial, faults=_expanded_faults(trial, driver))
+
+
 def _with_program(trial: Trial, options: Mapping[str, Any], file: Mapping[str, Any], binary: Path | None) -> Trial:
-    """Return the trial with the user's build, or with the version that a stored trial ran."""
+    """Return the trial with the user's build, and without a version that belongs to another program."""
     if binary is not None:
         return replace(trial, version=options.get("version"), options=with_binary(trial.system, trial.options, binary))
     if "version" in options or PROGRAM_OPTION in trial.options:
         return replace(trial, version=options.get("version"))
     if file.get("system", trial.system) != trial.system:
         return replace(trial, version=None)
-    is_stored = {"read_from", "checkers", "plan"} <= file.keys() and "generated" not in file
-    return replace(trial, version=trial.version or FORMER_DEFAULTS.get(trial.system)) if is_stored else trial
+    return trial
 
 
 def compose_system(file: Path, other: str | None) -> str:
@@ -112,7 +114,7 @@ def default_workloads(system: str, driver: Driver, *, has_client: bool = False) 
     return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
 
 
-def _expanded_faults(trial: Trial) -> tuple[str, ...]:
+def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
     """Return the trial's faults without `all` and `none`, so that it keeps its meaning when new kinds are added."""
     if trial.faults == (NO_KINDS,):
         return ()
@@ -122,19 +124,16 @@ def _expanded_faults(trial: Trial) -> tuple[str, ...]:
         return trial.faults
     # Packet faults are excluded, so that a seed has the same plan in every environment with real processes.
     has = {"links", *({"messages"} if trial.system == "own" else ())}
-    has |= {need for need in (*NEEDS, "clients", "companions") if lacks(trial, need) is None}
+    has |= {need for need in (*NEEDS, "clients", "companions") if lacks(trial, driver, need) is None}
     if trial.system != "own":  # The plans of the built-in server stay the same in every release.
-        has |= {need for need in DRIVER_NEEDS if lacks(trial, need) is None}
+        has |= {need for need in DRIVER_NEEDS if lacks(trial, driver, need) is None}
     return every_kind(nodes=trial.nodes, has=has)
 
 
-def describe_plan(trial: Trial) -> Iterator[str]:
+def describe_plan(prepared: Prepared) -> Iterator[str]:
     """Yield a line on the generated plan, and a warning if none of its faults can outlast a failover."""
-    try:
-        driver = systems.by_name(trial.system, trial.version, trial.options)
-        faults = plan_for(trial, driver).faults
-    except ValueError as error:
-        raise BadTrial(str(error)) from error
+    trial, driver = prepared.trial, prepared.driver
+    faults = prepared.generated.faults
     if not faults:
         return
     lengths = [fault.duration_us / 1e6 for fault in faults]

@@ -22,6 +22,7 @@ from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import describe_plan
 from seatrial.harness.trial.run import run_trial
 from seatrial.harness.trial.verdict import nearly_full
@@ -49,15 +50,16 @@ def run_command(
     if run.history.exists():
         raise BadTrial(f"{run.root} already holds a run; give another --out")
     require_place_for_junit(junit_file)
+    prepared = Prepared.of(trial)
     console = Console(sys.stderr, quiet=json)
     console.begin(trial.command(run.trial))
-    for line in () if json else describe_plan(trial):
+    for line in () if json else describe_plan(prepared):
         print(line, file=sys.stderr, flush=True)
     try:
         with page(run) if page else nullcontext("") as url:
             if url:
                 print(f"view    {url}", file=sys.stderr, flush=True)
-            verdict, problem = run_in_environment(trial, run, console, quiet=json, keep_going=keep_going), ""
+            verdict, problem = run_in_environment(prepared, run, console, quiet=json, keep_going=keep_going), ""
     except CouldNotRun as error:
         full = nearly_full(run) if run.root.exists() else None
         verdict, problem = {}, f"could not run: {error}" + (f"; {full}" if full else "")
@@ -93,19 +95,19 @@ def require_place_for_junit(file: Path | None) -> None:
 
 
 def run_in_environment(
-    trial: Trial, run: RunDirectory, console: Console, *, quiet: bool, keep_going: bool = False
+    prepared: Prepared, run: RunDirectory, console: Console, *, quiet: bool, keep_going: bool = False
 ) -> dict[str, Json]:
     """Run the trial in its environment and return the verdict. Raises CouldNotRun, CannotRecord or BadTrial."""
-    if trial.environment == "sim":
+    if prepared.trial.environment == "sim":
         # Imported here, because the simulator is large and real processes do not need it.
         from seatrial.harness.trial.simulated import run_simulated
 
-        return run_simulated(trial, run, quiet=quiet)
-    if trial.environment == "exact":
+        return run_simulated(prepared, run, quiet=quiet)
+    if prepared.trial.environment == "exact":
         from seatrial.harness.trial.exact import run_exact
 
-        return run_exact(trial, run, console)
-    return run_trial(trial, run, console=console, keep_going=keep_going)
+        return run_exact(prepared, run, console)
+    return run_trial(prepared, run, console=console, keep_going=keep_going)
 
 
 def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool) -> int:

@@ -26,7 +26,7 @@ from seatrial.harness.report.console import Console
 from seatrial.harness.rundir import CannotRecord, RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
-from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run_command import run_in_environment
 
 # By environment: the runs before a candidate is discarded, and the final runs of the smallest trial.
@@ -163,7 +163,7 @@ class _Runs:
         shutil.rmtree(self._place.root, ignore_errors=True)
         begun = None
         try:
-            verdict = run_in_environment(trial, self._place, Console(sys.stderr, quiet=True), quiet=True)
+            verdict = run_in_environment(Prepared.of(trial), self._place, Console(sys.stderr, quiet=True), quiet=True)
             if found_in(verdict) & self._wanted:
                 begun = len(_as_it_went(trial.plan, self._place))
             outcome = str(verdict["validity"]) if begun is None else "fails"
@@ -186,7 +186,7 @@ def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) ->
         from seatrial.harness.trial.exact_replay import report_inevitable
 
         report_inevitable(run, lambda other: bool(found_in(other) & found_in(verdict)), out)
-    plan = plan_of(stored)[1].to_data()
+    plan = Prepared.of(stored).plan.to_data()
     attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)
     smallest = run.root / "smallest.toml"
     steps = [replace(stored, faults=(), generated=None, plan=_as_it_went(plan, run))]

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import sys
 import traceback
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,19 +20,16 @@ import msgspec
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.env import Rng
 from seatrial.exit_status import explain
-from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness import registry as systems
 from seatrial.harness.report.console import Console, Progress
 from seatrial.harness.rundir import CannotRecord, RunDirectory, client_log_of
 from seatrial.harness.simulated.cluster import SimulatedCluster
-from seatrial.harness.simulated.hosts import TrialHosts, read_options
+from seatrial.harness.simulated.hosts import TrialHosts
 from seatrial.harness.simulated.preload import warm
-from seatrial.harness.systems import registry as systems
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import Audience, Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
-from seatrial.harness.trial.run import begin, conclude, plan_of
-from seatrial.harness.workloads.base import Workload
-from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.harness.workloads.registry import by_names
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.run import begin, conclude
 from seatrial.history import Json
 from seatrial.sim.net.network import run as run_world
 from seatrial.sim.sandbox import SimEscape
@@ -54,36 +50,17 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     quiet: bool
 
 
-def run_simulated(trial: Trial, run: RunDirectory, *, quiet: bool) -> dict[str, Json]:
+def run_simulated(prepared: Prepared, run: RunDirectory, *, quiet: bool) -> dict[str, Json]:
     """Run the trial in the simulator and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
-    begin(trial, run, named(trial)[0])
+    begin(prepared, run)
     result = run_forked(
-        in_replayable_process, Order(trial=trial, root=str(run.root), quiet=quiet), timeout_s=REAL_S_MAX
+        in_replayable_process, Order(trial=prepared.trial, root=str(run.root), quiet=quiet), timeout_s=REAL_S_MAX
     )
     if isinstance(result, Died):
         raise CouldNotRun(f"the simulation ended without a verdict: {result.reason}")
     if "could_not_run" in result:
         raise CouldNotRun(result["could_not_run"])
     return result
-
-
-def named(trial: Trial) -> tuple[tuple[Workload, ...], FaultPlan]:
-    """Return the workloads and the fault plan of a simulated trial.
-
-    Raises BadTrial if the simulator does not support the trial's system, workloads, faults or options.
-    """
-    if trial.system != "own":
-        raise BadTrial(
-            f"system {trial.system!r} cannot be simulated, because it is an external program; use --env "
-            "local, or --system own"
-        )
-    settings = {"simulated": True, "open_http": LeanHttp, "read_from": trial.read_from, "client": trial.client}
-    workloads, plan = plan_of(trial, lambda names: by_names(names, **settings))
-    try:
-        read_options(trial.options)
-    except ValueError as error:
-        raise BadTrial(str(error)) from error
-    return workloads, plan
 
 
 def in_replayable_process(order: Order) -> dict[str, Json]:
@@ -100,15 +77,15 @@ def in_replayable_process(order: Order) -> dict[str, Json]:
 
 
 def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Json]:
-    workloads, plan = named(trial)
-    started = begin(trial, run, workloads)
+    prepared = Prepared.of(trial)
+    started = begin(prepared, run)
     hosts = TrialHosts(seed=trial.seed, nodes=trial.nodes, duration_s=trial.duration_s, options=trial.options)
     driver = systems.by_name(trial.system, None, {**trial.options, "test_hooks": "true"})
     cluster = SimulatedCluster(hosts, driver, Rng(trial.seed).child("simulated"))
     progress_log = ProgressLog()
     console.phase("simulating")
     with client_log_of(run), files_of(run) as sinks:
-        task = hosts.harness.spawn(_run_trial(trial, cluster, workloads, plan, sinks, progress_log), name="trial")
+        task = hosts.harness.spawn(_run_trial(prepared, cluster, sinks, progress_log), name="trial")
         failures = _run_to_the_end(hosts, task, trial, progress_log, console)
     if task.done() and isinstance(error := task.exception(), (CouldNotRun, CannotRecord)):
         raise error
@@ -120,7 +97,7 @@ def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Js
     collected.unfinished.extend(failures)
     console.phase("checking")
     more = [_verdict_of(hosts)]
-    return conclude(trial, run, workloads, collected, cluster, started, more=more)
+    return conclude(prepared, run, collected, cluster, started, more=more)
 
 
 class ProgressLog:
@@ -150,23 +127,19 @@ class ProgressLog:
 
 
 async def _run_trial(
-    trial: Trial,
+    prepared: Prepared,
     cluster: SimulatedCluster,
-    workloads: Sequence[Workload],
-    plan: FaultPlan,
     sinks: Sinks,
     progress_log: ProgressLog,
 ) -> Collected:
     """Start the cluster, run the trial, and return its records. This coroutine runs inside the simulation."""
     await cluster.start_all()
     audience: Audience = progress_log
-    endpoints = await prepare(cluster, workloads, audience)
+    endpoints = await prepare(cluster, prepared.workloads, audience)
     return await carry_out(
-        trial,
+        prepared,
         cluster,
-        workloads,
         endpoints,
-        plan,
         clock=cluster.clock,
         sinks=sinks,
         audience=audience,

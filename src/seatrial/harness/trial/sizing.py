@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from seatrial.env import Rng
+from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.episodes import FAILOVERS, Setting, generate_episodes, required_us
 from seatrial.harness.faults.plan import SECOND_US, STEADY, FaultPlan, parse_kinds, wide_pace
 from seatrial.harness.faults.sequential import generate
-from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial.model import Generated, Trial
 from seatrial.harness.trial.settings import option_text
 from seatrial.harness.workloads.base import Workload
@@ -53,14 +53,14 @@ def plan_for(trial: Trial, driver: Driver, *, closes: bool = True) -> FaultPlan:
     return generated_plan(trial, tells_leader=driver.tells_leader, snapshot_transfer=snapshot_transfer, closes=closes)
 
 
-def with_generated(trial: Trial, driver: Driver, workloads: Sequence[Workload]) -> Trial:
+def with_generated(trial: Trial, drawn: FaultPlan, workloads: Sequence[Workload]) -> Trial:
     """Return the trial as a run directory stores it: with its plan, and the levels that its transactions claim."""
     levels = {
         name: workload.consistency
         for name, workload in zip(trial.workloads, workloads, strict=True)
         if isinstance(workload, UserWorkload) and workload.is_transactional
     }
-    plan = tuple(plan_for(trial, driver).to_data())
+    plan = tuple(drawn.to_data())
     generated = Generated(inputs=trial.plan_inputs, levels=levels, plan=plan)
     return replace(trial, generated=generated if plan or levels else None)
 

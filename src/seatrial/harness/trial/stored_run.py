@@ -17,11 +17,11 @@ from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness import assertion_files
+from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.report.loading import read_records
 from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial.checking import Checks, verdict_of_exits
 from seatrial.harness.trial.crash_watch import load_crashes
 from seatrial.harness.trial.earned import ASSUMPTIONS, Claims

@@ -9,7 +9,6 @@ from typing import Any, Final, Literal, TypeVar
 from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
-from seatrial.harness.compose.template import TemplateWorkload
 from seatrial.harness.program import split_command
 from seatrial.harness.workloads import gossip
 from seatrial.harness.workloads.bad_answers import TolerantWorkload
@@ -26,6 +25,7 @@ from seatrial.harness.workloads.kv_register import SET, KvWorkload
 from seatrial.harness.workloads.list_append import Txn
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.queues import Queue, Stream
+from seatrial.harness.workloads.template import TemplateWorkload
 from seatrial.harness.workloads.user_client import Client
 from seatrial.harness.workloads.user_workload import UserWorkload, is_transactional, scoped_checkers
 from seatrial.harness.workloads.user_workload import Workload as Script

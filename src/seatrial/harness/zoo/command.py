@@ -24,7 +24,7 @@ import msgspec
 
 from seatrial.exit_status import print_error
 from seatrial.harness.local.process import die_with_parent
-from seatrial.harness.systems.installer import CannotInstall, Packages, environment
+from seatrial.harness.packages.installer import CannotInstall, Packages, environment
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.zoo import page
 from seatrial.harness.zoo.entry import Entry, by_name, entries

@@ -28,7 +28,7 @@ from typing import Any, Self
 
 import msgspec
 
-from seatrial.harness.systems.installer import Packages
+from seatrial.harness.packages.installer import Packages
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.inputs.files import shipped, toml_of
 from seatrial.inputs.structs import parse_struct

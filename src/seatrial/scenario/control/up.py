@@ -26,8 +26,8 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.node import KafkaLogin
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.run import plan_of
 from seatrial.harness.view.http import listen, served, url_of
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
@@ -175,7 +175,7 @@ def _trial(options: UpOptions) -> Trial | None:
     }
     fields = {**request, **dict(given), "faults": tuple(options.faults)}
     trial = resolve(fields | ({} if options.seed is None else {"seed": options.seed}))
-    plan_of(trial, lambda names: ())  # Report an invalid fault before the cluster starts.
+    Prepared.of(trial, with_workloads=False)  # Report an invalid fault before the cluster starts.
     return trial if trial.faults else None
 
 

@@ -88,7 +88,7 @@ while True:
 
 async def main(directory):
     from seatrial.harness.cluster.spec import ClusterSpec
-    from seatrial.harness.local.spawn import spawn_cluster
+    from seatrial.harness.spawn import spawn_cluster
 
     spec = ClusterSpec(system=f"{__file__}:Probe", nodes=1, options={"shape": "workers"}, directory=directory)
     async with spawn_cluster(spec) as cluster:

@@ -32,7 +32,7 @@ from seatrial.harness.local.linux import deadlines
 from seatrial.harness.local.linux.host import unsupported_host
 from seatrial.harness.local.linux.vdso import NO_ROOM, image, mapped, symbols, unused
 from seatrial.harness.local.process_tree import briefly_stopped, family, kept_up
-from seatrial.harness.local.subreaper import list_proc, read_proc
+from seatrial.harness.subreaper import list_proc, read_proc
 from seatrial.inputs.cancellation import run_shielded
 
 # The assembled `clock_patch.S`. Its last four numbers are the settings.

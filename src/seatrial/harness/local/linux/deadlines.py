@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-from seatrial.harness.local.subreaper import list_proc, read_proc
+from seatrial.harness.subreaper import list_proc, read_proc
 
 FUTEX, CLOCK_NANOSLEEP, RESTART_SYSCALL = 202, 230, 219
 FUTEX_WAIT_BITSET_REALTIME, FUTEX_PRIVATE = 9 | 256, 128

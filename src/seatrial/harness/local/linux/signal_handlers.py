@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.harness.local.linux.ptrace import Tracee, with_tracee
-from seatrial.harness.local.subreaper import read_proc
+from seatrial.harness.subreaper import read_proc
 
 MMAP, MUNMAP, RT_SIGACTION = 9, 11, 13
 SA_RESTART: Final = 0x10000000

@@ -23,9 +23,9 @@ from typing import Final
 
 import msgspec
 
-from seatrial.harness.systems import package_managers as managers
-from seatrial.harness.systems.package_managers import CannotInstall as CannotInstall
-from seatrial.harness.systems.package_managers import announce as announce
+from seatrial.harness.packages import package_managers as managers
+from seatrial.harness.packages.package_managers import CannotInstall as CannotInstall
+from seatrial.harness.packages.package_managers import announce as announce
 from seatrial.inputs.cancellation import run_shielded
 
 MANIFEST: Final = ".seatrial-files.json"  # the size of each file that was installed

@@ -18,7 +18,8 @@ from seatrial.harness.compose.driver import ComposeDriver
 from seatrial.harness.containers import images
 from seatrial.harness.containers.layers import BadImage
 from seatrial.harness.maelstrom.driver import MaelstromDriver
-from seatrial.harness.systems import companions, installer, programs
+from seatrial.harness.packages import installer
+from seatrial.harness.systems import companions, programs
 from seatrial.harness.systems.etcd import EtcdDriver
 from seatrial.harness.systems.own_server import OwnDriver
 from seatrial.harness.systems.toml_driver import TomlDriver

@@ -23,8 +23,8 @@ from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.txn.list_append import ListAppend
 from seatrial.exit_status import EXIT_STATUS, UNKNOWN, print_error
+from seatrial.harness.commands.check_progress import progress_bar
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.check_progress import progress_bar
 from seatrial.harness.trial.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension

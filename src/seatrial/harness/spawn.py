@@ -15,6 +15,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from seatrial.harness import registry
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded
@@ -31,9 +32,9 @@ from seatrial.harness.local.netns.client import unavailable as without_namespace
 from seatrial.harness.local.nodes import clean_environment, one_try
 from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.node import Address, Node
+from seatrial.harness.packages import installer
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems import installer, registry
 from seatrial.harness.systems.companions import members_of
 from seatrial.inputs.cancellation import run_shielded
 

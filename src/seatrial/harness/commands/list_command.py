@@ -9,11 +9,11 @@ from collections.abc import Callable, Mapping
 
 from seatrial import checkers
 from seatrial.exit_status import without_linux
+from seatrial.harness import registry as systems
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.local.machine_faults import machine_lacks
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
-from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial.model import ENVIRONMENTS, BadTrial
 from seatrial.harness.workloads import registry as workloads
 from seatrial.inputs.suggestions import unknown_name_message

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from seatrial.checkers.base import Checker, Evidence, Verdict
 from seatrial.checkers.findings import Findings
@@ -20,14 +20,11 @@ from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
-if TYPE_CHECKING:
-    from seatrial.harness.compose.services import Services
-
 NAME: Final = "template"
 FIRST, ANYTIME, EVENTUALLY, FINALLY = "first_", "anytime_", "eventually_", "finally_"
 PARALLEL, SERIAL, SINGLETON = "parallel_driver_", "serial_driver_", "singleton_driver_"
 FIRST_S: Final = 300.0
-projects: dict[Path, Services] = {}  # The running projects, by the directory of their first node.
+projects: dict[Path, Project] = {}  # The running projects, by the directory of their first node.
 
 
 class Command(NamedTuple):
@@ -42,11 +39,23 @@ class Command(NamedTuple):
         return f"{NAME}.{self.service}.{self.name}"
 
 
+class Project(Protocol):
+    """The running containers in which the commands are found and run."""
+
+    rng: Rng
+
+    def commands(self) -> list[Command]: ...
+
+    async def wait_for_setup(self) -> None: ...
+
+    async def run(self, command: Command) -> Completion: ...
+
+
 class TemplateWorkload:
     """The workload, which is also its own generator and client, because all clients share the running commands."""
 
     name = NAME
-    _project: Services
+    _project: Project
     _rng: Rng
 
     def __init__(self, clients: int = 4, rate: float = 4.0) -> None:

@@ -1,0 +1,1 @@
+"""The commands that run no trial: `check`, `report`, `list` and `docs`."""

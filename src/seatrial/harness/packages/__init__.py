@@ -1,0 +1,1 @@
+"""Installs the programs and libraries of a system into the cache."""

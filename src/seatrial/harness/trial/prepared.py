@@ -1,0 +1,118 @@
+"""Resolves the names in a trial, once, into the driver, the workloads and the plan that a run uses."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import Self
+
+from seatrial.checkers.registry import by_model
+from seatrial.harness import registry as systems
+from seatrial.harness.cluster.driver import Driver, driver_lacks
+from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
+from seatrial.harness.exact.machines import exact_lacks
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.local.machine_faults import machine_lacks
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.sizing import plan_for, workloads_of
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.lean_http import LeanHttp
+from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
+from seatrial.inputs import plugins
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Prepared:
+    """A valid trial with the objects that it names. It serves one run, because drivers and workloads have state."""
+
+    trial: Trial  # the plain data that is stored
+    driver: Driver  # has the options that the system starts with
+    workloads: tuple[Workload, ...]
+    generated: FaultPlan  # the faults that come from the seed
+    plan: FaultPlan  # those and the handwritten ones
+
+    @classmethod
+    def of(cls, trial: Trial, *, with_workloads: bool = True) -> Self:
+        """Validate the trial and resolve its names, without starting anything. Raises BadTrial."""
+        try:
+            if trial.environment == "sim":
+                _require_simulated_system(trial)
+            driver = systems.by_name(trial.system, trial.version, trial.options)
+            for name in trial.checkers:
+                by_model(name)
+            workloads = _workloads(trial, driver) if with_workloads else ()
+            generated = plan_for(trial, driver)
+            plan = FaultPlan.from_data([*generated.to_data(), *trial.plan]) if trial.plan else generated
+            _require_possible(plan, trial, driver)
+            _set_load(workloads, trial, plan)
+            options = options_of(trial, plan)
+            if options != trial.options:
+                driver = systems.by_name(trial.system, trial.version, options)
+        except ValueError as error:
+            raise BadTrial(str(error)) from error
+        return cls(trial=trial, driver=driver, workloads=workloads, generated=generated, plan=plan)
+
+
+def _require_simulated_system(trial: Trial) -> None:
+    if trial.system != "own":
+        raise BadTrial(
+            f"system {trial.system!r} cannot be simulated, because it is an external program; use --env "
+            "local, or --system own"
+        )
+    # Imported here, because the simulator is large and real processes do not need it.
+    from seatrial.harness.simulated.hosts import read_options
+
+    read_options(trial.options)
+
+
+def _workloads(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
+    if trial.environment != "sim":
+        return workloads_of(trial, driver)
+    names = ",".join(trial.workloads)
+    workloads = by_names(names, simulated=True, open_http=LeanHttp, read_from=trial.read_from, client=trial.client)
+    check_at_level(workloads, trial.consistency)
+    return workloads
+
+
+def _require_possible(plan: FaultPlan, trial: Trial, driver: Driver) -> None:
+    for fault in plan.faults:
+        for need in sorted(fault.requirements):
+            if reason := lacks(trial, driver, need):
+                raise BadTrial(f"{fault.kind}: {reason}")
+    # A user-defined fault may add nodes, so the node numbers cannot be checked if the plan has one.
+    if not any(plugins.is_reference(fault.kind) for fault in plan.faults):
+        plan.require_nodes(trial.nodes)
+
+
+def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) -> None:
+    # Faults between clients and nodes can duplicate a response, so connections must not be reused under them.
+    reuse = all(by_name(fault.kind).needs != "clients" for fault in plan.faults)
+    fast_http = None if trial.environment == "sim" else partial(LeanHttp, reuse=reuse)
+    set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
+
+
+def lacks(trial: Trial, driver: Driver, need: str) -> str | None:
+    """Return why the trial's system or environment lacks a capability that a fault requires, or None if it has it.
+
+    `need` names the capability, such as "packets" or "logs".
+    """
+    if trial.environment == "exact" and need in NEEDS:
+        return exact_lacks(need)
+    if need == "clients" and trial.environment == "sim":
+        return "clients reach simulated nodes directly: run it on processes (--env local)"
+    if need not in NEEDS:
+        if need == "clients" and not driver.proxied_ports:
+            return f"{trial.system} has no port that clients alone use"
+        return driver_lacks(driver, need, trial.environment)
+    return simulation_lacks(need) if trial.environment == "sim" else machine_lacks(need)
+
+
+def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:
+    """Return the options to start the system with: the user's options, plus those that the seed picked.
+
+    If the plan has faults on individual messages, `test_hooks` is enabled on the built-in server, which needs it for
+    them.
+    """
+    needed = trial.system == "own" and any(by_name(fault.kind).needs == "messages" for fault in plan.faults)
+    return {**({"test_hooks": "true"} if needed else {}), **(trial.tunables or {}), **trial.options}
