@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.trial.fault_effects import missing_effect
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.sizing import plan_for
 from seatrial.harness.trial.verdict import fault_counts
@@ -75,10 +76,5 @@ class PlannedFaults:
         injected, bit = fault_counts(events)
         counts = ", ".join(f"{kind} {bit.get(kind, 0)}/{injected.get(kind, 0)}" for kind in self.kinds)
         lines = [f"faults that took effect: {counts}"]
-        for kind in self.kinds:
-            notes = [note for event in events if event.fault == kind and (note := (event.evidence or {}).get("note"))]
-            if not injected.get(kind):
-                lines.append(f"no {kind} was injected before the end")
-            elif not bit.get(kind):
-                lines.append(f"no {kind} had an observable effect" + (f": {notes[0]}" if notes else ""))
-        return lines + ([self.error] if self.error else [])
+        lines += [missing_effect(kind, events, if_absent=" before the end") for kind in self.kinds]
+        return [line for line in (*lines, self.error) if line]

@@ -1,0 +1,41 @@
+"""The rule that each kind of fault must have taken effect, which trials and application checks share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from seatrial.history import FaultEvent
+
+OUTAGES: Final = frozenset({"kill", "terminate", "pause"})  # These have taken effect as soon as they begin.
+
+
+def missing_effect(
+    kind: str,
+    faults: Sequence[FaultEvent],
+    *,
+    if_absent: str = "",
+    if_ineffective: str = "",
+    counts_active_outages: bool = False,
+) -> str:
+    """Return why the events do not show that a fault of this kind took effect, or "" if they do.
+
+    Args:
+        if_absent: The end of the sentence "no KIND was injected".
+        if_ineffective: The advice for a fault that had no effect, if its evidence has no note.
+        counts_active_outages: Whether one of the `OUTAGES` counts before it is healed.
+    """
+    events = [event for event in faults if event.fault == kind]
+    injected = {event.id for event in events if event.type == "inject"}
+    if not injected:
+        return f"no {kind} was injected{if_absent}"
+    heals = [event for event in events if event.type == "heal" and event.id in injected]
+    if any(heal.bit for heal in heals):
+        return ""
+    if counts_active_outages and len(heals) < len(injected):
+        if kind in OUTAGES:
+            return ""
+        return f"{kind} is still active, so its effect is unknown; heal it before the check"
+    notes = ((event.evidence or {}).get("note") for event in events)
+    explanation = next(filter(None, notes), if_ineffective)
+    return f"no {kind} had an observable effect" + (f": {explanation}" if explanation else "")
