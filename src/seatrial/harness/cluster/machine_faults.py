@@ -27,12 +27,16 @@ NEEDS: Final = {
     "power": "a power failure that loses unsynced writes",
     "images": "an ext4 image for each node",
 }
+WITHOUT_SITES: Final = "a `site` trigger requires --env exact"
 NO_RINGS: Final = "no-rings"  # Not a capability: a cluster with this need starts its nodes without io_uring.
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
 FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link", "any"]
 # A function that describes the syscall that is being held, or returns None if there is none yet.
 HeldCall: TypeAlias = Callable[[], Awaitable[str | None]]
+SITE_KINDS: Final = ("file", "send", "receive", "log", "clock")
+# A function that returns the node of the held thread and a description of its site, or None if none is held yet.
+HeldThread: TypeAlias = Callable[[], tuple[int, str] | None]
 
 # The default age at which an unsynced write counts as durable. A kernel writes data back within 30 s, and may do so
 # much earlier.
@@ -134,6 +138,10 @@ class Machines(ABC):
         down when the block is entered.
         """
         raise CannotRunHere(simulation_lacks("calls"))
+
+    def held_thread(self, nodes: Sequence[int], site: str, linger_us: int) -> AbstractAsyncContextManager[HeldThread]:
+        """Suspend one thread of one of these nodes at a site, until `linger_us` after the block. See `Trigger.site`."""
+        raise CannotRunHere(WITHOUT_SITES)
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         """Corrupt a file of a stopped node by flipping one bit or, with `cut`, by truncating it.

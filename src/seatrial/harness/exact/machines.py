@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import math
 import os
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
@@ -12,11 +14,21 @@ from typing import Final, Literal
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.file_corruption import Damage, damaged
-from seatrial.harness.cluster.machine_faults import NEEDS, WRITTEN_BACK_S, Machines, PowerCut
+from seatrial.harness.cluster.machine_faults import (
+    NEEDS,
+    WRITTEN_BACK_S,
+    CallKind,
+    FileCall,
+    HeldCall,
+    HeldThread,
+    Machines,
+    PowerCut,
+)
+from seatrial.harness.exact import holds
 from seatrial.harness.exact.control import DiskSetting, Request, control
 from seatrial.harness.exact.power import lose_writes
 
-SUPPORTED: Final = ("clocks", "disks", "files", "power")
+SUPPORTED: Final = ("calls", "clocks", "disks", "files", "power")
 DRIFT_PPM_MIN: Final = -999_999
 
 
@@ -92,6 +104,34 @@ class ExactMachines(Machines):
     ) -> AbstractAsyncContextManager[None]:
         setting = DiskSetting.FAIL_WRITE if on == "write" else DiskSetting.FAIL_SYNC
         return self._on_disk(node, setting, 1, counted, "calls_failed")
+
+    @asynccontextmanager
+    async def hit_calls(
+        self,
+        node: int,
+        on: CallKind,
+        counted: Counter[str],
+        *,
+        files: str = "*",
+        nth: int = 1,
+        times: int = 0,
+        delay_ms: float = 0,
+        error: str = "",
+    ) -> AsyncIterator[None]:
+        action = {"error": getattr(errno, error)} if error else {"delay_ns": max(1, math.ceil(delay_ms * 1e6))}
+        rule = holds.add_rule(node, self._data(node), on, files, nth=nth, times=times, **action)
+        try:
+            yield
+        finally:
+            counted["calls_failed" if error else "calls_delayed"] += control(Request.REMOVE_RULE, node, rule)
+
+    def held_call(
+        self, node: int, call: FileCall, *, files: str = "*", nth: int = 1
+    ) -> AbstractAsyncContextManager[HeldCall]:
+        return holds.held_call(node, self._data(node), call, files, nth)
+
+    def held_thread(self, nodes: Sequence[int], site: str, linger_us: int) -> AbstractAsyncContextManager[HeldThread]:
+        return holds.held_thread(nodes, site, linger_us)
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         return damaged(self._data(node), files, rng, cut=cut, spared=self._configuration)

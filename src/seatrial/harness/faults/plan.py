@@ -305,6 +305,8 @@ def _trigger(key: str, written: object) -> Trigger:
         raise ValueError(
             "until: the keys `syscall`, `within_us` and `otherwise` apply only to `when`; remove them from `until`"
         )
+    if key == "until" and trigger.site:
+        raise ValueError("until: the key `site` applies only to `when`")
     return trigger
 
 

@@ -1,4 +1,4 @@
-"""Triggers, which start or end a planned fault at an event: a log line, a leader change or a system call.
+"""Triggers, which start or end a planned fault at an event: a log line, a leader change, a system call or a site.
 
 Invariant: only events after the trigger was armed count. A matching system call is held until the trigger is disarmed,
 so a fault that begins meanwhile precedes the call. Log lines and leader changes are polled, so they are seen late.
@@ -20,7 +20,7 @@ import msgspec
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.cluster.machine_faults import FileCall
+from seatrial.harness.cluster.machine_faults import SITE_KINDS, FileCall, HeldThread
 from seatrial.harness.cluster.status import of_group
 from seatrial.harness.faults.base import CENTURY_MS, node_names
 from seatrial.harness.faults.targets import Target
@@ -31,16 +31,20 @@ CALL_POLL_S = 0.02  # A matching syscall stays blocked, so the polling interval 
 LEADER_POLL_S = 0.05
 LINE_BYTES_MAX = 1 << 16  # If a log line is longer than this, its start is ignored.
 SHOWN_CHARACTERS = 200
+SITE = re.compile(rf"({'|'.join(SITE_KINDS)})(:[0-9a-f]{{8}})?")
 
 _Microseconds = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS * 1000)]
 
 
 class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An event to wait for. Exactly one of `log`, `syscall` and `leader_change` is set.
+    """An event to wait for. Exactly one of `log`, `syscall`, `site` and `leader_change` is set.
 
     Attributes:
         log: A regular expression that is searched for in each line of a node's output.
         syscall: The kind of file operation.
+        site: The kind of call at which one thread is held while the others run on: file, send, receive, log or clock.
+            Rarely reached calls are preferred. "KIND:ID", as in a fault's evidence, selects one call.
+        hold_us: The time for which that thread stays held after the fault has begun.
         leader_change: Whether the event is the election of a leader.
         files: A glob pattern, relative to the data directory. It selects the files of the system call, or the log files
             to read instead of the node's output.
@@ -60,10 +64,18 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     delay_us: _Microseconds = 0
     within_us: _Microseconds = 30_000_000
     otherwise: Literal["skip", "inject"] = "skip"
+    site: str = ""
+    hold_us: _Microseconds = 0
 
     def __post_init__(self) -> None:
-        if sum(map(bool, (self.log, self.syscall, self.leader_change))) != 1:
-            raise ValueError("a trigger needs exactly one of the keys 'log', 'syscall' and 'leader_change'")
+        if sum(map(bool, (self.log, self.syscall, self.site, self.leader_change))) != 1:
+            raise ValueError("a trigger needs exactly one of the keys 'log', 'syscall', 'site' and 'leader_change'")
+        if self.site and not SITE.fullmatch(self.site):
+            raise ValueError(f"site = {self.site!r}: give one of {', '.join(SITE_KINDS)}, or KIND:ID from a run")
+        if self.site and (self.files or self.nth > 1):
+            raise ValueError("the keys 'files' and 'nth' do not apply to site")
+        if self.hold_us and not self.site:
+            raise ValueError("the key 'hold_us' requires the key 'site'")
         if self.leader_change and (self.files or self.on is not None):
             raise ValueError("the keys 'files' and 'on' do not apply to leader_change")
         if self.on in ((), Target.TRIGGER):
@@ -90,11 +102,15 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     @property
     def needs(self) -> str:
         """The required capability, as named in `Cluster.unsupported_reason`."""
-        return "calls" if self.syscall else "logs" if self.log else "leaders"
+        if self.syscall or self.site:
+            return "calls"
+        return "logs" if self.log else "leaders"
 
     def describe(self) -> str:
         """Return a noun phrase for the event, such as "rename of *.snap"."""
         number = f" number {self.nth}" if self.nth > 1 else ""
+        if self.site:
+            return f"hold at a site ({self.site})"
         if self.syscall:
             return f"{'file operation' if self.syscall == 'any' else self.syscall}{number} on {self.files or '*'}"
         return f"log line{number} that matches {self.log!r}" if self.log else f"leader change{number}"
@@ -125,6 +141,10 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
         await leaders.start()
         yield leaders.wait
         return
+    if trigger.site:
+        async with cluster.machines.held_thread(nodes, trigger.site, trigger.hold_us) as thread:
+            yield partial(_held, thread)
+        return
     async with AsyncExitStack() as stack:
         polls: dict[int, _Poll] = {}
         for node in nodes:
@@ -134,6 +154,13 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
             else:
                 polls[node] = _Lines(cluster, node, trigger).poll
         yield partial(_first, polls, *(("was held at", CALL_POLL_S) if trigger.syscall else ("logged", LOG_POLL_S)))
+
+
+async def _held(thread: HeldThread) -> Event:
+    while (held := thread()) is None:
+        await asyncio.sleep(CALL_POLL_S)
+    node, site = held
+    return Event(node, f"a thread of {node_names([node])} was held at: {site}")
 
 
 async def _first(polls: Mapping[int, _Poll], verb: str, poll_s: float) -> Event:

@@ -9,7 +9,7 @@ from typing import Self
 from seatrial.checkers.registry import by_model
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver, driver_lacks
-from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
+from seatrial.harness.cluster.machine_faults import NEEDS, WITHOUT_SITES, simulation_lacks
 from seatrial.harness.exact.machines import exact_lacks
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
@@ -77,6 +77,8 @@ def _workloads(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
 
 def _require_possible(plan: FaultPlan, trial: Trial, driver: Driver) -> None:
     for fault in plan.faults:
+        if trial.environment != "exact" and any(trigger.site for trigger in fault.triggers):
+            raise BadTrial(f"{fault.kind}: {WITHOUT_SITES}")
         for need in sorted(fault.requirements):
             if reason := lacks(trial, driver, need):
                 raise BadTrial(f"{fault.kind}: {reason}")

@@ -1,4 +1,5 @@
 /* The system call with which the harness injects faults. control.py is its other side. */
+#include "holds.h"
 #include "network.h"
 
 enum {
@@ -17,6 +18,12 @@ enum {
     TAKE_UNSYNCED,
     BEGIN_RECORDING,
     SEPARATE_HOSTS,
+    ADD_RULE,
+    HELD_CALL,
+    REMOVE_RULE,
+    ARM_SITES,
+    HELD_SITE,
+    RELEASE_SITE,
 };
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -51,6 +58,12 @@ long call_control(Thread *t) {
     case SEPARATE_HOSTS: separate_hosts = true; return 0;
     case TRACK_WRITES: return track_writes(node);
     case TAKE_UNSYNCED: return take_unsynced(t, node, args[0], args[1]);
+    case ADD_RULE: return add_rule(t, node, args[0]);
+    case HELD_CALL: return describe_held_call(t, args[0], args[1], args[2]);
+    case REMOVE_RULE: return remove_rule(args[0]);
+    case ARM_SITES: return arm_sites(args[0], args[1], args[2]);
+    case HELD_SITE: return describe_held_site(t, args[0], args[1], args[2]);
+    case RELEASE_SITE: return release_site(args[0], args[1]);
     case SET_LINK:
     case LINK_COUNT:
     case RESET_CONNECTIONS: return control_link(request, node, args);

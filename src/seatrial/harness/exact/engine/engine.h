@@ -87,6 +87,8 @@ typedef struct {
     uint32_t futex_bits;
     bool futex_shared;
     FifoWait fifo;
+    u64 held_until, rule; /* The call does not begin before this time, because of this rule or of a site. */
+    int error;            /* The error with which a rule fails the call. */
 } Call;
 
 typedef struct Thread {

@@ -1,4 +1,5 @@
 /* The seeded scheduler. It picks one thread, completes its call, and runs it up to its next call. */
+#include "holds.h"
 #include "network.h"
 
 #define CALL_NS (2 * MICROSECOND)
@@ -27,7 +28,7 @@ long call_sched_yield(Thread *t) {
 /* Attempt the thread's call, and return whether the thread can run on. */
 static bool finish_call(Thread *t) {
     unwatch(t);
-    long result = attempt_call(t);
+    long result = t->call.error ? -t->call.error : attempt_call(t);
     if (result == BLOCK) result = interrupt_call(t);
     if (result == BLOCK && !t->dead) {
         t->blocked = t->call.retrying = true;
@@ -53,8 +54,13 @@ static void take_turn(Thread *t) {
     bool is_short = may_stall || (stall_one_in && node && !draw(SCHEDULE, SHORT_TURN_RARITY));
     shared->budget = is_short ? draw(SCHEDULE, CLOCK_READS_PER_SHORT_TURN) : CLOCK_READS_PER_TURN;
     show_clock(node);
+    shared->clock_sites = stops_at_clock(node);
     resume(t);
     count_clock_reads(node);
+    if (t->in_call && !t->dead) {
+        apply_rules(t);
+        visit_site(t);
+    }
     if (may_stall && t->in_call && (t->call.number == SYS_sched_yield || !draw(SCHEDULE, STALL_RARITY_AT_CALLS)))
         t->stalled_until = NOW + draw(SCHEDULE, stall_longest);
 }
@@ -62,6 +68,7 @@ static void take_turn(Thread *t) {
 static void step(Thread *t) {
     t->blocked = false;
     if (t->tid == t->process->pid) t->process->leader_first = false;
+    if (t->call.held_until > NOW) return;
     if (!t->in_call || finish_call(t)) take_turn(t);
 }
 
@@ -70,7 +77,7 @@ static u64 due_time(const Thread *t) {
     const Process *process = t->process;
     if (process->paused || t->vfork_child || t->retired) return NEVER;
     if (process->leader_first) return t->tid == process->pid ? 0 : NEVER;
-    return t->blocked ? t->call.deadline : t->stalled_until;
+    return t->blocked ? t->call.deadline : MAX(t->stalled_until, t->call.held_until);
 }
 
 /* Pick a thread that can run, usually the one that ran last. If there is none, lower `next` to the first due time. */

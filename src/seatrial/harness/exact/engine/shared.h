@@ -16,6 +16,7 @@
 #define CLOCK_READ_NS 200ul
 #define SLOW_CLOCK_READ_NS (2 * MICROSECOND)
 #define SLOW_CLOCK_READ_PERIOD 7
+#define AT_WALL_CLOCK 0x6b636f6c63ul /* The first argument of a yield by which the vDSO reports a site. */
 
 /* One node's clock. Its monotonic time was `base` at the virtual time `since`. */
 typedef struct {
@@ -30,6 +31,7 @@ typedef struct {
     uint64_t phase;       /* The clock reads since the last slow one. */
     Clock clock;          /* The clock of the running thread's node. */
     uint64_t scratch[64]; /* Arguments of the calls that the engine makes in a thread's name. */
+    uint64_t clock_sites; /* Whether the running thread must yield at each read of the wall clock. */
 } Shared;
 
 /* Computation takes no time, so a loop that doubles its work until that takes a microsecond, as in .NET, needs some

@@ -15,7 +15,15 @@ static uint64_t read_clock(long id) {
     return clock_value(&shared->clock, shared->now, id);
 }
 
+/* Let the engine hold the thread here. `frame` is the frame pointer of the vDSO's caller. */
+static void report_site(uint64_t frame) {
+    long call = SYS_sched_yield;
+    __asm__ volatile("syscall" : "+a"(call) : "D"(AT_WALL_CLOCK), "S"(frame) : "rcx", "r11", "memory");
+}
+
 int __vdso_clock_gettime(int id, long *out) {
+    const Shared *shared = (Shared *)SHARED_ADDRESS;
+    if (shared->clock_sites && is_wall_clock(id)) report_site(*(uint64_t *)__builtin_frame_address(0));
     uint64_t time = read_clock(id);
     out[0] = time / SECOND;
     out[1] = time % SECOND;

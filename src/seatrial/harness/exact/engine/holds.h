@@ -1,0 +1,24 @@
+/* Stopping a node's thread before one of its calls: by a rule for file operations, or at a rarely reached site. */
+#pragma once
+#include "engine.h"
+
+/* file_operations.c */
+typedef struct {
+    const char *kind; /* "write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link" and a few others */
+    bool writes, syncs;
+    char path[PATH_BYTES], target[PATH_BYTES];
+} FileOperation;
+bool decode_file_operation(const Thread *t, FileOperation *operation);
+
+/* call_rules.c */
+long add_rule(const Thread *t, int node, u64 address);
+long describe_held_call(const Thread *t, u64 id, u64 address, u64 size);
+long remove_rule(u64 id);
+void apply_rules(Thread *t);
+
+/* sites.c */
+long arm_sites(u64 nodes, u64 kind, u64 key);
+long describe_held_site(const Thread *t, u64 id, u64 address, u64 size);
+long release_site(u64 id, u64 delay);
+bool stops_at_clock(int node);
+void visit_site(Thread *t);

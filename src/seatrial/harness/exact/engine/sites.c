@@ -1,0 +1,191 @@
+/* Holds one thread of a node at a site, while its other threads run on.
+ *
+ * A site is a system call or a read of the wall clock, together with its callers if the program keeps frame pointers,
+ * and with the template of its file name or log line, or the size class of its message.
+ *
+ * A visit stops the thread with a chance of gain / visits / (1 + holds), so a rare site is held about as often as a
+ * frequent one. The gain of each kind adapts until most watches hold a thread. Visits count from the first watch on.
+ */
+#include "holds.h"
+
+#include <ctype.h>
+
+#define FRAMES_MIN 3 /* A shorter chain of frames is probably other data. */
+#define FRAMES_MAX 10
+#define STACK_WORDS 1024
+#define TEXT_BYTES 120
+#define LOG_BYTES 300
+#define SITES_MAX 100000
+#define WATCHES 64
+#define GAIN_FIRST (MILLION / 5)
+#define GAIN_MIN (MILLION / 100)
+#define GAIN_MAX (1000 * MILLION)
+#define CHANCE_MAX (MILLION / 3)
+
+typedef enum { FILE_SITE, SEND_SITE, RECEIVE_SITE, LOG_SITE, CLOCK_SITE, NO_SITE } Kind; /* as in `SITE_KINDS` */
+
+typedef struct {
+    u64 visits, holds;
+} Site;
+
+typedef struct {
+    u64 nodes; /* One bit for each node, or 0 if the watch is not in use. */
+    Kind kind;
+    uint32_t key; /* If not 0, only this site holds a thread. */
+    pid_t held;
+    char text[2 * TEXT_BYTES];
+} Watch;
+
+static Map sites;
+static Watch watches[WATCHES];
+static size_t watches_used;
+static u64 gains[NO_SITE];
+
+long arm_sites(u64 nodes, u64 kind, u64 key) {
+    if (!nodes || kind >= NO_SITE) return -EINVAL;
+    size_t id = 0;
+    while (id < WATCHES && watches[id].nodes) id++;
+    if (id == WATCHES) return -ENOSPC;
+    watches[id] = (Watch){.nodes = nodes, .kind = kind, .key = key};
+    watches_used = MAX(watches_used, id + 1);
+    if (!gains[kind]) gains[kind] = GAIN_FIRST;
+    return id;
+}
+
+/* Store "NODE KEY DESCRIPTION" and return its length, which is 0 if no thread is held yet. */
+long describe_held_site(const Thread *t, u64 id, u64 address, u64 size) {
+    if (id >= WATCHES) return -EINVAL;
+    size = MIN(size, strlen(watches[id].text));
+    return poke(t, address, watches[id].text, size) ? (long)size : -EFAULT;
+}
+
+/* End the watch, and let its thread continue after the delay. */
+long release_site(u64 id, u64 delay) {
+    if (id >= WATCHES) return -EINVAL;
+    Watch *watch = &watches[id];
+    u64 *gain = &gains[watch->kind];
+    *gain = watch->held ? MAX(*gain * 4 / 5, GAIN_MIN) : MIN(*gain * 2, GAIN_MAX);
+    Thread *held = watch->held ? find_thread(watch->held) : NULL;
+    if (held) held->call.held_until = NOW + delay;
+    watch->nodes = 0;
+    return 0;
+}
+
+static Watch *find_watch(int node, Kind kind) {
+    if (node >= 64) return NULL;
+    for (Watch *watch = watches; watch < watches + watches_used; watch++)
+        if (watch->nodes >> node & 1 && watch->kind == kind && !watch->held) return watch;
+    return NULL;
+}
+
+/* A clock read costs a stop, so it is a site only while it is watched. */
+bool stops_at_clock(int node) {
+    return find_watch(node, CLOCK_SITE);
+}
+
+static u64 mix(u64 hash, u64 word) {
+    hash = (hash ^ word) * 0x9e3779b97f4a7c15 + 1;
+    return hash ^ hash >> 29;
+}
+
+/* Return a hash of the return addresses in a chain of frames, or 0 if there is no such chain. */
+static u64 hash_callers(const Thread *t, u64 frame) {
+    u64 stack[STACK_WORDS], hash = 0;
+    struct iovec local = {stack, sizeof stack}, remote = {(void *)frame, sizeof stack};
+    ssize_t size = process_vm_readv(t->tid, &local, 1, &remote, 1, 0);
+    size_t words = MAX(size, 0) / sizeof *stack, depth = 0;
+    for (size_t at = 0; at + 1 < words && depth < FRAMES_MAX; at = (stack[at] - frame) / sizeof *stack) {
+        hash = mix(hash, stack[at + 1]);
+        depth++;
+        if (stack[at] <= frame + at * sizeof *stack) break;
+    }
+    return depth >= FRAMES_MIN ? hash : 0;
+}
+
+/* Copy the start of the first line, with * in place of each word that has a digit. */
+static void make_template(const char *text, char *template) {
+    size_t used = 0;
+    while (*text && *text != '\n') {
+        size_t size = 0;
+        while (isalnum((unsigned char)text[size])) size++;
+        size = MAX(size, 1);
+        bool varies = strcspn(text, "0123456789") < size || !isprint((unsigned char)*text);
+        size_t kept = varies ? 1 : size;
+        if (used + kept >= TEXT_BYTES) break;
+        memcpy(template + used, varies ? "*" : text, kept);
+        used += kept;
+        text += size;
+    }
+    template[used] = 0;
+}
+
+static bool is_socket(const char *path) {
+    return !strncmp(path, "socket:", strlen("socket:"));
+}
+
+static Kind classify_send(u64 size, char *text) {
+    u64 limit = 16;
+    while (limit < MIN(size, UINT32_MAX)) limit *= 2;
+    snprintf(text, TEXT_BYTES, "of up to %lu bytes", limit);
+    return SEND_SITE;
+}
+
+/* Return the kind of the thread's call, and describe the call's object in `text`. */
+static Kind classify(const Thread *t, char *text) {
+    const u64 *args = t->call.args;
+    long number = t->call.number;
+    FileOperation operation;
+    if (number == SYS_sendto) return classify_send(args[2], text);
+    if (number == SYS_sendmsg) return SEND_SITE;
+    if (number == SYS_recvfrom || number == SYS_recvmsg) return RECEIVE_SITE;
+    if (number == SYS_read || number == SYS_readv)
+        return descriptor_path(t, args[0], operation.path) && is_socket(operation.path) ? RECEIVE_SITE : NO_SITE;
+    if (number == SYS_write && (args[0] == STDOUT_FILENO || args[0] == STDERR_FILENO)) {
+        char line[LOG_BYTES + 1] = "";
+        if (!peek(t, args[1], line, MIN(args[2], LOG_BYTES))) return NO_SITE;
+        make_template(line, text);
+        return LOG_SITE;
+    }
+    if (decode_file_operation(t, &operation)) {
+        make_template(strrchr(operation.path, '/') + 1, text);
+        return FILE_SITE;
+    }
+    if (!is_socket(operation.path)) return NO_SITE;
+    return number == SYS_write ? classify_send(args[2], text) : SEND_SITE;
+}
+
+static Site *find_site(uint32_t key) {
+    Site *site = map_get(&sites, 0, key);
+    if (site || sites.count >= SITES_MAX) return site;
+    site = allocate(sizeof *site);
+    map_put(&sites, 0, key, site);
+    return site;
+}
+
+static u64 chance_of(const Watch *watch, const Site *site, uint32_t key) {
+    if (watch->key) return watch->key == key ? MILLION : 0;
+    return MIN(gains[watch->kind] / site->visits / (1 + site->holds), CHANCE_MAX);
+}
+
+/* Called when a thread has arrived at a call. */
+void visit_site(Thread *t) {
+    int node = t->process->node;
+    if (!watches_used || !node || t->call.held_until) return;
+    char text[TEXT_BYTES] = "";
+    bool is_clock = t->call.number == SYS_sched_yield && t->call.args[0] == AT_WALL_CLOCK;
+    Kind kind = is_clock ? CLOCK_SITE : classify(t, text);
+    if (kind == NO_SITE) return;
+    u64 hash = mix(hash_callers(t, is_clock ? t->call.args[1] : t->regs.rbp), t->call.number);
+    for (const char *letter = text; *letter; letter++) hash = mix(hash, *letter);
+    uint32_t key = hash | 1;
+    Site *site = find_site(key);
+    if (!site) return;
+    site->visits++;
+    Watch *watch = find_watch(node, kind);
+    if (!watch || draw(SCHEDULE, MILLION) >= chance_of(watch, site, key)) return;
+    site->holds++;
+    watch->held = t->tid;
+    t->call.held_until = NEVER;
+    const char *name = is_clock ? "clock_gettime" : call_name(t->call.number);
+    snprintf(watch->text, sizeof watch->text, "%d %08x %s %s", node, key, name, text);
+}
