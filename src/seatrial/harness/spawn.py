@@ -17,6 +17,7 @@ from pathlib import Path
 
 from seatrial.harness import registry
 from seatrial.harness.cluster.cluster import RoutedDriver
+from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
@@ -351,6 +352,11 @@ async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
         await client.populate(proxies)
     except ProxyError as error:
         raise ClusterError(f"the proxies cannot be created: {error}") from error
+    if service and service.protocol and service.port in for_clients:
+        cluster.database_proxies += [
+            DatabaseProxy(server=client, name=client_proxy(node, service.port), protocol=service.protocol, node=node)
+            for node in cluster.nodes
+        ]
     beside = list(cluster.driver.companion_ports)
     links = Links(client, style, cluster.nodes, ports=ports, client_ports=for_clients, companion_ports=beside)
     await links.follow()

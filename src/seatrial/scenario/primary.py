@@ -30,6 +30,11 @@ async def primary_of(cluster: Cluster, current: int | None = None) -> int | None
     return current if current in serving else next(iter(serving), None)
 
 
+def _with_primary(text: str, address: str) -> str:
+    host, port = split_address(address)
+    return text.replace("{primary}", address).replace("{primary_host}", host).replace("{primary_port}", str(port))
+
+
 @asynccontextmanager
 async def connection_strings(cluster: ProcessCluster) -> AsyncIterator[dict[str, str]]:
     """Yield the connection strings by environment variable. They are valid during the block."""
@@ -39,7 +44,7 @@ async def connection_strings(cluster: ProcessCluster) -> AsyncIterator[dict[str,
         return
     addresses = {node: cluster.addresses(node).clients[service.port] for node in cluster.nodes}
     strings = {name: text.replace("{nodes}", ",".join(addresses.values())) for name, text in service.variables.items()}
-    if not any("{primary}" in text for text in strings.values()):
+    if not any("{primary" in text for text in strings.values()):
         yield strings
         return
     proxy, current = cluster.client_proxies.server, await primary_of(cluster) or cluster.nodes[0]
@@ -62,6 +67,6 @@ async def connection_strings(cluster: ProcessCluster) -> AsyncIterator[dict[str,
         address = (await proxy.create(PROXY, listen, addresses[current]))["listen"]
         following = asyncio.create_task(follow(current))
         try:
-            yield {name: text.replace("{primary}", address) for name, text in strings.items()}
+            yield {name: _with_primary(text, address) for name, text in strings.items()}
         finally:
             await cancel_and_wait([following])

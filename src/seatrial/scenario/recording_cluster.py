@@ -106,6 +106,7 @@ class RecordedCluster(Cluster):
 
     machines = _shared("machines")
     companions = _shared("companions")
+    database_proxies = _shared("database_proxies")
     unexpected_exits = _shared("unexpected_exits")
     next_environment = _shared("next_environment")
     may_exit = _shared("may_exit")

@@ -18,6 +18,7 @@ from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 
 from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups, links_of
+from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
 from seatrial.harness.cluster.driver_calls import encodable
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
@@ -96,6 +97,7 @@ class Cluster(NodeGroup):
     def __init__(self) -> None:
         self._links: LinkControl | None = None
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Their members have the nodes' ids.
+        self.database_proxies: list[DatabaseProxy] = []  # The proxies that can apply faults to single commits.
         # The exits that a fault explains, as (process name, number of its exit).
         self._excused: set[tuple[str, int]] = set()
         # Further environment variables for a node's next start only.

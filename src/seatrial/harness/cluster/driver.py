@@ -76,12 +76,13 @@ class Service:
         port: The name of the port that they use. It may also be a port between nodes.
         variables: Environment variable -> connection string, the main one first. `{primary}` stands for one address
             that follows the leader, and `{nodes}` for the addresses of all nodes, separated by commas.
-        protocol: "postgres" or "mysql" enables the faults of single commits.
+            `{primary_host}` and `{primary_port}` are the parts of `{primary}`.
+        protocol: "postgres", "mysql" or "redis" enables the faults of single commits.
     """
 
     port: str
     variables: Mapping[str, str]
-    protocol: Literal["", "postgres", "mysql"] = ""
+    protocol: Literal["", "postgres", "mysql", "redis"] = ""
 
 
 class Container(msgspec.Struct, frozen=True, kw_only=True):

@@ -72,6 +72,10 @@ class ProxyClient:
         """Make a proxy refuse new connections, or accept them again, which it also does once its upstream listens."""
         await self._ask("POST", _path(proxy, "refuse" if refusing else "accept"))
 
+    async def watch_commits(self, proxy: str, is_on: bool) -> None:
+        """Start or stop counting the commits that pass a proxy with a database protocol."""
+        await self._ask("PUT" if is_on else "DELETE", _path(proxy, "watch_commits"))
+
     async def set_callers(self, pids: Mapping[str, Iterable[int]]) -> None:
         """Register the pids of all nodes by name, so that the proxy can identify the node that opened a connection.
 

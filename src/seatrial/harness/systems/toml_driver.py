@@ -57,7 +57,7 @@ sessions = true                         # only if a write repeated with the same
 [client]                                # a client program; optional: timeout, consistency, any_node, workloads
 command = ["./client", "{http_address}"]
 
-[service]                               # how applications connect; optional: protocol = "postgres" or "mysql"
+[service]                               # how applications connect; optional: protocol = "postgres", "mysql", "redis"
 port = "http"
 variables = { STORE_URL = "http://{primary}" }    # {primary} follows the leader, and {nodes} lists all nodes
 

@@ -80,7 +80,7 @@ class StatusQuery(Table, frozen=True):
 class ServiceTable(Table, frozen=True):
     port: Name
     variables: dict[str, Text]
-    protocol: Annotated[Literal["", "postgres", "mysql"], Meta(description="postgres or mysql")] = ""
+    protocol: Annotated[Literal["", "postgres", "mysql", "redis"], Meta(description="postgres, mysql or redis")] = ""
 
 
 class Operations(Table, frozen=True):
