@@ -31,7 +31,7 @@ RUN_SECTIONS = {
     "Output": "out verbose json junit view",
     "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
-    "Faults and checks": "plan fault_duration planner checker unavailability_max",
+    "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
 }
 
 AllowCode = Annotated[
@@ -168,8 +168,7 @@ def run(
         int | None,
         Option(
             help="How faults are scheduled: 1 injects one fault after another; 2 injects short sequences of "
-            "related faults, some triggered by events. Default: 2 for most runs of a system that declares "
-            "its failover time, or with --fault-duration; otherwise 1."
+            "related faults, some triggered by events. Default: 2."
         ),
     ] = None,
     plan: Annotated[
@@ -195,6 +194,9 @@ def run(
     ] = None,
     unavailability_max: Annotated[
         str | None, Option(help="Report INVALID if no operation succeeds for this long while a majority is connected.")
+    ] = None,
+    convergence_timeout: Annotated[
+        str | None, Option(help="How long a healed cluster may take to recover and converge. Default: at least 30s.")
     ] = None,
     option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
     out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,

@@ -1,14 +1,17 @@
 """The plans of episodes: their shapes, their budget, and their execution in the simulator."""
 
 import json
+from collections import Counter
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from seatrial.cli import run_arguments
-from seatrial.harness.faults.episodes import Setting, generate_episodes
-from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, parse_kinds
+from seatrial.env import Rng
+from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds
+from seatrial.harness.faults.planner import draw_episode, generate_episodes
 from seatrial.harness.faults.registry import FAULTS, by_name
 from seatrial.harness.faults.targets import NEED_LEADER, Target, budget_of
 from seatrial.harness.rundir import RunDirectory
@@ -83,6 +86,54 @@ def test_faults_are_triggered_by_elections_recoveries_and_snapshot_transfers():
     assert {trigger.needs for trigger in triggers} == {"leaders", "calls", "logs"}
     assert {trigger.log for trigger in triggers} == {"", "receiving"}
     assert {trigger.otherwise for trigger in triggers} == {"inject"}
+
+
+def test_each_kind_hits_the_leader_and_a_follower_and_each_crash_all_nodes_before_anything_random():
+    kinds = ("kill", "power-failure", "partition", "slow-disk")
+    expected = {(kind, target) for kind in kinds for target in ("leader", "follower")}
+    for faults in plans(",".join(kinds)):
+        basic = {(fault.kind, fault.target) for fault in (*faults[:9], faults[-1])}
+        assert basic == expected | {("kill", "all"), ("power-failure", "all")}
+
+
+def test_outages_hit_every_node_if_the_leader_is_unknown():
+    for faults in plans("pause", tells_leader=False):
+        assert {fault.target for fault in faults if fault.obligation} == {(node,) for node in range(1, 6)}
+
+
+def test_a_crash_that_the_system_need_not_survive_never_hits_a_majority_at_once():
+    for faults in plans("kill,power-failure", survives_on_all_nodes=("kill",)):
+        assert {fault.kind for fault in faults if fault.target is Target.ALL} == {"kill"}
+        cuts = [fault for fault in faults if fault.kind == "power-failure"]
+        assert max(len(active(cuts, fault.at_us)) for fault in cuts) < 3
+        assert {fault.target for fault in cuts} >= {(node,) for node in range(1, 6)}
+
+
+@pytest.mark.parametrize("kinds", ["kill,partition,pause,isolate", "kill,power-failure,latency,partition"])
+def test_the_kinds_get_similar_shares(kinds):
+    counts = Counter(fault.kind for faults in plans(kinds, nodes=3) for fault in faults)
+    assert max(counts.values()) < 1.5 * min(counts.values())
+
+
+def test_a_drawn_episode_starts_at_once_and_may_crash_all_nodes():
+    setting = Setting(nodes=3, duration_range_us=(200_000, SECOND_US))
+    episodes = [draw_episode(parse_kinds("kill"), setting, Rng(seed)) for seed in range(50)]
+    assert {min(fault.at_us for fault in faults) for faults in episodes} == {0}
+    assert any(faults[0].target is Target.ALL for faults in episodes)
+
+
+@pytest.mark.parametrize(
+    ("starts", "episodes"),
+    [
+        ([(0, 0), (20, 0), (40, 1)], [[0, 1], [2]]),
+        ([(0, 0), (10, 1), (40, 2)], [[0, 1], [2]]),
+        ([(0, 0), (20, None)], []),
+    ],
+)
+def test_a_plan_is_split_only_where_no_fault_is_active(starts, episodes):
+    fields = {"duration_us": 10, "kind": "kill", "target": Target.ONE, "ordered": True}
+    faults = tuple(PlannedFault(at_us=at_us, episode=episode, **fields) for at_us, episode in starts)
+    assert FaultPlan(faults).episodes() == episodes
 
 
 @pytest.mark.slow

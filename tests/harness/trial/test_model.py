@@ -122,8 +122,10 @@ def test_a_missing_trial_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_options_override_the_file_and_the_rest_stays() -> None:
-    changed = resolve({"duration_s": 5.0, "seed": 8}, {"seed": 7, "faults": ("kill",), "workloads": ("kv",)})
-    assert changed == Trial(seed=8, faults=("kill",), workloads=("kv",), duration_s=5.0)
+    changed = resolve(
+        {"duration_s": 5.0, "seed": 8}, {"seed": 7, "faults": ("kill",), "workloads": ("kv",), "planner": 1}
+    )
+    assert changed == Trial(seed=8, planner=1, faults=("kill",), workloads=("kv",), duration_s=5.0)
 
 
 @pytest.mark.parametrize("written", ['"none"', '["none"]', "[]"])
@@ -142,7 +144,7 @@ def test_the_replay_command_names_everything_that_differs_from_the_defaults() ->
     )  # fmt: skip
     assert trial.command(Path("trial.toml")) == (
         "seatrial run --system etcd --etcd-version 3.5.1 --nodes 5 --workload kv-txn --read-from followers "
-        "--faults kill --duration 60s --seed 3 --unavailability-max 3s --option 'a=x y' --option b=2"
+        "--faults kill --planner 1 --duration 60s --seed 3 --unavailability-max 3s --option 'a=x y' --option b=2"
     )
 
 

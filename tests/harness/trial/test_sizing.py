@@ -8,12 +8,13 @@ import shlex
 import pytest
 from msgspec.structs import asdict, replace
 
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
 from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.resolver import describe_plan, resolve
 from seatrial.harness.trial.run import begin
-from seatrial.harness.trial.sizing import generated_plan
+from seatrial.harness.trial.sizing import omitted_obligations, plan_for
 
 SECOND = 1_000_000
 SLOW = 'name = "slow"\ncommand = ["true"]\nfailover_time = 8\n[ports]\npeer = 7000\n[tunables]\nsegment = [1, 2, 3]\n'
@@ -26,8 +27,12 @@ def slow_system(tmp_path):
     return str(path)
 
 
+class Led(Driver):
+    tells_leader = True
+
+
 def faults_of(trial):
-    return generated_plan(trial, tells_leader=True).faults
+    return plan_for(trial, Led()).faults
 
 
 def long_plans(**fields):
@@ -52,9 +57,17 @@ def test_every_kind_also_fits_with_the_later_seeds_of_a_repeated_trial(slow_syst
 
 
 def test_a_short_run_keeps_its_duration_and_gets_short_faults(slow_system):
-    trial = resolve({"system": slow_system, "faults": ("kill",), "duration_s": 8.0})
-    assert (trial.duration_s, trial.fault_duration_s) == (8, None)
-    assert faults_of(trial)
+    trial = resolve({"system": slow_system, "faults": ("kill",), "duration_s": 2.0, "seed": 1})
+    assert (trial.duration_s, trial.fault_duration_s) == (2, (0.2, 3))
+    assert faults_of(trial)[0].target == "all"
+    assert omitted_obligations(trial, Led(), faults_of(trial)) == ["kill of the leader", "kill of a follower"]
+
+
+@pytest.mark.parametrize("system", ["own", "etcd", "zookeeper"])
+def test_the_default_duration_fits_every_obligation(system):
+    trial = resolve({"system": system, "faults": ("kill", "partition", "pause", "latency"), "seed": 1})
+    for seed in range(10):
+        assert not omitted_obligations(trial, Led(), faults_of(replace(trial, seed=seed)))
 
 
 def test_a_stored_trial_without_a_range_keeps_its_plan(slow_system):
@@ -96,9 +109,9 @@ def test_an_invalid_range_is_rejected(text):
 def test_a_trial_without_a_planner_has_the_plan_that_release_0_2_generated(fault_duration_s, digest):
     faults = ("kill", "partition", "pause", "slow-disk")
     stored = Trial(faults=faults, nodes=5, duration_s=120, seed=7, fault_duration_s=fault_duration_s)
-    plan = generated_plan(resolve({}, asdict(stored)), tells_leader=True)
+    plan = plan_for(resolve({}, asdict(stored)), Led())
     assert hashlib.sha256(json.dumps(plan.to_data()).encode()).hexdigest()[:16] == digest
-    assert ("--planner 1" in stored.command(None)) is (fault_duration_s is not None)
+    assert "--planner 1" in stored.command(None)
 
 
 def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system, tmp_path):
@@ -106,7 +119,7 @@ def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system,
     assert {resolve({"seed": seed}, asdict(trial)).tunables["segment"] for seed in range(20)} == {"1", "2", "3"}
     replace(trial, tunables={"segment": "9"}).save(tmp_path / "trial.toml")
     stored = resolve({}, Trial.read_fields(tmp_path / "trial.toml"))
-    assert options_of(stored, generated_plan(stored, tells_leader=False)) == {"segment": "9"}
+    assert options_of(stored, plan_for(stored, Driver())) == {"segment": "9"}
 
 
 def test_an_option_replaces_a_tunable_and_short_faults_use_none(slow_system):
@@ -121,11 +134,10 @@ def test_the_options_of_the_replay_command_give_the_same_trial(slow_system):
     assert resolve({name: getattr(trial, name) for name in printed}) == trial
 
 
-def test_a_fast_system_keeps_its_short_faults_in_a_run_of_a_given_duration():
-    asked = {"system": "etcd", "faults": ("kill",)}
-    assert resolve(asked | {"duration_s": 60.0}).planner is None
-    assert resolve(asked).planner == 2
-    assert resolve({"faults": ("kill",)}).planner is None
+@pytest.mark.parametrize("more", [{}, {"system": "etcd", "duration_s": 60.0}, {"nodes": 1}, {"duration_s": 1.0}])
+def test_every_new_run_uses_episodes(more):
+    request = {"faults": ("kill",), **more}
+    assert resolve(request).planner == resolve({}, request).planner == 2
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -134,10 +146,10 @@ def test_a_given_duration_with_room_for_one_failover_gets_long_faults(slow_syste
     assert trial.duration_s == 30 and max(fault.duration_us for fault in faults_of(trial)) >= 12 * SECOND
 
 
-def test_a_trial_file_with_planner_2_resolves_like_the_same_options(slow_system):
+def test_a_trial_file_resolves_like_the_same_options(slow_system):
     request = {"system": slow_system, "faults": ("partition", "kill"), "seed": 3}
     for more in ({}, {"duration_s": 180.0}):
-        trial = resolve({}, request | more | {"planner": 2})
+        trial = resolve({}, request | more)
         assert trial == resolve(request | more)
         assert max(fault.duration_us for fault in faults_of(trial)) > 8 * SECOND
 
@@ -145,8 +157,8 @@ def test_a_trial_file_with_planner_2_resolves_like_the_same_options(slow_system)
 @pytest.mark.parametrize("seed", range(10))
 def test_a_plan_crashes_every_node_and_ends_with_a_short_outage(slow_system, seed):
     faults = faults_of(resolve({"system": slow_system, "faults": ("partition", "kill"), "nodes": 5, "seed": seed}))
-    assert {fault.target for fault in faults if fault.kind == "kill"} >= {(node,) for node in range(1, 6)}
-    assert (faults[-1].kind, faults[-1].target, faults[-1].duration_us) == ("kill", "follower", 2 * SECOND)
+    assert {fault.target for fault in faults if fault.kind == "kill"} >= {"all", "leader"}
+    assert (faults[-1].kind, faults[-1].target, faults[-1].duration_us) == ("kill", "follower", 1.5 * SECOND)
 
 
 def test_a_trial_with_episodes_that_release_0_2_stored_keeps_its_plan():
@@ -169,7 +181,7 @@ def test_the_plan_is_announced_with_a_warning_if_no_fault_outlasts_a_failover(sl
     request = {"system": slow_system, "faults": ("isolate",), "seed": 1}
     (line,) = describe_plan(Prepared.of(resolve(request)))
     assert line.endswith("by planner 2")
-    _, warning = describe_plan(Prepared.of(resolve({}, request)))
+    _, warning = describe_plan(Prepared.of(resolve({}, request | {"planner": 1})))
     assert "which takes 8 s; use --planner 2" in warning
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from msgspec.structs import asdict
 
 from seatrial.cli import run_arguments
 from seatrial.env import Rng
@@ -53,12 +54,13 @@ def test_the_load_is_stored_and_replayed(tmp_path):
     assert "--clients 3 --rate max --value-size 4096 --load-shape varied" in shlex.join(trial.command(Path()).split())
 
 
-def test_the_load_varies_by_default_only_in_new_trials_with_long_faults():
+def test_the_load_varies_by_default_only_under_episodes_or_long_faults():
     long_faults = {"faults": ("kill",), "fault_duration_s": (1.0, 3.0)}
     assert resolve(long_faults).load_shape == "varied"
     assert resolve(long_faults | {"load_shape": "steady"}).load_shape == "steady"
-    assert resolve({"faults": ("kill",)}).load_shape is None
-    assert resolve({}, long_faults).load_shape is None
+    assert resolve({"faults": ("kill",)}).load_shape == "varied"
+    assert resolve({"faults": ("kill",), "planner": 1}).load_shape is None
+    assert resolve({}, asdict(Trial(**long_faults))).load_shape is None  # a stored trial
 
 
 def event(type, fault, id):

@@ -31,6 +31,7 @@ FAILPOINT_VARIABLES: Final = {
     "pingcap": ("GO_FAILPOINTS", "GO_FAILPOINTS_HTTP"),
     "fail-rs": ("FAILPOINTS", ""),
 }
+TOTAL_CRASHES: Final = ("kill", "power-failure")  # Generated plans inject these into all nodes at once.
 LOG_EVENTS: Final = ("snapshot-transfer", "snapshot-installed")
 
 
@@ -174,8 +175,10 @@ class Driver:
     # The names of other programs of the node whose exit also counts as a crash.
     critical_processes: Sequence[str] = ()
     # The seconds until the system replaces an unresponsive leader. Generated faults last up to three times as long.
-    # With None, they last less than 2 s.
+    # With None, they last up to 3 s.
     failover_time: float | None = None
+    # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
+    survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
     # True if a restarted node may need all its peers, and not only a majority, to become ready.
     restart_needs_all_nodes: bool = False
     # True if the system has no leader. `status` then reports only the state of each replica.

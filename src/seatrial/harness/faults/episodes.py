@@ -1,32 +1,27 @@
-"""Generates fault plans from episodes. An episode is a short sequence of faults, scaled to the system's failover time.
+"""Composes episodes. An episode is a short sequence of faults, scaled to the system's failover time.
 
-Every requested fault gets one episode of its own. The remaining time is filled with more single-fault episodes, and
-with compound episodes, which combine several outages to expose recovery bugs. The faults keep their planned order and
-spacing even if restarts and elections are slow. A short outage closes the plan, and the clients fall quiet during it.
+A compound episode combines several outages to expose recovery bugs. `planner` chooses the episodes of a plan.
 
-Invariant: the same requested faults, settings and seed give the same plan. The plan contains only the requested kinds
-of fault. A fault that was requested with a target always has that target.
+Invariant: the random draws keep their order, because the trials that release 0.2 stored hold no plan.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.driver import TOTAL_CRASHES
 from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.faults.plan import (
-    FIRST_AT_US,
     RAPID,
     SECOND_US,
     STEADY,
     Choice,
-    FaultPlan,
     PlannedFault,
     plan_one,
-    require_support,
 )
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target, budget_of
@@ -36,15 +31,13 @@ FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
 CRASHES: Final = ("kill", "power-failure", "terminate")  # The faults that stop a node and restart it.
 # The faults that make a node completely unreachable.
 OUTAGES: Final = (*CRASHES, "pause", "partition", "isolate", "timeout")
-CLOSING_KINDS: Final = ("kill", "terminate", "partition", "isolate", "pause")  # in order of preference
-CLOSING_US: Final = 2 * SECOND_US
+MISSED_WRITES_US: Final = 1_500_000  # A node that is unavailable for this long has writes to catch up on.
 COMPOUND_CHANCE: Final = 0.75
 RESTART_US_MAX: Final = 4 * SECOND_US  # The estimated time of a restart. It is used only to fit the plan into the run.
 # How long a cluster may be left without a majority. This must be well below a node's start timeout.
 WITHOUT_MAJORITY_US: Final = 3 * SECOND_US
 TRIGGER_US_MIN: Final = 5 * SECOND_US
 ARMED_US: Final = 1000  # A trigger is armed this long before the step that is expected to cause its event.
-MISFITS_MAX: Final = 12
 # The syscalls at which a node may be crashed, each with the highest `nth` occurrence that is tried.
 CRASH_POINTS: Final[dict[FileCall, int]] = {"rename": 2, "create": 4, "sync": 16, "write": 64, "any": 32}
 
@@ -56,22 +49,26 @@ class Setting:
     Attributes:
         duration_range_us: The shortest and the longest duration of a fault.
         snapshot_transfer: The pattern of the line that a node logs when it starts to receive a snapshot, if known.
-        closes: Whether the plan crashes every node and ends with a short outage. Those of release 0.2 did not.
+        survives_on_all_nodes: Those of `TOTAL_CRASHES` that may hit a majority or all of the nodes at once.
     """
 
     nodes: int
     duration_range_us: tuple[int, int]
     tells_leader: bool = True
     snapshot_transfer: str = ""
-    closes: bool = True
+    survives_on_all_nodes: Collection[str] = TOTAL_CRASHES
 
     @property
     def failover_us(self) -> int:
         return self.duration_range_us[1] // FAILOVERS
 
+    def may_crash_all(self, kind: str) -> bool:
+        """Return whether this kind of crash may hit all nodes at once. A graceful stop is treated like a kill."""
+        return ("power-failure" if kind.endswith("power-failure") else "kill") in self.survives_on_all_nodes
+
 
 @dataclass(frozen=True, slots=True)
-class _Episode:
+class Episode:
     """A short sequence of faults, with times relative to its own start.
 
     `calm_us` is the fault-free period that follows it. `cost_us` estimates its real duration, including that period.
@@ -82,51 +79,11 @@ class _Episode:
     cost_us: int
 
 
-def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_us: int, seed: int) -> FaultPlan:
-    """Return a plan that includes every requested fault, even if that exceeds the duration. Raises ValueError."""
-    episodes = _required(choices, setting, seed)
-    rng = Rng(seed).child("episodes")
-    at_us = rng.integer(*FIRST_AT_US)
-    closing = _Composer(choices, setting, rng.child("closing")).closing() if setting.closes else []
-    left_us, misfits = duration_us - at_us - sum(episode.cost_us for episode in (*episodes, *closing)), 0
-    composer = _Composer(choices, setting, rng.child("more"))
-    untried = composer.compounds()  # Every kind of compound episode gets a turn before any gets a second one.
-    rng.shuffle(untried)
-    untried += composer.sweeps() if setting.closes else []  # This is tried first.
-    while choices and misfits < MISFITS_MAX:
-        episode = composer.episode(untried.pop()()) if untried else composer.any_episode()
-        if episode.cost_us > left_us:
-            misfits += 1
-        else:
-            episodes.append(episode)
-            left_us -= episode.cost_us
-    rng.shuffle(episodes)
-    faults: list[PlannedFault] = []
-    for episode in (*episodes, *closing):
-        faults += [replace(fault, at_us=at_us + fault.at_us, ordered=True) for fault in episode.faults]
-        at_us += _end_us(episode.faults) + episode.calm_us
-    return FaultPlan(tuple(sorted(faults, key=lambda fault: fault.at_us)))
-
-
-def required_us(choices: Sequence[Choice], setting: Setting, seed: int) -> int:
-    """Estimate the microseconds needed to inject every requested fault once.
-
-    Raises ValueError if the cluster does not support one of the faults.
-    """
-    return sum(episode.cost_us for episode in _required(choices, setting, seed))
-
-
-def _required(choices: Sequence[Choice], setting: Setting, seed: int) -> list[_Episode]:
-    require_support(choices, setting.nodes, setting.tells_leader)
-    composers = (_Composer(choices, setting, Rng(seed).child(f"required/{n}")) for n in range(len(choices)))
-    return [composer.first_episode(choice) for composer, choice in zip(composers, choices, strict=True)]
-
-
-def _end_us(faults: Sequence[PlannedFault]) -> int:
+def end_us(faults: Sequence[PlannedFault]) -> int:
     return max(fault.at_us + fault.duration_us for fault in faults)
 
 
-class _Composer:
+class Composer:
     """Generates random episodes from the requested faults."""
 
     def __init__(self, choices: Sequence[Choice], setting: Setting, rng: Rng) -> None:
@@ -139,8 +96,9 @@ class _Composer:
         self._has_leader = setting.tells_leader and setting.nodes > 1
         self._outages = [kind for kind in OUTAGES if Choice(kind) in choices]
         self._crashes = [kind for kind in CRASHES if kind in self._outages]
+        self._total_crashes = [kind for kind in self._crashes if setting.may_crash_all(kind)]
 
-    def first_episode(self, choice: Choice) -> _Episode:
+    def first_episode(self, choice: Choice) -> Episode:
         """Return a sequence that consists of just this requested fault.
 
         If few kinds of fault were requested, a fault that makes a node unavailable lasts long enough for a failover.
@@ -152,15 +110,18 @@ class _Composer:
             fault = replace(fault, duration_us=duration_us)
         return self.episode([fault])
 
-    def closing(self) -> list[_Episode]:
-        """Return the episode in which one replica misses some writes, or none if no requested fault suits that."""
-        kinds = [kind for kind in CLOSING_KINDS if kind in self._outages and len(self._nodes) > 1]
-        target = Target.FOLLOWER if self._has_leader else Target.ONE
-        return [self.episode([self._fault(kind, target, 0, self._clamped(CLOSING_US))]) for kind in kinds[:1]]
+    def outage(self, kind: str, target: Target | tuple[int, ...]) -> PlannedFault:
+        """Return an outage that lasts until the other nodes have accepted writes without its target."""
+        if target is Target.FOLLOWER:
+            return self._fault(kind, target, 0, self._clamped(MISSED_WRITES_US))
+        if target is not Target.LEADER:  # The node may be a leader that the system does not report.
+            return self._fault(kind, target, 0, self._failovers(1.5, 3))
+        until = Trigger(leader_change=True, delay_us=min(self._failovers(0.5, 1), MISSED_WRITES_US))
+        return replace(self._fault(kind, target, 0, self._longest), until=until)
 
-    def sweeps(self) -> list[Callable[[], list[PlannedFault]]]:
-        """Return the function that crashes every node in turn, if the requested faults allow that."""
-        return [self._sweep] if self._crashes and len(self._nodes) > 1 else []
+    def crash_of_all(self, kind: str) -> PlannedFault:
+        """Return a crash of all nodes at once, after which no replica can supply a write that another has lost."""
+        return replace(self._fault(kind, Target.ALL, 0, self._brief()), over_budget=True)
 
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
         """Return the functions that generate multi-fault sequences, such as a series of crashes.
@@ -170,23 +131,23 @@ class _Composer:
         compounds: list[Callable[[], list[PlannedFault]]] = []
         if self._crashes:
             compounds += [self._crash_storm, self._interrupted_recovery]
-            compounds += [self._staged_restart] if len(self._nodes) > 1 else []
+            compounds += [self._staged_restart] if self._total_crashes and len(self._nodes) > 1 else []
             compounds += [self._weakened_node] if self._degradations() else []
         if self._outages and len(self._nodes) > 1:
             compounds += [self._rolling_outage]
             compounds += [self._repeated_failover] if self._has_leader else []
         return compounds
 
-    def any_episode(self) -> _Episode:
+    def any_episode(self) -> Episode:
         if (compounds := self.compounds()) and self._rng.chance(COMPOUND_CHANCE):
             return self.episode(self._rng.choice(compounds)())
         return self.episode([self._single(self._rng.choice(self._choices), until_chance=0.7)])
 
-    def episode(self, faults: Sequence[PlannedFault]) -> _Episode:
+    def episode(self, faults: Sequence[PlannedFault]) -> Episode:
         calm_us = self._rng.integer(*STEADY.calm_us)
         if any(fault.kind in OUTAGES for fault in faults):  # The system may still be failing over or catching up.
             calm_us += self._rng.integer(0, self._failover // 2)
-        cost_us = _end_us(faults) + calm_us
+        cost_us = end_us(faults) + calm_us
         for fault in faults:
             if fault.until is not None:  # A fault with an `until` trigger usually ends after one failover.
                 cost_us -= max(0, fault.duration_us - self._failover * 5 // 4 - fault.until.delay_us)
@@ -194,7 +155,7 @@ class _Composer:
                 cost_us += fault.when.within_us // 4
             restarts = (fault.kind in (*CRASHES, "restart")) + 4 * (fault.kind == "kill-all")
             cost_us += restarts * min(self._failover // 2, RESTART_US_MAX)
-        return _Episode(faults, calm_us, max(cost_us, calm_us))
+        return Episode(faults, calm_us, max(cost_us, calm_us))
 
     # -- episodes
 
@@ -207,11 +168,11 @@ class _Composer:
             return self._until_failover(fault)
         return replace(fault, duration_us=self._log_uniform(self._shortest, self._longest))
 
-    def _sweep(self) -> list[PlannedFault]:
+    def sweep(self) -> list[PlannedFault]:
         """Crash each node briefly, so that data that only one of them holds cannot escape every fault."""
         faults: list[PlannedFault] = []
         for node in self._rng.sample(self._nodes, len(self._nodes)):
-            at_us = _end_us(faults) + self._rng.integer(*RAPID.calm_us) if faults else 0
+            at_us = end_us(faults) + self._rng.integer(*RAPID.calm_us) if faults else 0
             faults.append(self._fault(self._crash_kind(), (node,), at_us, self._brief()))
         return faults
 
@@ -225,7 +186,7 @@ class _Composer:
                 when = self._crash_point(("sync", "write"), self._rng.choice(self._nodes), SECOND_US)
                 fault = replace(fault, target=Target.TRIGGER, when=when)
             faults.append(fault)
-            at_us = _end_us(faults) + self._rng.integer(*RAPID.calm_us)
+            at_us = end_us(faults) + self._rng.integer(*RAPID.calm_us)
         return faults
 
     def _interrupted_recovery(self) -> list[PlannedFault]:
@@ -247,7 +208,8 @@ class _Composer:
         """
         count, majority = len(self._nodes), majority_of(len(self._nodes))
         down = self._rng.sample(self._nodes, count if self._rng.chance(0.7) else majority)
-        kind, back_us = self._rng.choice(self._crashes), self._brief()
+        kind = self._rng.choice(self._total_crashes)
+        back_us = self._brief()
         faults: list[PlannedFault] = []
         for up, node in enumerate(down, start=count - len(down)):
             if up >= majority:
@@ -271,7 +233,7 @@ class _Composer:
         at_us = 0 if lagging is None else self._failovers(0.3, 1)
         for node in order:
             faults.append(self._fault(kind or self._rng.choice(self._outages), (node,), at_us, self._failovers(0.4, 1)))
-            at_us = _end_us(faults) + self._failovers(0.4, 1)
+            at_us = end_us(faults) + self._failovers(0.4, 1)
         if lagging is not None:
             faults.insert(0, self._fault(self._rng.choice(self._crashes or self._outages), (lagging,), 0, at_us))
         return faults

@@ -13,8 +13,8 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -32,7 +32,7 @@ from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
 from seatrial.harness.faults.triggers import Trigger, armed
 from seatrial.history import FaultEvent
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
 
 HEAL_TIMEOUT_S = 30.0
 # How long a fault waits for earlier ones to heal. On a slow host, a plan runs late instead of skipping faults.
@@ -47,6 +47,20 @@ HOLD_S = 0.5
 BLOCKED_S = 2.0
 
 
+class Observer:
+    """The nemesis's view of the clients. This base class is for a cluster whose clients cannot be observed."""
+
+    async def before_episode(self) -> None:
+        """Wait for the best moment to start an episode that is due."""
+
+    async def after_episode(self) -> None:
+        """Examine the cluster. All faults are healed, and none starts meanwhile."""
+
+    def is_serving(self, node: int) -> bool:
+        """Return false if the node is known to have served no requests recently."""
+        return True
+
+
 async def run_plan(
     plan: FaultPlan,
     cluster: Cluster,
@@ -58,7 +72,9 @@ async def run_plan(
     heal_timeout: float = HEAL_TIMEOUT_S,
     patience: float = PATIENCE_S,
     overtime_ns: int | None = None,
+    essential: Collection[int] | None = None,
     spares: Sequence[PlannedFault] = (),
+    observer: Observer | None = None,
 ) -> None:
     """Execute every fault of the plan at its time, and return when the cluster is healed.
 
@@ -66,8 +82,9 @@ async def run_plan(
         now_ns: Returns the nanoseconds since the run began. Planned times and event times use this clock.
         stop: Ends the plan early when it is set.
         patience: How many seconds a fault may wait for earlier faults to heal. After that it is skipped.
-        overtime_ns: From this time on, an ordered fault other than the last is omitted if its kind has already taken
-            effect. A plan that runs late then gets to its remaining kinds sooner.
+        overtime_ns: From this time on, an ordered fault is omitted if its kind has already taken effect. A plan that
+            runs late then gets to its remaining kinds sooner.
+        essential: The numbers of the faults that are never omitted. The default is the last one.
         spares: Faults to inject after the plan, each only if no fault of its kind has taken effect.
 
     Raises:
@@ -76,11 +93,26 @@ async def run_plan(
             after the last fault.
     """
     heal_timeout += cluster.driver.start_timeout or 0
-    nemesis = _Nemesis(plan, cluster, emit, now_ns, rng, stop or asyncio.Event(), patience, overtime_ns)
+    observer = observer or Observer()
+    essential = {len(plan.faults) - 1} if essential is None else essential
+    nemesis = _Nemesis(
+        plan, cluster, emit, now_ns, rng, stop or asyncio.Event(), patience, overtime_ns, essential, observer
+    )
     faults = [(planned, planned.build()) for planned in plan.faults]
-    tasks = [asyncio.ensure_future(nemesis.execute(number, *fault)) for number, fault in enumerate(faults)]
+    tasks: list[asyncio.Future[None]] = []
+
+    async def execute(numbers: Sequence[int]) -> None:
+        started = [asyncio.ensure_future(nemesis.execute(number, *faults[number])) for number in numbers]
+        tasks.extend(started)
+        await asyncio.gather(*started)
+
     try:
-        await asyncio.gather(*tasks)
+        episodes = plan.episodes()
+        for numbers in episodes:
+            async with nemesis.episode(numbers[0], plan.faults[numbers[0]]):
+                await execute(numbers)
+        if not episodes:
+            await execute(range(len(faults)))
         for chance in range(1, CHANCES + 1):
             # Retry the faults that had no effect one at a time, because other active faults may have masked them.
             for planned in nemesis.missed(plan, spares, chance):
@@ -108,6 +140,7 @@ class _Turn:
     late_ns: asyncio.Future[int]  # Resolves to the time by which the fault started late.
     target: Target | Role | tuple[int, ...]
     evidence: dict[str, Any] = field(default_factory=dict)  # The events that started and ended the fault.
+    hits_nothing: bool = False  # Whether the fault crashes only nodes that were not serving anyway.
     # Closing this stack disarms the trigger and releases a blocked syscall.
     trigger: AsyncExitStack = field(default_factory=AsyncExitStack)
 
@@ -125,7 +158,10 @@ class _Nemesis:
         stop: asyncio.Event,
         patience_s: float,
         overtime_ns: int | None,
+        essential: Collection[int],
+        observer: Observer,
     ) -> None:
+        self._observer = observer
         self._cluster = cluster
         self._emit = emit
         self._now_ns = now_ns
@@ -133,10 +169,11 @@ class _Nemesis:
         self._stop = stop
         self._patience_s = patience_s
         self._overtime_ns = overtime_ns
-        self._last = len(plan.faults) - 1
+        self._essential = essential
         self._timetable = Timetable(plan.faults, now_ns, stop)
         self._outages = Outages(cluster, now_ns, stop, patience_s)
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
+        self._heals = 0
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
@@ -159,6 +196,35 @@ class _Nemesis:
         now_us = self._now_ns() // 1000
         return [] if self._stop.is_set() else [replace(fault, at_us=now_us, ordered=False) for fault in found.values()]
 
+    @asynccontextmanager
+    async def episode(self, number: int, first: PlannedFault) -> AsyncIterator[None]:
+        """Give the observer its turns before and after the block, which executes the episode with this first fault."""
+        due_ns = await self._timetable.due_ns(start_of(number, first))
+        if not self._is_omitted(number, first, due_ns):
+            await self._timetable.until_ns(due_ns)
+            await self._unless_stopped(self._observer.before_episode)
+        heals = self._heals
+        yield
+        if self._heals > heals:
+            await self._unless_stopped(self._observer.after_episode)
+
+    async def _unless_stopped(self, action: Callable[[], Awaitable[None]]) -> None:
+        if self._stop.is_set():
+            return
+        acting = asyncio.ensure_future(action())
+        stopping = asyncio.ensure_future(self._stop.wait())
+        try:
+            await asyncio.wait([acting, stopping], return_when=asyncio.FIRST_COMPLETED)
+            if acting.done():
+                acting.result()
+        finally:
+            await cancel_and_wait([acting, stopping])
+
+    def _is_omitted(self, number: int, planned: PlannedFault, due_ns: int) -> bool:
+        if self._overtime_ns is None or max(due_ns, self._now_ns()) < self._overtime_ns:
+            return False
+        return number not in self._essential and self._bit.get(by_name(planned.kind).name, False)
+
     async def execute(self, number: int, planned: PlannedFault, fault: Fault) -> None:
         """Wait until the fault is due, inject it, and undo it after its duration.
 
@@ -171,8 +237,7 @@ class _Nemesis:
         try:
             if planned.ordered:
                 due_ns = await self._timetable.due_ns(start_of(number, planned))
-                is_overtime = self._overtime_ns is not None and due_ns >= self._overtime_ns
-                if is_overtime and self._bit.get(fault.name) and number != self._last:
+                if self._is_omitted(number, planned, due_ns):
                     return
                 await self._timetable.until_ns(due_ns)
             else:
@@ -283,6 +348,7 @@ class _Nemesis:
         injection: Injection | None = None
         reason: str | None = None
         halt: dict[str, Any] = {}
+        turn.hits_nothing = fault.kills_only and not any(map(self._observer.is_serving, targets))
         try:
             async with AsyncExitStack() as stack:
                 ending = None
@@ -331,6 +397,10 @@ class _Nemesis:
     def _healed(self, turn: _Turn, injection: Injection, reason: str | None) -> None:
         name = turn.fault.name
         self._outages.healed(turn.number)
+        self._heals += 1
+        if turn.hits_nothing and injection.bit:
+            injection.bit = False
+            injection.evidence["note"] = "its targets were not serving requests before it: see the system's logs"
         if injection.evidence.get("still_serving"):
             injection.bit = False
         self._bit[name] = self._bit.get(name, False) or injection.bit is not False

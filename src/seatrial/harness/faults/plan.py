@@ -9,7 +9,7 @@ Invariant: the same kinds, nodes, duration and seed give the same plan.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Self
 
 import msgspec
@@ -39,6 +39,9 @@ class PlannedFault:
         until: The event that ends the fault before `duration_us` has passed.
         ordered: Whether the fault keeps its planned order and spacing relative to the other faults with this flag.
             If one of them starts or ends late, the later ones are postponed.
+        episode: The number of the fault's episode. If all faults of a plan are ordered and have one, a run checks the
+            cluster after each episode.
+        obligation: The basic test that the fault belongs to, such as "kill of all nodes".
     """
 
     at_us: int
@@ -50,6 +53,8 @@ class PlannedFault:
     when: Trigger | None = None
     until: Trigger | None = None
     ordered: bool = False
+    episode: int | None = None
+    obligation: str = ""
 
     def __post_init__(self) -> None:
         if isinstance(self.kind, str):  # `by_name` reports any other type
@@ -86,6 +91,8 @@ class PlannedFault:
             **({"when": self.when.to_data()} if self.when else {}),
             **({"until": self.until.to_data()} if self.until else {}),
             **({"ordered": True} if self.ordered else {}),
+            **({} if self.episode is None else {"episode": self.episode}),
+            **({"obligation": self.obligation} if self.obligation else {}),
         }
 
 
@@ -110,6 +117,24 @@ class FaultPlan:
     def to_data(self) -> list[dict[str, Any]]:
         """Return the plan as plain data for JSON or TOML."""
         return [fault.to_data() for fault in self.faults]
+
+    def episodes(self) -> list[list[int]]:
+        """Return the numbers of the faults of each episode, or [] unless the whole plan consists of episodes.
+
+        Episodes that overlap count as one.
+        """
+        if any(fault.episode is None or not fault.ordered for fault in self.faults):
+            return []
+        episodes: list[list[int]] = []
+        current = None
+        end_us = -1
+        for number, fault in enumerate(self.faults):
+            if fault.episode != current and fault.at_us > end_us:
+                episodes.append([])
+            episodes[-1].append(number)
+            current = fault.episode
+            end_us = max(end_us, fault.at_us + fault.duration_us)
+        return episodes
 
     def require_nodes(self, count: int) -> None:
         """Raise ValueError if a fault names a node outside 1 to `count`."""
@@ -264,8 +289,7 @@ def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> li
     return spares
 
 
-# The first four keys are required.
-PLANNED_KEYS = ("at_us", "duration_us", "kind", "target", "settings", "over_budget", "when", "until", "ordered")
+PLANNED_KEYS = tuple(key.name for key in fields(PlannedFault))  # The first four are required.
 
 
 def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
@@ -286,6 +310,10 @@ def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
         for key in ("over_budget", "ordered"):
             if not isinstance(raw.get(key, False), bool):
                 raise ValueError(f"{key} must be true or false, not {raw[key]!r}")
+        if type(raw.get("episode", 0)) is not int:
+            raise ValueError(f"episode must be a whole number, not {raw['episode']!r}")
+        if not isinstance(raw.get("obligation", ""), str):
+            raise ValueError(f"obligation must be text, not {raw['obligation']!r}")
         triggers = {key: _trigger(key, raw[key]) for key in ("when", "until") if key in raw}
         if target is Target.TRIGGER and "when" not in triggers:
             raise ValueError("a fault with the target `trigger` requires the key `when`")

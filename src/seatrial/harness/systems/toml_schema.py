@@ -118,6 +118,7 @@ class SystemFile(Table, frozen=True):
     packages: dict[str, Any] = {}
     start_timeout: Duration = 0
     failover_time: Duration = 0
+    survives_on_all_nodes: Names = ("kill", "power-failure")
     client_ports: Names = ()
     critical_processes: Names = ()
     unprivileged: Flag = False

@@ -10,6 +10,8 @@ from typing import Final
 from seatrial.harness.cluster.status import StatusByNode, disagreement
 
 PAUSE_S: Final = 0.2
+PAUSE_S_MIN: Final = 0.05
+PAUSE_S_MAX: Final = 0.8
 # Digests are taken one after the other. At one applied index, a difference that is seen this often is real.
 DIFFERENCES_MAX: Final = 3
 
@@ -28,7 +30,9 @@ async def converged(ask: Callable[[], Awaitable[StatusByNode]], timeout: float) 
     `ask` returns the nodes' statuses with their digests. It is called at least once.
     """
     loop = asyncio.get_running_loop()
-    deadline, lasting = loop.time() + timeout, 0
+    began = loop.time()
+    deadline = began + timeout
+    lasting = 0
     while True:
         statuses = await ask()
         difference = difference_of(statuses)
@@ -36,7 +40,8 @@ async def converged(ask: Callable[[], Awaitable[StatusByNode]], timeout: float) 
         lasting = lasting + 1 if difference is not None and difference.in_state and is_indexed else 0
         if difference is None or lasting >= DIFFERENCES_MAX or loop.time() >= deadline:
             return difference
-        await asyncio.sleep(PAUSE_S)
+        backoff_s = min(max((loop.time() - began) / 3, PAUSE_S_MIN), PAUSE_S_MAX)
+        await asyncio.sleep(PAUSE_S if lasting else backoff_s)
 
 
 def difference_of(statuses: StatusByNode) -> Difference | None:

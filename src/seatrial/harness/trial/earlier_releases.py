@@ -8,7 +8,7 @@ from typing import Any
 from seatrial.harness import registry as systems
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.model import Generated, Trial
-from seatrial.harness.trial.sizing import plan_for
+from seatrial.harness.trial.sizing import unstored_plan
 
 # The default versions of releases that did not record them in a stored trial.
 FORMER_DEFAULTS = {"kafka": "4.3.0", "nats": "2.12.1", "patroni": "3.1.2", "zookeeper": "3.9.4"}
@@ -28,6 +28,6 @@ def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, A
         fields["version"] = FORMER_DEFAULTS.get(trial.system)
     if trial.planner == 2 and trial.faults and "tunables" in file:  # Release 0.2 stored no plan.
         driver = systems.by_name(trial.system, fields.get("version"), trial.options)
-        plan = plan_for(trial, driver, closes=False)
+        plan = unstored_plan(trial, driver)
         fields["generated"] = Generated(inputs=trial.plan_inputs, plan=tuple(plan.to_data()))
     return fields

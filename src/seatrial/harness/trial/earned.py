@@ -15,7 +15,7 @@ from typing import Final
 from seatrial.checkers.access import is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.harness.cluster.links import NO_TRAFFIC
-from seatrial.harness.trial.recovery import Recovery
+from seatrial.harness.trial.recovery import LONGER_WAIT, Recovery
 from seatrial.history import FaultEvent, History, Json, Op, OpType
 
 ASSUMPTIONS: Final = "assumptions"
@@ -40,6 +40,7 @@ class Claims:
         stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
         bypasses: The traffic between nodes that was seen outside the proxies.
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
+        omitted: The obligations of a generated plan that the run did not meet.
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
@@ -47,6 +48,7 @@ class Claims:
     stores: Mapping[str, str] = field(default_factory=dict)
     bypasses: Sequence[str] = ()
     unserved: str = ""
+    omitted: Sequence[str] = ()
 
 
 def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -91,7 +93,7 @@ def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
         elif error is None:
             yield f"{what} sent{when}: keep the workload sending until the run ends"
         else:
-            slow = ", and declare a longer failover_time if it recovers slowly" if when else ""
+            slow = f", and {LONGER_WAIT}" if when else ""
             yield f"{what} acknowledged{when} (last error: {error}): see the system's logs{slow}"
 
 
@@ -150,6 +152,8 @@ def check_assumptions(
         consequences = (system_recovered, checkers_could_fail) if unfinished else ()
         problems = [*unfinished, *(text for rule in RULES if rule not in consequences for text in missing[rule])]
     excused = [f"{kind} does not apply: {why}" for kind, why in excused_kinds(claims, evidence.faults).items()]
+    if claims.omitted:
+        excused.append(f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)")
     return Verdict(
         checker=ASSUMPTIONS,
         validity=Validity.UNKNOWN if problems else Validity.VALID,

@@ -69,6 +69,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     duration_s: float = 30.0
     seed: int = 0
     unavailability_max_s: float | None = None
+    convergence_timeout_s: float | None = None  # the wait for a healed cluster to recover; None: at least 30 s
     clients: int | None = None  # for each workload; None uses the workload's own number
     rate: float | None = None  # operations per second of each workload; 0 means no limit
     value_size: int | None = None  # in bytes
@@ -80,8 +81,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     checkers: tuple[str, ...] = ()
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
-    fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: under two seconds
-    planner: Literal[1, 2] | None = None  # 1 or None: one fault after another; 2: episodes (`faults.episodes`)
+    fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
+    planner: Literal[1, 2] | None = None  # 1 or None: one fault after another; 2: episodes (the default of new runs)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
     generated: Generated | None = None  # written by a run: its plan, which a replay uses
     recording: str | None = None  # the execution that a run with `--env exact` must repeat
@@ -103,6 +104,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial("no workload was given: name at least one from `seatrial list workloads`")
         if self.read_from not in ("leader", "followers"):
             raise BadTrial(f"read_from: {invalid_choice_message(self.read_from, ('leader', 'followers'))}")
+        if self.convergence_timeout_s is not None and not 1 <= self.convergence_timeout_s <= 3600:
+            raise BadTrial(f"--convergence-timeout {self.convergence_timeout_s:g}s: give a time from 1s to 1h")
         self._validate_load()
         if self.planner not in (None, 1, 2):
             raise BadTrial(f"--planner {self.planner}: give 1 or 2")
@@ -228,7 +231,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))
-        implied["planner"] = 1 if self.fault_duration_s is None else 2
+        implied["planner"] = 2 if self.faults else 1
         values = msgspec.structs.asdict(self) | {"planner": self.planner or 1}
         command = ["seatrial", "run"]
         for setting in SETTINGS:

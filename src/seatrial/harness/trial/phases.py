@@ -10,25 +10,27 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.links import NO_TRAFFIC
-from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.targets import Target
 from seatrial.harness.node import through_client_proxies
 from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.trial.collected import Collected as Collected
 from seatrial.harness.trial.convergence import converged
-from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.loop_watchdog import take_users_method
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.recovery import Recovery
+from seatrial.harness.trial.quiet_check import QuietCheck, convergence_timeout
+from seatrial.harness.trial.sizing import omitted_obligations
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.load import LoadShape
@@ -47,15 +49,10 @@ if TYPE_CHECKING:
 LEADER_TIMEOUT_S = 20.0
 SETUP_TIMEOUT_S = 30.0
 SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
-CONSENSUS_TIMEOUT_S = 30.0
-RECOVERY_FAILOVERS = 3  # The wait for recovery is this many failover times, if that is more than CONSENSUS_TIMEOUT_S.
-EASE_AFTER_S = 3.0  # If recovery takes longer, the load is eased, because it may be the obstacle.
 BLOCKED_S_MAX = 15.0
-SILENT_S = 3.0  # The wait for recovery ends if the clients send nothing that could show it for this long.
-QUIET_READS_MAX = 100  # for each workload and node
-FINAL_TIMEOUT_S = 60.0
 # The timeout for final reads and status after a violation. The verdict is known, and the cluster may never respond.
 AFTER_VIOLATION_S = 10.0
+FINAL_READS_S = 30.0  # The final reads get this much longer than the convergence of the replicas.
 OVERDUE_NODE_S = 8.0  # The extra time that a node gets after it has already exceeded its start timeout.
 WITHOUT_NODE_S = 4.0  # The time for all final reads if a node has crashed and cannot be restarted.
 PROGRESS_INTERVAL_S = 0.5
@@ -104,27 +101,6 @@ def files_of(run: RunDirectory) -> Iterator[Sinks]:
             stack.callback(writer.close)
         history, faults, status, messages = (writer.write for writer in writers)
         yield Sinks(history=history, faults=faults, status=status, messages=messages)
-
-
-@dataclass(slots=True, kw_only=True)
-class Collected:
-    """The records collected while the cluster runs."""
-
-    recorder: Recorder
-    statuses: list[StatusSample] = field(default_factory=list)
-    faults: list[FaultEvent] = field(default_factory=list)
-    standstills: list[Standstill] = field(default_factory=list)
-    unfinished: list[str] = field(default_factory=list)
-    crashes: list[NodeExited] = field(default_factory=list)
-    watch: CrashWatch | None = None  # Only a run on real processes has one.
-    shape: LoadShape = field(default_factory=LoadShape)
-    recovery: Recovery = field(default_factory=Recovery)
-    observed: Claims | None = None  # the results of the probes
-    in_files: bool = False  # the history and the statuses must be read from the run directory
-    diverged: bool = False  # whether the replicas have already had their time to converge, and did not
-    violated: bool = False  # whether a violation ended the run
-    faults_ns: int = 0  # when the fault phase ended
-    active: dict[int, str] = field(default_factory=dict)  # the currently active faults
 
 
 async def prepare(cluster: Cluster, workloads: Sequence[Workload], audience: Audience) -> list[Endpoint]:
@@ -186,22 +162,30 @@ async def carry_out(
         run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
         load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
         stack.push_async_callback(cancel_and_wait, load)
-        enough = asyncio.Event()
-        nemesis = _nemesis(trial, cluster, plan, collected, sinks, enough)
+        quiet = QuietCheck(
+            cluster=cluster,
+            workloads=workloads,
+            endpoints=endpoints,
+            collected=collected,
+            poll=poll,
+            rng=rng,
+            timeout=convergence_timeout(trial, cluster.driver),
+            stops_load=trial.load_shape != "steady",
+        )
         if probes is not None:
             background.append(asyncio.ensure_future(probes.run(collected.faults)))
         if violation is not None:
-            background.append(asyncio.ensure_future(_end_early(violation, enough, collected)))
+            background.append(asyncio.ensure_future(_end_early(violation, collected)))
         if watch is not None:
-            background.append(asyncio.ensure_future(watch.run(partial(_give_up, enough, collected))))
-        await _until(trial, nemesis, enough, load, collected)
-        collected.faults_ns = recorder.now_ns()
-        await _await_recovery(cluster, workloads, endpoints, collected, poll, rng, load)
+            background.append(asyncio.ensure_future(watch.run(collected.give_up)))
+        await _until(trial, _nemesis(trial, plan, quiet, sinks), load, collected)
+        collected.faults_ns = collected.faults_ns or recorder.now_ns()
+        await _await_recovery(quiet, load)
         await _probe(probes, collected)
         stop.set()
         await asyncio.gather(*load, return_exceptions=True)
         collected.unfinished.extend(_broken(load))
-        await _unless_node_lost(_finish(cluster, workloads, endpoints, collected, poll, rng, audience), collected)
+        await _unless_node_lost(_finish(quiet, audience), collected)
         collected.crashes.extend(cluster.crashes())
         collected.unfinished.extend([*_broken(background), *_missed_traffic(cluster, collected.faults)])
         return collected
@@ -220,38 +204,55 @@ def _load_shape(trial: Trial, plan: FaultPlan, rng: Rng) -> LoadShape:
     last = None
     if plan.faults and not trial.plan and trial.nodes > 1 and trial.load_shape != "steady":
         last = len(plan.faults) - 1, plan.faults[-1].duration_us / 1e6
-    return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last)
+    # Obligations are tested under load, except for the closing outage, which spares the leader.
+    loaded = {number for number, fault in enumerate(plan.faults) if fault.obligation}
+    if last is not None and plan.faults[-1].target is not Target.LEADER:
+        loaded.discard(last[0])
+    return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last, loaded)
 
 
-def _nemesis(
-    trial: Trial, cluster: Cluster, plan: FaultPlan, collected: Collected, sinks: Sinks, stop: asyncio.Event
-) -> Coroutine[Any, Any, None]:
+def _nemesis(trial: Trial, plan: FaultPlan, quiet: QuietCheck, sinks: Sinks) -> Coroutine[Any, Any, None]:
+    cluster = quiet.cluster
+    collected = quiet.collected
     return run_plan(
         plan,
         cluster,
-        partial(_record_fault, collected, sinks, stop),
+        partial(_record_fault, collected, sinks),
         now_ns=collected.recorder.now_ns,
         rng=Rng(trial.seed).child("faults"),
-        stop=stop,
+        stop=collected.enough,
+        observer=quiet,
         patience=trial.duration_s + LATE_S_MAX,
         overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
+        essential=_essential(trial, cluster.driver, plan),
         spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
     )
 
 
+def _essential(trial: Trial, driver: Driver, plan: FaultPlan) -> set[int] | None:
+    """Return the faults for which a late run is extended: the obligations, unless the user chose too short a run."""
+    numbers = {number for number, fault in enumerate(plan.faults) if fault.obligation}
+    if not numbers:
+        return None
+    return set() if omitted_obligations(trial, driver, plan.faults) else numbers
+
+
 def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:
     sinks.history(op)
-    collected.recovery.add(op)
+    collected.activity.add(op)
+    if not (collected.shape.is_held and op.type is OpType.INVOKE):  # The reads of a check are not part of the load.
+        collected.recovery.add(op)
 
 
-def _record_fault(collected: Collected, sinks: Sinks, enough: asyncio.Event, event: FaultEvent) -> None:
+def _record_fault(collected: Collected, sinks: Sinks, event: FaultEvent) -> None:
     collected.faults.append(event)
     sinks.faults(event)
     collected.shape.on_fault(event)
+    collected.activity.on_fault(event)
     if event.type == "heal":
         collected.recovery.since_ns = event.time_ns
         if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.
-            _give_up(enough, collected, "a fault was left active")
+            collected.give_up("a fault was left active")
     if event.type == "inject":
         collected.active[event.id] = event.description
         collected.recovery.first_fault_ns = collected.recovery.first_fault_ns or event.time_ns
@@ -259,20 +260,9 @@ def _record_fault(collected: Collected, sinks: Sinks, enough: asyncio.Event, eve
         collected.active.pop(event.id, None)
 
 
-def _give_up(enough: asyncio.Event, collected: Collected, reason: str) -> None:
-    if not enough.is_set():
-        collected.unfinished.append(f"ended after {collected.recorder.now_ns() / 1e9:.1f} s, because {reason}")
-        enough.set()
-
-
-def _lost_nodes(collected: Collected) -> list[int]:
-    return [] if collected.watch is None else collected.watch.lost_nodes()
-
-
 async def _until(
     trial: Trial,
     nemesis: Coroutine[Any, Any, None],
-    enough: asyncio.Event,
     load: Sequence[asyncio.Future[None]],
     collected: Collected,
 ) -> None:
@@ -281,6 +271,7 @@ async def _until(
     On a slow host, the last faults of the plan are skipped. `load` holds the workloads' tasks. If one of them raises an
     exception, which is a bug in the harness, the event `enough` is set and this phase ends early.
     """
+    enough = collected.enough
     faults = asyncio.ensure_future(nemesis)
     calm = asyncio.ensure_future(enough.wait())
     clock = asyncio.ensure_future(_time_is_up(trial, faults, enough, collected))
@@ -311,7 +302,7 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     is_ordered = any(fault.get("ordered") and fault["at_us"] < trial.duration_s * 1e6 for fault in trial.plan)
     is_ordered |= trial.planner == 2 and not trial.plan
     late_s = 0.0
-    while not (faults.done() or _lost_nodes(collected) or _is_blocked(collected)):
+    while not (faults.done() or collected.lost_nodes() or _is_blocked(collected)):
         effective = {event.fault for event in collected.faults if event.bit or NO_TRAFFIC in (event.evidence or {})}
         if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
             break
@@ -322,15 +313,15 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     enough.set()
 
 
-async def _end_early(violation: Awaitable[str], enough: asyncio.Event, collected: Collected) -> None:
+async def _end_early(violation: Awaitable[str], collected: Collected) -> None:
     found = await violation
-    if found and not enough.is_set():
+    if found and not collected.enough.is_set():
         seconds = collected.recorder.now_ns() / 1e9
         collected.unfinished.append(
             f"ended after {seconds:.1f} s with a violation (use --keep-going to continue): {found}"
         )
         collected.violated = True
-        enough.set()
+        collected.enough.set()
 
 
 def _broken(tasks: Sequence[asyncio.Future[None]]) -> list[str]:
@@ -358,51 +349,23 @@ async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> No
         collected.unfinished.append(f"the faults could not be injected or healed: {error}")
 
 
-async def _await_recovery(
-    cluster: Cluster,
-    workloads: Sequence[Workload],
-    endpoints: Sequence[Endpoint],
-    collected: Collected,
-    poll: StatusPoll,
-    rng: Rng,
-    load: Sequence[asyncio.Future[None]],
-) -> None:
-    """Keep the load going after the last fault, until reads and writes succeed or the time for recovery is up.
-
-    If the clients are quiet, the replicas are first compared and read, because a write can hide one that is stuck. If
-    they do not converge, the clients stay quiet, so that the checkers see the replicas as they are.
-    """
-
-    def is_over() -> bool:
-        return bool(collected.unfinished or _lost_nodes(collected)) or any(task.done() for task in load)
-
-    timeout = max(CONSENSUS_TIMEOUT_S, RECOVERY_FAILOVERS * (cluster.driver.failover_time or 0))
-    if collected.shape.ends_quietly and not (is_over() or cluster.overdue_nodes()):
-        patience = max(timeout, cluster.driver.start_timeout or 0)
-        if (difference := await converged(partial(_digests, cluster, poll), patience)) is not None:
-            collected.unfinished.append(f"the replicas did not converge while the clients were idle: {difference.text}")
-            collected.diverged = True
-            return
-        for workload in workloads:
-            reads = [request for request in workload.final(endpoints) if request.f == "read"]
-            recent, again = reads[-QUIET_READS_MAX * len(endpoints) :], rng.child(f"quiet {workload.name}")
-            # A read that fails here is repeated among the final reads, which report it.
-            await run_final(workload, endpoints, record=collected.recorder, rng=again, timeout=SILENT_S, only=recent)
+async def _await_recovery(quiet: QuietCheck, load: Sequence[asyncio.Future[None]]) -> None:
+    """Keep the load going after the last fault, until reads and writes succeed or the time for recovery is up."""
+    collected = quiet.collected
+    if any(task.done() for task in load):
+        return
+    if collected.shape.ends_quietly:
+        await quiet.check()
+    if collected.diverged:
+        return
     collected.shape.resume()
     await asyncio.sleep(SETTLE_S)
-    loop = asyncio.get_running_loop()
-    began = loop.time()
-    while collected.recovery.since_ns and (missing := collected.recovery.missing()) and not is_over():
-        if loop.time() - began >= (timeout if any(missing.values()) else SILENT_S):
-            break
-        collected.shape.directed = [(f"{part.service}.", part.node) for part in missing if part.node is not None]
-        collected.shape.is_eased = loop.time() - began >= EASE_AFTER_S
-        await asyncio.sleep(PULSE_S)
-    collected.shape.directed, collected.shape.is_eased = [], False
+    if collected.recovery.since_ns:
+        await quiet.await_recovery()
 
 
 async def _probe(probes: Probes | None, collected: Collected) -> None:
-    if probes is None or collected.unfinished or _lost_nodes(collected):
+    if probes is None or collected.unfinished or collected.lost_nodes():
         return
     try:
         collected.observed = await probes.finish(collected.recovery, collected.recorder)
@@ -427,51 +390,48 @@ async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collec
         return
     task = asyncio.ensure_future(finish)
     try:
-        while not (task.done() or _lost_nodes(collected) or _is_blocked(collected)):
+        while not (task.done() or collected.lost_nodes() or _is_blocked(collected)):
             await asyncio.wait([task], timeout=PULSE_S)
         await asyncio.wait([task], timeout=WITHOUT_NODE_S)
         if task.done():
             task.result()
         else:
-            cause = "a node was lost" if _lost_nodes(collected) else "the harness was blocked"
+            cause = "a node was lost" if collected.lost_nodes() else "the harness was blocked"
             collected.unfinished.append(f"the final reads were cut short, because {cause}")
     finally:
         await cancel_and_wait([task])
     collected.watch.scan()
 
 
-async def _finish(
-    cluster: Cluster,
-    workloads: Sequence[Workload],
-    endpoints: Sequence[Endpoint],
-    collected: Collected,
-    poll: StatusPoll,
-    rng: Rng,
-    audience: Audience,
-) -> None:
+async def _finish(quiet: QuietCheck, audience: Audience) -> None:
     """Run the last phase of a trial, after all faults are healed.
 
     Wait for the replicas to converge, perform the final reads, and collect a digest of each replica's state.
     """
+    cluster = quiet.cluster
+    collected = quiet.collected
     audience.phase("waiting for consensus")
     overdue = cluster.overdue_nodes()
-    timeout = OVERDUE_NODE_S if overdue else max(CONSENSUS_TIMEOUT_S, cluster.driver.start_timeout or 0)
+    timeout = OVERDUE_NODE_S if overdue else quiet.timeout
     try:  # Wait even after a violation, because reading a replica too early would produce false anomalies.
-        if not (_lost_nodes(collected) or collected.diverged):
+        if not (collected.lost_nodes() or collected.diverged):
             await cluster.wait_for_consensus(timeout)
     except DeadlineExceeded as error:
         collected.unfinished.append(str(error))
         if collected.watch is not None:
             collected.watch.written_off.update(overdue)
     audience.phase("final reads")
-    for workload in workloads:
+    for workload in quiet.workloads:
         try:
             outcome = await run_final(
                 workload,
-                endpoints,
+                quiet.endpoints,
                 record=collected.recorder,
-                rng=rng.child(f"final {workload.name}"),
-                timeout=AFTER_VIOLATION_S if collected.violated else FINAL_TIMEOUT_S,
+                rng=quiet.rng.child(f"final {workload.name}"),
+                timeout=min(AFTER_VIOLATION_S, quiet.timeout)
+                if collected.unfinished
+                else quiet.timeout + FINAL_READS_S,
+                convergence_timeout=quiet.timeout,
             )
         except BadExtension as error:
             if str(error) not in collected.unfinished:
@@ -484,14 +444,8 @@ async def _finish(
                 f"{request.key} on node {request.node}: {why}"
             )
     # If the replicas do not converge, the checkers will see that the last samples differ.
-    timeout = 0 if collected.diverged else AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S
-    await converged(partial(_digests, cluster, poll), timeout)
-
-
-async def _digests(cluster: Cluster, poll: StatusPoll) -> StatusByNode:
-    """Record and return every node's statuses, with the digests of its state."""
-    statuses = await asyncio.gather(*(poll.ask(node, last=True) for node in cluster.nodes))
-    return dict(zip(cluster.nodes, statuses, strict=True))
+    timeout = AFTER_VIOLATION_S if collected.violated else quiet.timeout
+    await converged(quiet.statuses, 0 if collected.diverged else timeout)
 
 
 async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from seatrial.checkers.access import Access, access_of
 from seatrial.history import Op, OpType
 
+LONGER_WAIT: Final = "raise --convergence-timeout if the system is only slow"
 _PARTITION: Final = re.compile(r".+/\d+")
 _WORKLOAD_END: Final = re.compile(r"[./]")
 
@@ -78,24 +79,30 @@ class Recovery:
             progress.error = response.error or "none"
         progress.failed_ns = max(progress.failed_ns, request.time_ns)
 
-    def missing(self) -> dict[Part, str | None]:
+    def missing(self, *, only_writes: bool = False) -> dict[Part, str | None]:
         """Return the parts without an acknowledgement, each with its last error, or None if no request was sent.
 
-        The single nodes of a service are listed only if the service as a whole has recovered.
+        The single nodes of a service are listed only if the service as a whole has recovered. With `only_writes`,
+        neither they nor reads are listed.
         """
-        waiting = {part for part, _ in self._open.values()}
-        writers = [part for part, accepted_all in self._accepted_all.items() if accepted_all]
-        found: dict[Part, str | None] = {}
-        for part in [*(part for part in self.parts if part.node is None), *writers]:
-            progress = self.parts[part]
-            is_alone = part.node is not None and sum(other.service == part.service for other in writers) == 1
-            if progress.acknowledged_ns >= self.since_ns or is_alone or part._replace(node=None) in found:
-                continue
-            has_failed = progress.failed_ns >= self.since_ns
-            found[part] = (
-                " ".join(progress.error.split())[:120] if has_failed else "no response" if part in waiting else None
-            )
-        return found
+        behind = [part for part, progress in self.parts.items() if progress.acknowledged_ns < self.since_ns]
+        services = [part for part in behind if part.node is None]
+        if only_writes:
+            return {part: self._last_error(part) for part in services if part.access == "write"}
+        nodes = [part for part in behind if self._must_accept(part) and part._replace(node=None) not in services]
+        return {part: self._last_error(part) for part in (*services, *nodes)}
+
+    def _must_accept(self, part: Part) -> bool:
+        """Return whether this node and another one accepted every write of the service before the first fault."""
+        writers = [one for one, accepted in self._accepted_all.items() if accepted and one.service == part.service]
+        return part in writers and len(writers) > 1
+
+    def _last_error(self, part: Part) -> str | None:
+        progress = self.parts[part]
+        if progress.failed_ns >= self.since_ns:
+            return " ".join(progress.error.split())[:120]
+        is_waiting = any(waiting == part for waiting, _ in self._open.values())
+        return "no response" if is_waiting else None
 
 
 def _service_of(request: Op) -> str:

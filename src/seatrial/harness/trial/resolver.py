@@ -24,12 +24,15 @@ from seatrial.harness.trial.prepared import Prepared, lacks
 from seatrial.harness.trial.sizing import sized, tuned
 from seatrial.inputs import plugins
 
+# Every release has written these keys into each trial that it stored.
+STORED_KEYS = {"system", "nodes", "environment", "workloads", "faults", "duration_s", "seed", "read_from", "options"}
+
 
 def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:
     """Return the trial to run. Both arguments hold fields of `Trial`, and the options override the file.
 
-    A file differs from options in two defaults, because stored trials rely on them: its seed is 0 instead of a new
-    one, and its planner is 1. `binary` is the user's build of the system. Raises BadTrial.
+    The default seed of a file is 0 instead of a new one, and a stored trial without a planner has planner 1.
+    `binary` is the user's build of the system. Raises BadTrial.
     """
     try:
         return _resolve(options, None if file is None else upgraded(file, options), binary)
@@ -45,15 +48,16 @@ def _resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None, binary:
         trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
     driver = systems.by_name(trial.system, trial.version, trial.options)
     trial = _with_defaults_of(driver, trial, request)
-    if file is not None and trial.planner != 2:
+    if file is not None and trial.planner != 2 and file.keys() >= STORED_KEYS:
         return trial
     if file is not None and "tunables" in file:  # A run stored it. The tunables belong to its seed and system.
         stored = Trial(**file)
         is_same_run = (stored.seed, stored.system) == (trial.seed, trial.system)
         return trial if is_same_run else tuned(trial, driver)
     trial = tuned(sized(trial, driver, may_grow="duration_s" not in request), driver)
-    # The load varies only if the faults are long enough for the system to react while the clients are quiet.
-    if trial.load_shape is None and trial.faults and trial.fault_duration_s is not None:
+    # The short faults of planner 1 leave the system no time to react while the clients are quiet.
+    may_vary = trial.planner == 2 or trial.fault_duration_s is not None
+    if trial.load_shape is None and trial.faults and may_vary:
         return replace(trial, load_shape="varied")
     return trial
 

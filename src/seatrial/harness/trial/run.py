@@ -37,10 +37,10 @@ from seatrial.harness.trial.online_check import checked_online
 from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
 from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.probes import Probes
-from seatrial.harness.trial.sizing import with_generated
+from seatrial.harness.trial.sizing import omitted_obligations, with_generated
 from seatrial.harness.trial.verdict import claims_of, document, nearly_full, with_system, write
 from seatrial.harness.workloads.base import Endpoint, Workload
-from seatrial.history import Assertion, History, Json, Op, StatusSample
+from seatrial.history import Assertion, FaultEvent, History, Json, Op, StatusSample
 from seatrial.inputs import cancellation
 
 
@@ -179,9 +179,10 @@ def conclude(
         cluster.driver, prepared.workloads, extra, statuses=statuses, gap_max_s=trial.unavailability_max_s
     )
     ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
+    claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
     verdicts = checks.judge(
         evidence,
-        claims=claims_of(trial, ended_early=ended_early, observed=collected.observed),
+        claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
         more=[verdict_of_exits(collected.crashes), *more],
         unfinished=collected.unfinished,
     )
@@ -194,3 +195,12 @@ def conclude(
         write(run, verdict)
         render(run)
     return verdict
+
+
+def _omitted(prepared: Prepared, events: Sequence[FaultEvent]) -> list[str]:
+    """Return the obligations for which the run had no time."""
+    if not any(fault.obligation for fault in prepared.generated.faults):
+        return []
+    injected = {event.id for event in events if event.type == "inject"}
+    faults = [fault for number, fault in enumerate(prepared.plan.faults) if number in injected]
+    return omitted_obligations(prepared.trial, prepared.driver, faults)

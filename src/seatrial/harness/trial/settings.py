@@ -95,6 +95,7 @@ SETTINGS: Final = (
     Setting("duration_s", "duration", parse_duration, _format_seconds),
     Setting("seed", "seed"),
     Setting("unavailability_max_s", "unavailability-max", parse_duration, _format_seconds),
+    Setting("convergence_timeout_s", "convergence-timeout", parse_duration, _format_seconds),
 )
 
 

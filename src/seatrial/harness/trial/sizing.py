@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from seatrial.env import Rng
 from seatrial.harness import registry as systems
-from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.faults.episodes import FAILOVERS, Setting, generate_episodes, required_us
-from seatrial.harness.faults.plan import SECOND_US, STEADY, FaultPlan, parse_kinds, wide_pace
+from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
+from seatrial.harness.faults.episodes import FAILOVERS, OUTAGES, Setting
+from seatrial.harness.faults.obligations import Rank, obligations_of
+from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds, wide_pace
+from seatrial.harness.faults.planner import generate_episodes, plan_of_release_0_2
 from seatrial.harness.faults.sequential import generate
 from seatrial.harness.trial.model import Generated, Trial
 from seatrial.harness.trial.settings import option_text
@@ -22,35 +24,49 @@ from seatrial.harness.workloads.user_workload import UserWorkload
 
 SHORTEST_S = 0.2
 DEFAULT_RANGE_S = (SHORTEST_S, 3.0)  # for episodes on a system that declares no failover time
-# The time reserved for compound episodes, in failover times. It is clamped to COMPOUND_S, and added to the time that it
-# takes to inject each fault once.
-COMPOUND_FAILOVERS = 25
-COMPOUND_S = (20.0, 120.0)
+# The limits on the duration of a fault in a short run. The last is used only among many kinds of fault.
+SHORTER_S = (3.0, 1.8, 0.9)
+RANDOM_FAILOVERS = 15  # The time for random episodes, in failover times. It is clamped to RANDOM_S.
+RANDOM_S = (15.0, 100.0)
 STEP_S = 10.0
 
 
-def generated_plan(trial: Trial, *, tells_leader: bool, snapshot_transfer: str = "", closes: bool = True) -> FaultPlan:
-    """Generate the fault plan from the trial's seed and its kinds of faults. Raises ValueError.
-
-    `tells_leader` is whether the system reports its leader. `snapshot_transfer` is a regular expression for the line
-    that a node logs when it receives a snapshot. `closes` is false for the plans of release 0.2.
-    """
-    choices, duration_us = parse_kinds(",".join(trial.faults)), int(trial.duration_s * SECOND_US)
+def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
+    """Return the plan that the trial stores, or else the one that its seed generates. Raises ValueError."""
+    if trial.stored_plan:
+        return FaultPlan.from_data(trial.stored_plan)
+    choices = choices_of(trial)
+    duration_us = int(trial.duration_s * SECOND_US)
     if trial.planner == 2:
-        setting = dataclasses.replace(_setting(trial, tells_leader, snapshot_transfer), closes=closes)
-        return generate_episodes(choices, setting, duration_us=duration_us, seed=trial.seed)
+        return generate_episodes(choices, setting_of(trial, driver), duration_us=duration_us, seed=trial.seed)
     pace = wide_pace(*trial.fault_duration_s) if trial.fault_duration_s else None
     return generate(
-        choices, nodes=trial.nodes, duration_us=duration_us, seed=trial.seed, pace=pace, tells_leader=tells_leader
+        choices,
+        nodes=trial.nodes,
+        duration_us=duration_us,
+        seed=trial.seed,
+        pace=pace,
+        tells_leader=driver.tells_leader,
     )
 
 
-def plan_for(trial: Trial, driver: Driver, *, closes: bool = True) -> FaultPlan:
-    """Return the generated plan of a trial on this driver's system, or the one that it stores. Raises ValueError."""
-    if trial.stored_plan:
-        return FaultPlan.from_data(trial.stored_plan)
-    snapshot_transfer = driver.log_events.get("snapshot-transfer", "")
-    return generated_plan(trial, tells_leader=driver.tells_leader, snapshot_transfer=snapshot_transfer, closes=closes)
+def unstored_plan(trial: Trial, driver: Driver) -> FaultPlan:
+    """Return the plan of a trial with episodes that release 0.2 stored. Raises ValueError."""
+    setting = dataclasses.replace(setting_of(trial, driver), survives_on_all_nodes=TOTAL_CRASHES)
+    duration_us = int(trial.duration_s * SECOND_US)
+    return plan_of_release_0_2(choices_of(trial), setting, duration_us=duration_us, seed=trial.seed)
+
+
+def choices_of(trial: Trial) -> tuple[Choice, ...]:
+    """Return the requested faults. Raises ValueError."""
+    return parse_kinds(",".join(trial.faults))
+
+
+def omitted_obligations(trial: Trial, driver: Driver, faults: Iterable[PlannedFault]) -> list[str]:
+    """Return the names of the trial's obligations that none of these faults belongs to."""
+    met = {fault.obligation for fault in faults}
+    obligations = obligations_of(choices_of(trial), setting_of(trial, driver), trial.seed)
+    return [obligation.name for obligation in obligations if obligation.name not in met]
 
 
 def with_generated(trial: Trial, drawn: FaultPlan, workloads: Sequence[Workload]) -> Trial:
@@ -76,44 +92,66 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     return workloads
 
 
-def _setting(trial: Trial, tells_leader: bool, snapshot_transfer: str = "") -> Setting:
+def setting_of(trial: Trial, driver: Driver) -> Setting:
+    """Return the facts that shape the trial's episodes. Raises ValueError."""
+    if not set(driver.survives_on_all_nodes) <= set(TOTAL_CRASHES):
+        raise ValueError(
+            f"survives_on_all_nodes of {driver.name} is {driver.survives_on_all_nodes!r}; give a list with "
+            f"{', '.join(TOTAL_CRASHES)}, both or neither"
+        )
     return Setting(
         nodes=trial.nodes,
         duration_range_us=wide_pace(*trial.fault_duration_s or DEFAULT_RANGE_S).on_us,
-        tells_leader=tells_leader,
-        snapshot_transfer=snapshot_transfer,
+        tells_leader=driver.tells_leader,
+        snapshot_transfer=driver.log_events.get("snapshot-transfer", ""),
+        survives_on_all_nodes=driver.survives_on_all_nodes,
     )
 
 
 def sized(trial: Trial, driver: Driver, *, may_grow: bool) -> Trial:
-    """Return the trial, adjusted so that its faults last long enough to cause a failover in this system.
-
-    The adjusted trial uses planner 2, which generates short sequences of related faults.
+    """Return the trial with planner 2, and with faults that last long enough to cause a failover in this system.
 
     Args:
-        may_grow: Whether the trial's duration may be extended until every kind of fault fits. If false, the trial
-            keeps the default short faults when long ones would not fit or the system does not need them.
+        may_grow: Whether the trial's duration may be extended until all obligations fit. If false, the faults are
+            shortened if not even the strongest obligations would fit.
 
     Raises:
         ValueError: The trial's faults are invalid for this system.
     """
     if not trial.faults or trial.planner == 1:
         return trial
-    scaled = replace(trial, planner=2)
-    if trial.fault_duration_s is None and driver.failover_time and trial.nodes > 1:
-        longest_s = round(max(SHORTEST_S, FAILOVERS * driver.failover_time), 3)
-        scaled = replace(scaled, fault_duration_s=(SHORTEST_S, longest_s))
-    is_requested = trial.planner == 2 or trial.fault_duration_s is not None
-    if not is_requested and scaled.fault_duration_s is None:
-        return trial
-    setting = _setting(scaled, driver.tells_leader)
-    needed_s = required_us(parse_kinds(",".join(trial.faults)), setting, trial.seed) / SECOND_US
-    failover_s = setting.failover_us / SECOND_US
+    candidates = [replace(trial, planner=2, fault_duration_s=limits) for limits in _duration_ranges(trial, driver)]
     if may_grow:
-        needed_s += min(max(COMPOUND_FAILOVERS * failover_s, COMPOUND_S[0]), COMPOUND_S[1])
-        return replace(scaled, duration_s=min(max(trial.duration_s, math.ceil(needed_s / STEP_S) * STEP_S), 24 * 3600))
-    is_slow = setting.duration_range_us[1] > STEADY.on_us[1]
-    return scaled if is_requested or (is_slow and needed_s <= trial.duration_s) else trial
+        return _grown(candidates[0], driver)
+    fitting = (one for one in candidates if _needed_s(one, driver, Rank.FAILOVER) <= trial.duration_s)
+    return next(fitting, candidates[-1])
+
+
+def _duration_ranges(trial: Trial, driver: Driver) -> list[tuple[float, float] | None]:
+    """Return the possible values of `fault_duration_s`, the longest first."""
+    if trial.fault_duration_s is not None:
+        return [trial.fault_duration_s]
+    best = None
+    if driver.failover_time and trial.nodes > 1:
+        best = (SHORTEST_S, round(max(SHORTEST_S, FAILOVERS * driver.failover_time), 3))
+    longest_s = (best or DEFAULT_RANGE_S)[1]
+    limits_s = SHORTER_S if len(trial.faults) > len(OUTAGES) else SHORTER_S[:-1]
+    return [best, *((SHORTEST_S, limit_s) for limit_s in limits_s if limit_s < longest_s)]
+
+
+def _grown(trial: Trial, driver: Driver) -> Trial:
+    """Return the trial with time for all its obligations and some random episodes."""
+    failover_s = setting_of(trial, driver).failover_us / SECOND_US
+    random_s = min(max(RANDOM_FAILOVERS * failover_s, RANDOM_S[0]), RANDOM_S[1])
+    needed_s = _needed_s(trial, driver, Rank.OTHER) + random_s
+    rounded_s = math.ceil(needed_s / STEP_S) * STEP_S
+    return replace(trial, duration_s=min(max(trial.duration_s, rounded_s), 24 * 3600))
+
+
+def _needed_s(trial: Trial, driver: Driver, rank: Rank) -> float:
+    """Estimate the time for the obligations up to this rank."""
+    obligations = obligations_of(choices_of(trial), setting_of(trial, driver), trial.seed)
+    return sum(one.episode.cost_us for one in obligations if one.rank <= rank) / SECOND_US
 
 
 def tuned(trial: Trial, driver: Driver) -> Trial:

@@ -65,6 +65,12 @@ class RegisterGenerator:
         """Return the value of the key's last acknowledged write, or None if there is none."""
         return self._keys[key].written if key in self._keys else None
 
+    def retire_written_keys(self) -> None:
+        """Move on to new keys, so that no later write repairs those that have been written."""
+        for key in self._active:
+            if key.written is not None:
+                key.operations = self.per_key
+
     def next(self, client: int) -> Request:
         key = self._pick()
         draw = self.rng.random()

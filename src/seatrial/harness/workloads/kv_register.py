@@ -10,7 +10,7 @@ Otherwise no write is sent twice. At the end, every register is read from every 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -119,7 +119,15 @@ class KvWorkload:
         return TolerantClient(KvClient(nodes, rng, session=session, compares=self._compares, open_http=open_http))
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        keys = self._generator.keys if self._generator is not None else ()
+        return self.reads_of(self._generator.keys if self._generator is not None else (), endpoints)
+
+    def retire_written_keys(self) -> None:
+        """Leave the registers that have been written as they are until the final reads."""
+        if self._generator is not None:
+            self._generator.retire_written_keys()
+
+    def reads_of(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
+        """Return the requests that read these keys from every node."""
         places = self._places(endpoints)
         any_node = self.kind is not None and self.kind.any_node
         return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]

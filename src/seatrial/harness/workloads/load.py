@@ -2,7 +2,7 @@
 
 A burst raises the rate for a short time, and a quiet period suspends requests.
 
-Invariant: every choice comes from the run's seed. Requests are suspended only during a fault that takes effect without
+Invariant: every choice comes from the run's seed. Requests are suspended during a fault only if it takes effect without
 them, and only after a fault of the same kind has taken effect under load.
 """
 
@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -26,6 +28,7 @@ QUIET_AFTER_S: Final = (0.3, 2.0)
 # The range of times for which the quiet period outlasts the fault, so that the node recovers without new writes.
 QUIET_BEYOND_S: Final = (1.5, 4.0)
 QUIET_S_MAX: Final = 20.0
+WAIT_S_MIN: Final = 0.01
 # These faults take effect without client traffic.
 QUIET_UNDER: Final = frozenset({"kill", "restart", "terminate", "pause", "partition", "isolate"})
 TURNS_S: Final = 8.0  # While the load is eased, each client has one turn in this time.
@@ -39,10 +42,16 @@ class LoadShape:
     written, which exposes damage that the next write would repair or overwrite.
 
     `last` is the id and the duration in seconds of the plan's last fault. If it is given and that fault allows it, the
-    clients fall quiet during that fault and stay so until `resume`.
+    clients fall quiet during that fault and stay so until `resume`. `loaded` holds the ids of the faults during which
+    the clients must keep sending.
     """
 
-    def __init__(self, rng: Rng | None = None, last: tuple[int, float] | None = None) -> None:
+    def __init__(
+        self, rng: Rng | None = None, last: tuple[int, float] | None = None, loaded: Collection[int] = ()
+    ) -> None:
+        self.is_held = False  # whether the clients are stopped for a check
+        self._loaded = loaded
+        self._woken = asyncio.Event()
         self._rng = rng
         self._last = last
         # Key prefixes, each with a node that must get some of their requests, because it has yet to show that it works.
@@ -65,7 +74,7 @@ class LoadShape:
         if event.type == "heal":
             self._need_load.discard(event.id)
             self._tested.update([event.fault] if event.bit else [])
-        elif event.fault not in QUIET_UNDER or event.fault not in self._tested:
+        elif event.id in self._loaded or event.fault not in QUIET_UNDER & self._tested:
             self._need_load.add(event.id)
             self.resume()
         elif self._last is not None and event.id == self._last[0] and not self._need_load:
@@ -77,6 +86,7 @@ class LoadShape:
     def _vary(self, event: FaultEvent, now: float, rng: Rng) -> None:
         if event.type == "heal" and event.id == self._quiet_under:
             self._quiet_until = min(self._quiet_until, now + rng.uniform(*QUIET_BEYOND_S))
+            self.wake()
         elif event.type == "inject" and not self._need_load and now > self._quiet_until and rng.chance(QUIET_CHANCE):
             self._quiet_from = now + rng.uniform(*QUIET_AFTER_S)
             self._quiet_until, self._quiet_under = self._quiet_from + QUIET_S_MAX, event.id
@@ -88,9 +98,32 @@ class LoadShape:
         """Whether the clients have been told to stay quiet until `resume`."""
         return self._quiet_until == math.inf
 
+    def begin_episode(self) -> None:
+        """React to an episode that is about to start."""
+
+    def hold(self) -> None:
+        """Keep the clients from starting requests until `resume`."""
+        self.is_held = True
+
     def resume(self) -> None:
         """End the quiet period, if there is one."""
+        self.is_held = False
         self._quiet_until = -math.inf
+        self.wake()
+
+    def wake(self) -> None:
+        """Make the waiting clients check again whether they may send."""
+        self._woken.set()
+        self._woken = asyncio.Event()
+
+    async def wait_while_quiet(self) -> None:
+        """Wait until `wake` is called, or the quiet period reaches its planned end."""
+        left_s = self._quiet_until - asyncio.get_running_loop().time()
+        if self.is_held or math.isinf(left_s):
+            left_s = QUIET_S_MAX
+        with suppress(TimeoutError):
+            async with asyncio.timeout(max(left_s, WAIT_S_MIN)):
+                await self._woken.wait()
 
     def direct(self, request: Request, client: int) -> Request:
         """Return the request of the client with this index, addressed to one of the `directed` nodes if it is due."""
@@ -106,7 +139,7 @@ class LoadShape:
         return self.is_eased and client >= len(self.directed) and int(now * clients / TURNS_S) % clients != client
 
     def is_quiet(self, now: float) -> bool:
-        return self._quiet_from <= now < self._quiet_until
+        return self.is_held or self._quiet_from <= now < self._quiet_until
 
     def interval(self, usual_s: float, now: float) -> float:
         """Return the seconds between two requests of one client at time `now`: `usual_s`, or less during a burst."""

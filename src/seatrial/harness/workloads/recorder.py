@@ -70,6 +70,11 @@ class Recorder:
         with self._lock:
             self._append(client, completion.type, request, completion.value, completion.error, node)
 
+    @property
+    def in_flight(self) -> int:
+        """The number of operations that have no outcome yet."""
+        return len(self._open)
+
     def total(self, kind: OpType) -> int:
         """Return the number of recorded events of this type."""
         return sum(count for (_, counted), count in self.counts.items() if counted is kind)

@@ -28,7 +28,8 @@ GRACE_S = 5.0  # The time that operations in flight get to finish at the end. It
 FINAL_CLIENTS_PER_NODE = (4, 24)  # minimum and maximum
 FINAL_READS_PER_CLIENT = 40
 FINAL_PAUSE_MAX_S = 1.0
-QUIET_PAUSE_S, QUIET_S_MAX = 1.0, 30.0
+QUIET_PAUSE_S = 1.0
+QUIET_S_MAX = 30.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,15 +70,20 @@ async def run_workload(
     async def run(number: int, client: Client) -> None:
         loop = asyncio.get_running_loop()
         logical = record.new_client()  # The client's number in the history.
-        due = loop.time() + interval_s * number / len(clients)  # Stagger the clients over one interval.
+        offset_s = interval_s * number / len(clients)  # Stagger the clients over one interval.
+        due = loop.time() + offset_s
         errors = 0
         while True:
             await asyncio.sleep(max(due - loop.time(), _pause_s(errors)))
             if stop.is_set():
                 return
             now = loop.time()
+            if shape.is_quiet(now):
+                await shape.wait_while_quiet()
+                due = loop.time() + shape.interval(offset_s, loop.time())
+                continue
             due = max(due + shape.interval(interval_s, now), now)
-            request = None if shape.is_quiet(now) else generator.next(number)
+            request = generator.next(number)
             if request is None:
                 await asyncio.sleep(IDLE_S)
                 continue
@@ -92,7 +98,7 @@ async def run_workload(
 
     tasks = [asyncio.ensure_future(run(number, client)) for number, client in enumerate(clients)]
     try:
-        await _all_ended(tasks, stop)
+        await _all_ended(tasks, stop, shape)
     finally:
         await cancel_and_wait(tasks)
         await asyncio.gather(*(client.close() for client in clients))
@@ -101,11 +107,12 @@ async def run_workload(
             task.result()
 
 
-async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event) -> None:
+async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event, shape: LoadShape) -> None:
     """Wait until all tasks have finished or one has raised, but at most `GRACE_S` seconds after `stop` is set."""
 
     async def grace() -> None:
         await stop.wait()
+        shape.wake()
         await asyncio.sleep(GRACE_S)
 
     watch = asyncio.ensure_future(grace())
@@ -158,14 +165,18 @@ async def run_final(
     rng: Rng,
     timeout: float,
     only: Sequence[Request] | None = None,
+    convergence_timeout: float | None = None,
 ) -> FinalOutcome:
     """Perform the reads with which the workload ends, or `only` some of them, after all faults are healed.
 
     A failed read is retried. The retries stop once no read at all has succeeded for `timeout` seconds, so a slow host
     gets more time. The result lists the reads that never succeeded, because the checkers can prove less without them.
+
+    If reads may be stale, the replicas first get up to `convergence_timeout` seconds to agree.
     """
     if only is None and isinstance(workload, Converging) and workload.needs_quiet:
-        await _quiet_period(workload, workload.has_converged, endpoints, rng.child("quiet"))
+        limit_s = convergence_timeout or QUIET_S_MAX
+        await _quiet_period(workload, workload.has_converged, endpoints, rng.child("quiet"), limit_s)
     reads = _FinalReads(record, timeout)
     queues: dict[int | None, list[Request]] = {}
     for request in workload.final(endpoints) if only is None else only:
@@ -183,11 +194,12 @@ async def _quiet_period(
     has_converged: Callable[[str | None, Sequence[Json], float], bool],
     endpoints: Sequence[Endpoint],
     rng: Rng,
+    limit_s: float,
 ) -> None:
-    """Repeat the final reads, without recording them, until each key has converged or QUIET_S_MAX have passed."""
+    """Repeat the final reads, without recording them, until each key has converged or `limit_s` has passed."""
     now = asyncio.get_running_loop().time
     began, reads = now(), workload.final(endpoints)
-    while reads and now() - began < QUIET_S_MAX:
+    while reads and now() - began < limit_s:
         await asyncio.sleep(QUIET_PAUSE_S)
         record, waited_s = Recorder(RealClock()), now() - began
         outcome = await run_final(workload, endpoints, record=record, rng=rng, timeout=GRACE_S, only=reads)

@@ -1,0 +1,104 @@
+"""The basic tests that every generated plan makes, as far as the requested faults and targets allow.
+
+Each kind of fault hits the leader and a follower, and each kind of crash also hits all nodes at once. If the system
+does not report its leader, outages hit every node in turn.
+
+Invariant: a fault that was requested with a target always has that target.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
+from seatrial.harness.faults.episodes import CRASHES, OUTAGES, Composer, Episode, Setting
+from seatrial.harness.faults.plan import SECOND_US, Choice, PlannedFault, require_support
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.targets import Target
+
+ABRUPT_CRASHES: Final = ("kill", "power-failure", "ext4-power-failure")
+CLOSING_KINDS: Final = ("kill", "terminate", "partition", "isolate", "pause")  # in order of preference
+NODES_IN_TURN_MAX: Final = 5
+
+
+class Rank(IntEnum):
+    """The order in which obligations get a place in a short run."""
+
+    FIRST = 0  # The strongest test of a requested fault. It is planned even if the run is too short.
+    FAILOVER = 1  # The leader crashes, is replaced, and rejoins.
+    CLOSING = 2  # The plan's last outage. Its node misses some writes, and recovers while the clients are quiet.
+    OTHER = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Obligation:
+    """One basic test, such as "kill of the leader", and the episode that makes it."""
+
+    name: str
+    rank: Rank
+    episode: Episode
+
+
+def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> list[Obligation]:
+    """Return the obligations, the strongest first. Raises ValueError if the cluster does not support a fault."""
+    require_support(choices, setting.nodes, setting.tells_leader)
+    closing = next((choice for choice in map(Choice, CLOSING_KINDS) if choice in choices), None)
+    ranked: list[tuple[Rank, int, Obligation]] = []
+    for number, choice in enumerate(dict.fromkeys(choices)):
+        rng = Rng(seed).child(f"obligations/{number}")
+        composer = Composer(choices, setting, rng)
+        tests = list(_tests_of(choice, setting, composer, rng))
+        for place, (name, faults) in enumerate(tests):
+            rank = _rank(place, faults[0], closes=choice == closing and place == len(tests) - 1)
+            episode = with_power_cuts(composer.episode([replace(fault, obligation=name) for fault in faults]))
+            ranked.append((rank, place, Obligation(name, rank, episode)))
+    return [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
+
+
+def with_power_cuts(episode: Episode) -> Episode:
+    """Add the time for which each power failure first tracks its targets' writes to the episode's cost."""
+    cuts = len({fault.at_us for fault in episode.faults if fault.kind == "power-failure"})
+    return replace(episode, cost_us=episode.cost_us + round(cuts * WRITTEN_BACK_S * SECOND_US))
+
+
+def _rank(place: int, fault: PlannedFault, *, closes: bool) -> Rank:
+    if place == 0:
+        return Rank.FIRST
+    if closes:
+        return Rank.CLOSING
+    return Rank.FAILOVER if fault.target is Target.LEADER else Rank.OTHER
+
+
+def _tests_of(
+    choice: Choice, setting: Setting, composer: Composer, rng: Rng
+) -> Iterator[tuple[str, Sequence[PlannedFault]]]:
+    """Yield the name and the faults of each basic test of one requested fault, the strongest first."""
+    kind = choice.kind
+    name = by_name(kind).name
+
+    def aimed_at(target: Target) -> Sequence[PlannedFault]:
+        if kind in OUTAGES:
+            return [composer.outage(kind, target)]
+        return composer.first_episode(Choice(kind, target)).faults
+
+    if choice.target is not None:
+        yield f"{name}:{choice.target}", composer.first_episode(choice).faults
+        return
+    crashes_all = kind in ABRUPT_CRASHES and (setting.nodes == 1 or setting.may_crash_all(kind))
+    if crashes_all:
+        yield f"{name} of all nodes", [composer.crash_of_all(kind)]
+    can_aim = setting.nodes > 1 and Target.LEADER in by_name(kind).targets
+    if can_aim and setting.tells_leader:
+        yield f"{name} of the leader", aimed_at(Target.LEADER)
+        if kind in CRASHES and not setting.may_crash_all(kind):
+            yield f"{name} of each node", Composer([choice], setting, rng).sweep()
+        yield f"{name} of a follower", aimed_at(Target.FOLLOWER)
+    elif can_aim and kind in OUTAGES:
+        for node in rng.sample(range(1, setting.nodes + 1), min(setting.nodes, NODES_IN_TURN_MAX)):
+            yield f"{name} of node {node}", [composer.outage(kind, (node,))]
+    elif not crashes_all:
+        yield name, composer.first_episode(choice).faults

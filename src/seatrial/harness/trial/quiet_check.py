@@ -1,0 +1,200 @@
+"""Checks a healed cluster after each episode, before later writes or restarts can repair it and hide a bug.
+
+The load stops, the replicas must agree, and the episode's last acknowledged writes are read back from every node. Those
+reads are part of the history, so the checkers judge them.
+
+Invariant: if the replicas do not agree, the clients stay quiet, so that the checkers see the replicas as they are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.status import StatusByNode
+from seatrial.harness.faults.nemesis import Observer
+from seatrial.harness.trial.collected import Collected
+from seatrial.harness.trial.convergence import converged
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.recovery import LONGER_WAIT, Part
+from seatrial.harness.trial.status_poller import StatusPoll
+from seatrial.harness.workloads.base import Converging, Endpoint, Request, Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.runner import GRACE_S, run_final
+from seatrial.inputs.plugins import BadExtension
+
+CONVERGENCE_S: Final = 30.0
+CONVERGENCE_FAILOVERS: Final = 3
+EASE_AFTER_S: Final = 3.0  # If recovery takes longer, the load is eased, because it may be the obstacle.
+SILENT_S: Final = (
+    3.0  # A wait for an acknowledgement ends if the clients send nothing that could get one for this long.
+)
+WARM_UP_S: Final = 0.3  # The load runs at least this long between a check and the next episode.
+READ_BACK_S: Final = 1.0
+READS_MAX: Final = 20  # for each workload and node
+POLL_S: Final = 0.05
+
+
+def convergence_timeout(trial: Trial, driver: Driver) -> float:
+    """Return the seconds that a healed cluster gets to serve requests again, and to converge."""
+    failovers_s = CONVERGENCE_FAILOVERS * (driver.failover_time or 0)
+    return trial.convergence_timeout_s or max(CONVERGENCE_S, failovers_s, driver.start_timeout or 0)
+
+
+@dataclass(kw_only=True)
+class QuietCheck(Observer):
+    """The checks of one run. If `stops_load` is false, episodes are only followed by a wait for recovery."""
+
+    cluster: Cluster
+    workloads: Sequence[Workload]
+    endpoints: Sequence[Endpoint]
+    collected: Collected
+    poll: StatusPoll
+    rng: Rng
+    timeout: float
+    stops_load: bool = True
+
+    def __post_init__(self) -> None:
+        self._now = asyncio.get_running_loop().time
+        self._warm_at = self._now()
+
+    def is_serving(self, node: int) -> bool:
+        return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
+
+    async def before_episode(self) -> None:
+        """Return just after a write has been acknowledged, when that write is most likely to be lost."""
+        shape = self.collected.shape
+        shape.begin_episode()
+        if shape.is_quiet(self._now()):
+            return
+        await asyncio.sleep(max(0, self._warm_at - self._now()))
+        if any(part.access == "write" for part in self.collected.recovery.parts):
+            await self.collected.activity.next_write(SILENT_S)
+
+    async def after_episode(self) -> None:
+        healed_ns = self.collected.recorder.now_ns()
+        self._retire_keys()
+        # Clients that are sending continue until the outage is over, because it could not be measured without them.
+        if not self.collected.shape.is_quiet(self._now()):
+            await self._require_writes()
+        if self.stops_load:
+            await self.check()
+        if self.collected.unfinished:
+            self.collected.faults_ns = healed_ns
+
+    async def _require_writes(self) -> None:
+        for part, error in (await self.await_recovery(between_episodes=True)).items():
+            self.collected.give_up(
+                f"no write of {part.service} was acknowledged within {self.timeout:g} s after {self._last_fault()} "
+                f"(last error: {error}): see the system's logs, and {LONGER_WAIT}"
+            )
+
+    async def await_recovery(self, *, between_episodes: bool = False) -> dict[Part, str]:
+        """Keep the load going until it succeeds again. Return the parts that still fail at the timeout, with errors.
+
+        Between episodes, one acknowledged write of each service is enough.
+        """
+        shape = self.collected.shape
+        began = self._now()
+        try:
+            while self._can_check():
+                missing = self.collected.recovery.missing(only_writes=between_episodes)
+                failing = {part: error for part, error in missing.items() if error is not None}
+                waited_s = self._now() - began
+                if not missing or waited_s >= (self.timeout if failing else SILENT_S):
+                    return failing
+                shape.directed = [(f"{part.service}.", part.node) for part in missing if part.node is not None]
+                shape.is_eased = waited_s >= EASE_AFTER_S
+                await asyncio.sleep(POLL_S)
+            return {}
+        finally:
+            shape.directed = []
+            shape.is_eased = False
+
+    async def check(self) -> None:
+        """Stop the load, compare and read the replicas, and resume the load. End the run if they differ."""
+        collected = self.collected
+        collected.shape.hold()
+        self._retire_keys()
+        try:
+            if self._can_check() and await self._drained() and await self._replicas_agree():
+                await self._read_back()
+        finally:
+            if not collected.diverged:
+                collected.shape.resume()
+            self._warm_at = self._now() + WARM_UP_S
+
+    def _retire_keys(self) -> None:
+        for workload in self.workloads:
+            if isinstance(workload, KvWorkload):
+                workload.retire_written_keys()
+
+    def _can_check(self) -> bool:
+        """Return false if the run has already failed, or a node has crashed or does not start."""
+        if self.collected.unfinished or self.collected.lost_nodes():
+            return False
+        return not self.cluster.overdue_nodes()
+
+    async def _drained(self) -> bool:
+        """Wait for the requests in flight, and return whether all of them ended."""
+        deadline = self._now() + GRACE_S
+        while self.collected.recorder.in_flight and self._now() < deadline:
+            await asyncio.sleep(POLL_S)
+        return not self.collected.recorder.in_flight
+
+    async def _replicas_agree(self) -> bool:
+        # Digests can be expensive, so they are requested only once the indexes agree.
+        difference = await converged(partial(self.statuses, digests=False), self.timeout)
+        difference = await converged(self.statuses, 0 if difference else self.timeout)
+        if difference is None:
+            return True
+        self.collected.unfinished.append(
+            f"the replicas did not converge while the clients were idle after {self._last_fault()} "
+            f"({difference.text}): the limit is {self.timeout:g} s, so {LONGER_WAIT}"
+        )
+        self.collected.diverged = True
+        self.collected.enough.set()
+        return False
+
+    async def statuses(self, *, digests: bool = True) -> StatusByNode:
+        """Record and return every node's statuses."""
+        nodes = self.cluster.nodes
+        statuses = await asyncio.gather(*(self.poll.ask(node, last=digests) for node in nodes))
+        return dict(zip(nodes, statuses, strict=True))
+
+    async def _read_back(self) -> None:
+        """Read the last writes. A read that fails here is repeated among the final reads, which report it."""
+        recorder = self.collected.recorder
+        keys = self.collected.activity.take_keys()
+        for workload in self.workloads:
+            reads = self._reads_of(workload, keys)[-READS_MAX * len(self.endpoints) :]
+            rng = self.rng.child(f"quiet {workload.name} {recorder.events}")
+            try:
+                await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
+            except BadExtension as error:
+                self.collected.unfinished.append(str(error))
+                self.collected.enough.set()
+                return
+
+    def _reads_of(self, workload: Workload, keys: Sequence[str]) -> Sequence[Request]:
+        if isinstance(workload, Converging) and workload.needs_quiet:
+            return ()  # A stale result would be allowed.
+        if isinstance(workload, KvWorkload):
+            return workload.reads_of([key for key in keys if key.startswith(workload.prefix)], self.endpoints)
+        reads = [request for request in workload.final(self.endpoints) if request.f == "read"]
+        return [_narrowed(request, keys) for request in reads]
+
+    def _last_fault(self) -> str:
+        healed = [event.description for event in self.collected.faults if event.type == "heal"]
+        return f"the fault '{healed[-1]}'" if healed else "the faults"
+
+
+def _narrowed(read: Request, keys: Sequence[str]) -> Request:
+    """Restrict a read of many keys to these, if it has any of them."""
+    return replace(read, keys=tuple(key for key in read.keys if key in keys) or read.keys)
