@@ -7,7 +7,7 @@ SKIPPED := $(VENV)/skipped-tests
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint test test-rest test-all plain client-versions scenarios scenarios-sim flakes fuzz bench bench-kafka compiled docs lock clean nightly
+.PHONY: help install demo check lint test test-rest test-all plain client-versions scenarios scenarios-sim flakes fuzz bench bench-kafka compiled docs lock clean nightly mutation
 
 help:            ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
@@ -37,7 +37,7 @@ test: $(STAMP)   ## the main test suite, real processes included (under 5 minute
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
 test-rest: $(STAMP) ## what `make test` omitted or skipped, except unchanged groups; ARGS are passed to pytest
-	$(BIN)/pytest -q -n 5 --dist worksteal -m 'not nightly' --remainder=$(SKIPPED) --changed --durations 25 $(ARGS)
+	$(BIN)/pytest -q -n 5 --dist worksteal --nightly-share 50 --remainder=$(SKIPPED) --changed --durations 25 $(ARGS)
 
 test-all: lint   ## every test but the nightly ones; those that need a missing optional program are skipped
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly'
@@ -62,12 +62,12 @@ fuzz: $(STAMP)   ## damaged inputs against the Kafka listener, the Raft listener
 	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
 	$(BIN)/python tests/checkers/damaged_histories.py
 
-nightly: test-all scenarios-sim client-versions ## every test and group, all known bugs, and long simulator searches
-	$(BIN)/pytest -q -n 2 --dist worksteal -m nightly
-	$(BIN)/seatrial sim --level core --seeds 20000 --coverage
-	$(BIN)/seatrial sim --seeds 2000 --coverage
-	$(BIN)/seatrial sim --mutant all
-	scripts/test-arm64.sh
+nightly: lint    ## every test and group, all known bugs, and long simulator searches; resumes after a failure
+	scripts/nightly.sh
+
+mutation: $(STAMP) ## plant one-line bugs in the code that decides verdicts; the quick tests must detect 90 % of them
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements.lock -e '.[dev,mutation]'
+	$(BIN)/python scripts/mutation.py $(ARGS)
 
 bench: $(STAMP)  ## all benchmarks, one after the other
 	for b in benchmarks/[a-z]*.py; do echo "== $$b"; $(BIN)/python $$b || exit 1; done

@@ -7,8 +7,10 @@ from __future__ import annotations
 import atexit
 import gc
 import os
+import random
 import runpy
 import signal
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -40,6 +42,23 @@ def pytest_configure(config):
     """
     if hasattr(config, "workerinput") and os.getpgrp() != os.getpid():
         os.setsid()
+    if config.getoption("resume") and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_PassedTests(config.getoption("resume")))
+
+
+class _PassedTests:
+    """Appends each test to a file as soon as it has passed, so that an interrupted run loses nothing."""
+
+    def __init__(self, path):
+        self._path = path
+        self._not_passed = set()
+
+    def pytest_runtest_logreport(self, report):
+        if not report.passed:
+            self._not_passed.add(report.nodeid)
+        elif report.when == "teardown" and report.nodeid not in self._not_passed:
+            with self._path.open("a") as file:
+                print(report.nodeid, file=file)
 
 
 def pytest_addoption(parser):
@@ -50,11 +69,19 @@ def pytest_addoption(parser):
         metavar="FILE",
         help="run the tests that `make test` omits, and those that it skipped and recorded in FILE",
     )
+    parser.addoption("--resume", type=Path, metavar="FILE", help="omit the tests in FILE, and add each that passes")
+    parser.addoption("--nightly-share", type=int, metavar="N", help="keep one in N of the nightly tests")
     parser.addoption("--changed", action="store_true", help="omit what tests/groups.toml lists as unchanged")
 
 
 def _is_in(item, ids):
     return not ids.isdisjoint((item.nodeid, item.nodeid.partition("[")[0], item.nodeid.partition("::")[0]))
+
+
+def _has_its_turn(item, share):
+    """The choice changes with the base commit, and not with each commit, so a failure in CI can be repeated."""
+    base = tomllib.loads((TESTS / "groups.toml").read_text())["base"]
+    return random.Random(base + item.nodeid).randrange(share) == 0
 
 
 def _tier(name):
@@ -64,7 +91,7 @@ def _tier(name):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
-    """Mark the tests that the tier files list, before `-m` selects by mark. Then apply --remainder and --changed."""
+    """Mark the tests that the tier files list, before `-m` selects by mark. Then apply the options above."""
     for name in ("full", "nightly"):
         listed = _tier(name)
         for item in items:
@@ -81,6 +108,11 @@ def pytest_collection_modifyitems(config, items):
     if config.getoption("changed"):
         is_needed = runpy.run_path(str(TESTS / "groups.py"))["Selection"].of(TESTS.parent).is_needed
         kept = [item for item in kept if is_needed(item.nodeid.partition("::")[0])]
+    if (record := config.getoption("resume")) and record.exists():
+        passed = set(record.read_text().splitlines())
+        kept = [item for item in kept if item.nodeid not in passed]
+    if share := config.getoption("nightly_share"):
+        kept = [item for item in kept if not item.get_closest_marker("nightly") or _has_its_turn(item, share)]
     config.hook.pytest_deselected(items=list(set(items) - set(kept)))
     items[:] = kept
 

@@ -33,7 +33,11 @@ class Selection:
     @classmethod
     def of(cls, root):
         settings = tomllib.loads((root / "tests/groups.toml").read_text())
-        sources = {tests: tuple(group["sources"]) for group in settings["groups"].values() for tests in group["tests"]}
+        sources = {
+            tests: (*group["sources"], *settings["shared"])
+            for group in settings["groups"].values()
+            for tests in group["tests"]
+        }
         return cls(sources, changed_since(settings["base"], root))
 
     def is_needed(self, test_file):

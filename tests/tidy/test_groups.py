@@ -70,3 +70,18 @@ def test_the_remainder_has_the_tests_that_were_omitted_or_skipped(tmp_path):
 
     assert passed("-m", "not full", "--record-skipped=skipped") == {"test_quick"}
     assert passed("--remainder=skipped", INSTALLED="yes") == {"test_long", "test_optional[yes]", "test_in"}
+    assert passed("-m", "not full", "--resume=passed") == {"test_quick"}
+    assert passed("--resume=passed") == {"test_long"}
+
+
+@pytest.mark.parametrize(
+    ("changed", "tests"),
+    [
+        ("src/seatrial/simtest/core/invariants.py", "tests/simtest/mutants/"),
+        ("src/seatrial/checkers/base.py", "tests/simtest/mutants/"),
+        ("requirements.lock", "tests/server/"),
+        ("tests/conftest.py", "tests/server/"),
+    ],
+)
+def test_a_group_runs_if_something_that_it_uses_changes(changed, tests):
+    assert GROUPS["Selection"](SOURCES, [changed]).is_needed(tests)

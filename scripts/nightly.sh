@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# Runs every test and the long searches. What has passed is recorded in .venv/nightly, so the next call continues after
+# an interruption or a failure. The record is removed once everything has passed; remove it yourself to start again.
+set -uo pipefail
+cd "$(dirname "$0")/.."
+record=.venv/nightly
+mkdir -p "$record"
+touch "$record/steps"
+failed=()
+
+step() {
+  grep -qxF -- "$*" "$record/steps" && return
+  echo "== $*"
+  if "$@"; then echo "$*" >>"$record/steps"; else failed+=("$*"); fi
+}
+
+# Status 5 means that no test was left to run.
+tests() { .venv/bin/pytest -q --dist worksteal --resume="$record/tests" "$@" || [ $? = 5 ]; }
+
+trap 'exit 130' INT
+step tests -n 4 -m 'not nightly'
+step tests -n 2 -m nightly
+step make scenarios-sim
+step make client-versions
+step .venv/bin/seatrial sim --level core --seeds 20000 --coverage
+step .venv/bin/seatrial sim --seeds 2000 --coverage
+step .venv/bin/seatrial sim --mutant all
+step scripts/test-arm64.sh
+
+if [ ${#failed[@]} != 0 ]; then
+  printf 'failed: %s\n' "${failed[@]}" >&2
+  exit 1
+fi
+rm -r "$record"
