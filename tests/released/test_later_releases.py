@@ -1,14 +1,17 @@
-"""The commands, names, signatures and stored runs of release 10572d9d (0.2.0) still work.
+"""The commands, names, signatures and stored runs of releases 10572d9d (0.2.0) and f97a83e3 (0.3.0) still work.
 
-Its archive lists the interface in api.txt, one `KIND item` a line. episodes/ is a simulated run with a plan of
-episodes, and explored/ is an exploration of journal.py with one finding. test_aaf3af6.py checks its data/.
+Each archive lists the interface in api.txt, one `KIND item` a line, and explored/ is an exploration of journal.py with
+one finding. In 0.2.0, episodes/ is a simulated run with a plan of episodes. In 0.3.0, planned/ is a VALID run of a TOML
+system, and exact/ an INVALID one. test_aaf3af6.py checks data/.
 """
 
 import enum
 import inspect
 import json
 import pkgutil
+import platform
 import re
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -18,9 +21,11 @@ import pytest
 
 from seatrial.cli import run_arguments
 from seatrial.harness.local.linux.disk_faults import unavailable
+from seatrial.harness.local.netns.client import unavailable as without_namespaces
 
-ARCHIVE = zipfile.ZipFile(Path(__file__).with_name("10572d9d.zip"))
-API = [line.split(maxsplit=1) for line in ARCHIVE.read("api.txt").decode().splitlines()]
+ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in ("10572d9d", "f97a83e3")}
+LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
+API = [line.split(maxsplit=1) for line in sorted(LINES)]
 
 
 def listed(*kinds):
@@ -40,9 +45,12 @@ def seatrial(directory, *arguments):
     return done.returncode, done.stdout + done.stderr
 
 
-@pytest.fixture
-def release(tmp_path):
-    ARCHIVE.extractall(tmp_path)
+@pytest.fixture(params=ARCHIVES)
+def release(tmp_path, request):
+    ARCHIVES[request.param].extractall(tmp_path)
+    for pattern in ("*/trial.toml", "*/exact.json", "*/findings/*/replay.json"):
+        for file in tmp_path.glob(pattern):
+            file.write_text(file.read_text().replace("/home/user/store", str(tmp_path)))
     return tmp_path
 
 
@@ -86,6 +94,7 @@ def injected(run):
 
 @pytest.mark.slow
 @pytest.mark.full
+@pytest.mark.parametrize("release", ["10572d9d"], indirect=True)
 def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_faults(release):
     for arguments in ("report episodes", "check episodes", "run episodes/trial.toml --out again"):
         status, output = seatrial(release, *arguments.split())
@@ -97,7 +106,30 @@ def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_fau
 @pytest.mark.full
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
 def test_the_stored_finding_is_reproduced(release):
-    replay = release / "explored/findings/1/replay.json"
-    replay.write_text(replay.read_text().replace("/home/user/store", str(release)))
     status, output = seatrial(release, "explore", "--replay", "explored/findings/1", "--allow-code")
     assert status == 1, output
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.skipif(shutil.which("node") is None, reason="the stored system requires Node.js")
+@pytest.mark.parametrize("release", ["f97a83e3"], indirect=True)
+def test_the_stored_plan_is_reported_checked_and_run_again(release):
+    for arguments in ("report planned", "check planned", "run planned/trial.toml --out again"):
+        status, output = seatrial(release, *arguments.split())
+        assert status == 0, output
+    assert injected(release / "again") == injected(release / "planned")
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.skipif(shutil.which("node") is None, reason="the stored system requires Node.js")
+@pytest.mark.parametrize("release", ["f97a83e3"], indirect=True)
+def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(release):
+    assert seatrial(release, "report", "exact")[0] == 0
+    assert seatrial(release, "check", "exact")[0] == 1
+    if platform.machine() != "x86_64" or without_namespaces():
+        pytest.skip("the engine requires x86-64 and user namespaces")
+    status, output = seatrial(release, "run", "exact/trial.toml", "--out", "again")
+    assert status in (1, 2) and "replayed exactly" not in output, output
+    assert injected(release / "again") == injected(release / "exact")
