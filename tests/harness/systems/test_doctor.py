@@ -2,6 +2,7 @@
 
 import json
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -9,7 +10,7 @@ from seatrial.cli import run_arguments
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 
 STORE = """
-import http.server, socket, sys, threading, time
+import http.server, os, socket, sys, threading, time
 flaw, node, data, host, first = sys.argv[1:]
 first_direct = host.rpartition(".")[0] + ".1:7000"
 values, held = {}, []
@@ -24,6 +25,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         path = self.path.partition("?")[0]
         body = b'{"leader": 1}' if path == "/status" else values.get(path)
+        if path == "/empty":
+            return self.reply(204)
         self.reply(404 if body is None else 200, body or b"")
 
     def do_PUT(self):
@@ -42,6 +45,17 @@ def connect(address):
 
 files = [open("state.db" if flaw == "untidy" else f"{data}/state.db", "w"), open("store.log", "w")]
 ports = [socket.create_server((host, port)) for port in (7000, *([7999] if flaw == "untidy" else []))]
+if flaw == "fixed-port":
+    ports.append(socket.create_server(("127.0.0.1", 27998)))
+if flaw == "socket":
+    name = os.path.dirname(os.path.abspath(__file__)) + "/store-7000.sock"
+    ports.append(socket.socket(socket.AF_UNIX))
+    while True:
+        try:
+            ports[-1].bind(name)
+            break
+        except OSError:
+            os.unlink(name)
 if node != "1":
     threading.Thread(target=connect, args=[first_direct if flaw == "untidy" else first]).start()
 http.server.ThreadingHTTPServer((host, 8001 if flaw == "port" else 8000), Handler).serve_forever()
@@ -114,3 +128,23 @@ def test_a_system_gets_the_namespaces_that_it_requires_and_must_declare_its_heal
     assert status == 2 and "uses port 8001, which is not declared" in report["problem"][0]
     assert run_arguments(["run", "--system", file, "--env", "local"]) == 64
     assert "requires --env netns" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_shared_socket_is_named_and_the_logs_are_kept(tmp_path, capsys):
+    status, report = doctor(describe(tmp_path, "socket", health="http://{http_address}/empty"), capsys)
+    (problem,) = report["problem"]
+    assert status == 2
+    assert f"nodes 1, 2 share the socket {tmp_path}/store-7000.sock" in problem
+    assert any(Path(report["logs"][0]).glob("1/*.log"))
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_namespaces_are_advised_if_the_cluster_forms_in_them(tmp_path, capsys):
+    if reason := without_namespaces():
+        pytest.skip(reason)
+    status, report = doctor(describe(tmp_path, "fixed-port"), capsys)
+    assert status == 2
+    assert report["problem"] == ['the cluster forms only if each node has its own network namespace; set env = "netns"']

@@ -5,10 +5,15 @@ from __future__ import annotations
 import asyncio
 import json as json_library
 import shlex
-from collections.abc import Mapping, Sequence
+import shutil
+import tempfile
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from seatrial.checkers.access import access_of
 from seatrial.env import RealClock, Rng
@@ -18,7 +23,15 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.diagnosis import file_findings, port_findings
+from seatrial.harness.local.diagnosis import (
+    USE_NETNS,
+    fault_limits,
+    file_findings,
+    port_findings,
+    sharing_findings,
+    strongest,
+)
+from seatrial.harness.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.model import BadTrial, Trial
@@ -45,6 +58,12 @@ class Report:
     def __init__(self, *, quiet: bool) -> None:
         self.entries: dict[str, list[str]] = {"problem": []}
         self._quiet = quiet
+        self.has_formed = False
+
+    @property
+    def may_need_namespaces(self) -> bool:
+        """Whether the nodes were started but formed no cluster."""
+        return "command" in self.entries and not self.has_formed
 
     def add(self, kind: str, text: str) -> None:
         self.entries.setdefault(kind, []).append(text)
@@ -60,31 +79,65 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     if options.get("environment") == "sim":
         raise BadTrial("doctor examines real processes: use --env local or --env netns")
     trial = resolve({**options, "faults": ()})
-    workloads = Prepared.of(trial).workloads
     report = Report(quiet=json)
-    cancellation.run(_examine(trial, workloads, report))
-    is_ready = not report.entries["problem"]
-    summary = f"{trial.system} is {'ready' if is_ready else 'not ready'} for a trial"
-    print(json_library.dumps({"ready": is_ready, **report.entries}) if json else f"\n{summary}")
-    return 0 if is_ready else 2
+    prepared = Prepared.of(trial)
+    directory = Path(tempfile.mkdtemp(prefix="doctor-seatrial-"))
+    directory.chmod(0o711)  # A node may run as another user.
+    problems = cancellation.run(_examine(prepared, directory / trial.environment, report))
+    if report.may_need_namespaces and trial.environment == "local" and trial.nodes > 1:
+        problems = _try_namespaces(trial, directory / "netns", problems, report)
+    for problem in problems:
+        report.add("problem", problem)
+    if problems and any(directory.iterdir()):
+        report.add("logs", str(directory / trial.environment / "nodes"))
+    else:
+        shutil.rmtree(directory, ignore_errors=True)
+    summary = f"{trial.system} is {'not ready' if problems else 'ready'} for a trial"
+    print(json_library.dumps({"ready": not problems, **report.entries}) if json else f"\n{summary}")
+    return 2 if problems else 0
 
 
-async def _examine(trial: Trial, workloads: Sequence[Workload], report: Report) -> None:
-    spec = ClusterSpec(system=trial.system, nodes=trial.nodes, environment=trial.environment)
+def _try_namespaces(trial: Trial, directory: Path, problems: list[str], report: Report) -> list[str]:
+    """Start a cluster that did not form again, in network namespaces. Return the problems that remain to be fixed."""
+    if reason := without_namespaces():
+        report.add("note", f"network namespaces could not be tried: {reason}")
+        return problems
+    report.add("note", "the cluster did not form; trying again with a network namespace for each node")
+    second = Report(quiet=True)
+    prepared = Prepared.of(replace(trial, environment="netns"))
+    remaining = cancellation.run(_examine(prepared, directory, second))
+    if not second.has_formed:
+        report.add("note", "network namespaces do not help")
+        return problems
+    return [f"the cluster forms only if each node has its own network namespace; {USE_NETNS}", *remaining]
+
+
+async def _examine(prepared: Prepared, directory: Path, report: Report) -> list[str]:
+    """Start the cluster and use it. Return its problems, and add all other observations to the report."""
+    trial = prepared.trial
+    spec = ClusterSpec(system=trial.system, nodes=trial.nodes, environment=trial.environment, directory=directory)
+    problems = []
     async with AsyncExitStack() as stack:
         try:
-            cluster = await stack.enter_async_context(spawn_cluster(spec, before_boot=partial(_show_commands, report)))
+            starting = spawn_cluster(spec, driver=prepared.driver, before_boot=partial(_show_commands, report))
+            cluster = await stack.enter_async_context(starting)
         except COULD_NOT as error:
-            report.add("problem", str(error))
-            return
+            return [str(error)]
         try:
             await cluster.unless_exited(_check_statuses(cluster, report))
-            for workload in workloads:
-                await cluster.unless_exited(_check_requests(cluster, workload, report))
+            report.has_formed = True
+            for workload in prepared.workloads:
+                problems += await cluster.unless_exited(_check_requests(cluster, workload, report))
         except COULD_NOT as error:
-            report.add("problem", str(error))
-        for finding in (*port_findings(cluster), *file_findings(cluster)):
-            report.add("problem" if finding.is_error else "note", finding.text)
+            problems.append(str(error))
+        for finding in strongest([*sharing_findings(cluster), *port_findings(cluster), *file_findings(cluster)]):
+            if finding.is_error:
+                problems.append(finding.text)
+            else:
+                report.add("note", finding.text)
+        for limit in fault_limits(cluster):
+            report.add("faults", limit)
+    return list(dict.fromkeys(problems))
 
 
 def _show_commands(report: Report, cluster: ProcessCluster) -> None:
@@ -121,8 +174,8 @@ async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
             report.add("status", "\n".join(lines))
 
 
-async def _check_requests(cluster: ProcessCluster, workload: Workload, report: Report) -> None:
-    """Run a workload until a write and a later read have succeeded. Meanwhile, look for direct traffic."""
+async def _check_requests(cluster: ProcessCluster, workload: Workload, report: Report) -> list[str]:
+    """Run a workload until a write and a later read have succeeded. Return the problems, such as direct traffic."""
     endpoints, stop, written = endpoints_of(cluster), asyncio.Event(), asyncio.Event()
     requests: dict[int, Op] = {}
     succeeded: dict[str, str] = {}
@@ -152,14 +205,13 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
     if list(succeeded) == ["write"]:  # Some workloads read only at the end.
         first = workload.final(endpoints)[:1]
         await run_final(workload, endpoints, record=record, rng=Rng(2), timeout=REQUEST_TIMEOUT_S, only=first)
+    problems = []
     for access in ("write", "read"):
         if access not in succeeded:
             said = f"no {access} of the workload {workload.name} succeeded; last error: {errors.get(access, 'none')}"
-            report.add("problem", f"{said}; check [endpoints], or give a client with --client")
+            problems.append(f"{said}; check [endpoints], or give a client with --client")
             break
         report.add(access, f"{workload.name}: {succeeded[access]}")
     if bypasses and cluster.driver.links == "per_link":
         report.add("note", 'an advertised address leads through a proxy only with links = "per_destination"')
-    for bypass in bypasses:
-        if bypass not in report.entries["problem"]:
-            report.add("problem", bypass)
+    return [*problems, *bypasses]

@@ -7,23 +7,35 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from enum import IntEnum
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.local.bypass import ANY_HOST, listeners_of
 from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.local.process_tree import family
+from seatrial.harness.local.shared_files import shared_paths
 from seatrial.harness.node import Node
 from seatrial.harness.subreaper import list_proc
 from seatrial.inputs.plugins import file_of
 
+CAUSES_MAX: Final = 3
 USE_NETNS: Final = 'set env = "netns"'
 _IN_USE: Final = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
 # Files with these names hold no state that a fault could damage.
 _HARMLESS: Final = re.compile(r"^/(dev|proc|sys|memfd:)|/hsperfdata_|\.(log|pid|out)(\.\d+)?$|/logs?/| \(deleted\)$")
+
+
+class Weight(IntEnum):
+    """How strongly a finding suggests the cause of a failed start."""
+
+    INCIDENTAL = 0  # Working systems have it too.
+    MISMATCH = 1  # A node departs from its description.
+    CONFLICT = 2  # Nodes compete for one resource.
 
 
 class Finding(NamedTuple):
@@ -31,6 +43,7 @@ class Finding(NamedTuple):
 
     text: str
     is_error: bool = False
+    weight: Weight = Weight.MISMATCH
 
 
 def _processes(cluster: ProcessCluster) -> Iterator[tuple[Node, list[int]]]:
@@ -58,7 +71,8 @@ def port_findings(cluster: ProcessCluster) -> list[Finding]:
                 fix = f"if {users} use this port, declare it under [ports]"
                 fix = fix if one.protocol == "tcp" else f"if nodes use this port, {USE_NETNS}"
                 found.setdefault(
-                    (one.protocol, at.port), Finding(f"{said} ({one.protocol}), which is not declared; {fix}")
+                    (one.protocol, at.port),
+                    Finding(f"{said} ({one.protocol}), which is not declared; {fix}", weight=Weight.INCIDENTAL),
                 )
             elif at.host not in (ANY_HOST, node.address(name).host):
                 found.setdefault(
@@ -92,6 +106,32 @@ def file_findings(cluster: ProcessCluster) -> list[Finding]:
     return []
 
 
+def sharing_findings(cluster: ProcessCluster) -> list[Finding]:
+    """Return one finding for each kind of path that nodes share. Namespaces do not separate these."""
+    shared = shared_paths({node.id: pids for node, pids in _processes(cluster)})
+    found: dict[str, Finding] = {}
+    for (kind, path), nodes in shared.items():
+        if _HARMLESS.search(path) or path == "/tmp/":
+            continue
+        fix = "give each node its own, below {data_dir}"
+        if number := re.search(r"\b\d{4,5}\b", Path(path).name):
+            fix = f'if {number[0]} derives from a port, give each node its own [ports], such as "7000 + {{node}}"'
+        text = f"nodes {', '.join(map(str, nodes))} share the {kind} {path}; {fix}"
+        found.setdefault(kind, Finding(text, is_error=kind != "directory", weight=Weight.CONFLICT))
+    return list(found.values())
+
+
+def fault_limits(cluster: ProcessCluster) -> Iterator[str]:
+    """Yield the reasons why faults cannot work on this program, for the first node that has any."""
+    for node, pids in _processes(cluster):
+        if interface := disk_faults.asynchronous_io(pids):
+            yield f"power-failure cannot work: {disk_faults.describe_asynchronous_io(node.id, interface)}"
+            return
+        if mapped := disk_faults.mapped_files(pids, node.directory):
+            yield f"power-failure does not lose what node {node.id} stores in its mapping of {', '.join(mapped[:3])}"
+            return
+
+
 def _written(pids: Sequence[int]) -> Iterator[Path]:
     for pid in pids:
         with suppress(OSError):  # The process has exited, or is hidden, which `port_findings` reports.
@@ -113,10 +153,18 @@ def check_health_port(cluster: ProcessCluster) -> None:
         )
 
 
+def strongest(findings: Iterable[Finding]) -> list[Finding]:
+    """Return the few findings with the best evidence, the best first."""
+    return sorted(findings, key=lambda finding: (finding.is_error, finding.weight), reverse=True)[:CAUSES_MAX]
+
+
 def with_diagnosis(cluster: ProcessCluster, error: Exception) -> str:
     """Return the message of an error that kept the cluster from starting, followed by its likely causes."""
     exited = bool(cluster.unexpected_exits)  # The other nodes were then interrupted before they listened.
-    causes = [] if exited else [finding.text for finding in port_findings(cluster)]
+    findings = sharing_findings(cluster) + ([] if exited else port_findings(cluster))
+    if any(finding.weight is Weight.CONFLICT for finding in findings):
+        findings = [finding for finding in findings if finding.weight is not Weight.INCIDENTAL]
+    causes = [finding.text for finding in strongest(findings)]
     if not cluster.has_packets and _IN_USE.search(str(error)):
         causes = [f"all nodes share one host, so each must listen on {{peer_host}} and declared ports, or {USE_NETNS}"]
     if cluster.driver.description_error or file_of(cluster.spec.system) is None:  # Named systems are described well.
