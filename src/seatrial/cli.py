@@ -16,19 +16,18 @@ from typing import Annotated, Any, NoReturn
 import click
 
 from seatrial import __version__
-from seatrial.exit_status import explain, print_error, run_command
+from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.settings import BadTrial, parse_duration, parse_options, words
-from seatrial.info_commands import catalogue, docs, examples
+from seatrial.info_commands import catalogue, docs, examples, schema
 from seatrial.inputs.click_commands import Argument, Json, Option, command_of
 from seatrial.server_commands import members, serve, sim
 
-USAGE_ERROR = 64
 # The headings of `run --help`. The options that are not listed come last.
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
     "The system": "compose system_version system_binary option client consistency",
-    "Output": "out verbose json junit view",
+    "Output": "dry_run out verbose json junit view",
     "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
     "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
@@ -65,19 +64,16 @@ def run_arguments(arguments: list[str]) -> int:
     except click.exceptions.Exit as end:  # raised by --help and --version
         return end.exit_code
     except click.ClickException as error:  # commands return their status; only bad usage is raised
-        return _print_failure(f"{error.format_message()}  (see `seatrial --help`)", USAGE_ERROR)
+        print_error(f"{error.format_message()}  (see `seatrial --help`)", "usage")
+        return USAGE_ERROR
     except BadTrial as error:
-        return _print_failure(str(error), USAGE_ERROR)
+        print_error(str(error), "invalid-input")
+        return USAGE_ERROR
     except Exception as error:  # An internal error is not evidence about any cluster, so the status is never INVALID.
         if "--json" in arguments:
-            print(dumps({"validity": "UNKNOWN", "reason": explain(error)}))
+            print(dumps(error_object(explain(error))))
         return print_error(explain(error))
     return result if isinstance(result, int) else 0
-
-
-def _print_failure(message: str, status: int) -> int:
-    print_error(message)
-    return status
 
 
 class Commands(click.Group):
@@ -96,7 +92,7 @@ def command_line() -> click.Group:
             *(command_of(function) for function in (explore, sim, up, view, check, report)),
             command_of(catalogue, "list"),
             # The last two exist only for `--help`. The launcher handles them before this module is imported.
-            *(command_of(function) for function in (doctor, zoo, docs, examples, members, serve, proxy)),
+            *(command_of(function) for function in (doctor, zoo, docs, examples, schema, members, serve, proxy)),
         ],
     )
     return click.version_option(__version__, message="seatrial %(version)s", help="Print the version.")(group)
@@ -200,6 +196,7 @@ def run(
     ] = None,
     option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
     out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,
+    dry_run: Annotated[bool, Option("--dry-run", help="Validate the trial and print its plan; start nothing.")] = False,
     keep_going: Annotated[bool, Option("--keep-going", help="Continue after the first violation.")] = False,
     shrink: Annotated[
         bool, Option("--shrink", help="After an INVALID run, search for the smallest set of faults that reproduces it.")
@@ -238,11 +235,15 @@ def run(
     changes |= {} if plan is None else {"plan": read_plan(plan)}
     changes |= {} if option is None else {"options": dict(map(_key_and_value, option))}
     trial = resolve(changes, None if trial_file is None else Trial.read_fields(trial_file), system_binary)
-    if until is not None:
+    if until is not None and not dry_run:
         from seatrial.harness.trial.exact_replay import until_command
 
         return until_command(trial, parse_duration(until), out, others=(json, shrink, view, junit, repeat, budget, on))
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
+    if dry_run:
+        from seatrial.harness.trial.dry_run import dry_run_command
+
+        return dry_run_command(trial, json=json)
     return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
 
 
@@ -550,6 +551,7 @@ def report(
     run_directory: Annotated[Path, Argument(help="The directory of a finished or interrupted run.")],
     *,
     allow_code: AllowCode = False,
+    json: Json = False,
 ) -> int:
     """Regenerate a run's HTML report and print its path.
 
@@ -560,7 +562,7 @@ def report(
     """
     from seatrial.harness.commands.check_command import report_command
 
-    return report_command(run_directory, allow_code=allow_code)
+    return report_command(run_directory, allow_code=allow_code, json=json)
 
 
 def doctor(

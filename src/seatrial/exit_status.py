@@ -11,20 +11,32 @@ from __future__ import annotations
 import contextlib
 import io
 import os
+import re
 import signal
 import sys
 from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final, TextIO
 
-from seatrial.inputs.terminal import printable
+from seatrial.inputs.terminal import printable_block
 
 UNKNOWN: Final = 2
 EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": UNKNOWN, "VALID": 0}  # by verdict, worst first
 READER_GONE: Final = 141  # 128 + SIGPIPE, as in shells
 THREADS_S: Final = 5.0  # how long to wait for threads after the command has finished
 INTERRUPTED: Final = "interrupted; all started processes have been stopped"
-_reported: set[str] = set()  # the reasons that `print_error` has printed
+INTERNAL: Final = "internal error in Seatrial"
+USAGE_ERROR: Final = 64
+# The stable codes of errors, each with the fix for a message that names none.
+FIXES: Final = {
+    "usage": "see `seatrial COMMAND --help`",
+    "invalid-input": "correct the option or the file that the message names",
+    "could-not-run": "remove the cause that the message names; `seatrial doctor` checks the host and the system",
+    "interrupted": "run the command again",
+    "internal": "report the message as a bug in Seatrial",
+}
+_ADVICE: Final = r"(?s)[;:] ((?:add|choose|correct|did you mean|give|install|omit|pass|remove|set|use|write)\b[^?]*\??)"
+_reported: dict[str, str | None] = {}  # the reasons that `print_error` has printed, with their codes
 
 
 def run_command(run: Callable[[], int]) -> int:
@@ -43,6 +55,10 @@ def run_command(run: Callable[[], int]) -> int:
         status = stop.code if isinstance(stop.code, int) else print_error(str(stop.code))
     except BaseException as error:
         status = print_error(explain(error))
+    with contextlib.suppress(OSError, KeyboardInterrupt):
+        sys.stdout.flush()
+        if status and not streams[0].was_written and _wants_json(sys.argv[1:]):
+            _print_json_error(status)
     for text in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, KeyboardInterrupt):
             text.flush()
@@ -53,6 +69,30 @@ def run_command(run: Callable[[], int]) -> int:
     if any(stream.reader_gone for stream in streams):
         return READER_GONE
     return UNKNOWN if failure else status
+
+
+def _wants_json(arguments: list[str]) -> bool:
+    return "--json" in (arguments[: arguments.index("--")] if "--" in arguments else arguments)
+
+
+def _print_json_error(status: int) -> None:
+    """Print the last error as JSON, for a command that ended before it had a result."""
+    import json
+
+    reason = next(reversed(_reported), f"the command ended with status {status}; its standard error has the cause")
+    code = _reported.get(reason) or ("usage" if status == USAGE_ERROR else None)
+    print(json.dumps(error_object(reason, code)))
+
+
+def error_object(reason: str, code: str | None = None) -> dict[str, str]:
+    """Return the JSON object of a command that has no result. `code` is one of `FIXES`."""
+    if reason.startswith(INTERNAL):
+        code = "internal"
+    elif code is None:
+        code = "interrupted" if reason.startswith(INTERRUPTED) else "could-not-run"
+    advice = None if code == "internal" else re.search(_ADVICE, reason)
+    fix = advice[1] if advice else FIXES[code]
+    return {"validity": "UNKNOWN", "reason": reason, "code": code, "message": reason, "fix": fix}
 
 
 def leave_threads_behind(status: int) -> None:
@@ -79,10 +119,10 @@ def leave_threads_behind(status: int) -> None:
         timer.start()
 
 
-def print_error(reason: str) -> int:
-    """Print why there is no verdict and return the UNKNOWN exit status."""
-    _reported.add(reason)
-    print(f"seatrial: {printable(reason)}", file=sys.stderr, flush=True)
+def print_error(reason: str, code: str | None = None) -> int:
+    """Print why there is no verdict and return the UNKNOWN exit status. `code` is one of `FIXES`."""
+    _reported[reason] = code
+    print(f"seatrial: {printable_block(reason)}", file=sys.stderr, flush=True)
     return UNKNOWN
 
 
@@ -98,7 +138,7 @@ def explain(error: BaseException) -> str:
         return f"{error.filename}: {error.strerror}"
     import traceback
 
-    return "internal error in Seatrial; please report it:\n" + "".join(traceback.format_exception(error)).rstrip()
+    return f"{INTERNAL}; please report it:\n" + "".join(traceback.format_exception(error)).rstrip()
 
 
 def interrupt(number: int, frame: FrameType | None) -> None:
@@ -143,6 +183,7 @@ class _Stream(io.FileIO):
     def __init__(self, like: TextIO | None, name: str) -> None:
         # Replace a closed descriptor with the null device before another file gets its number.
         super().__init__(os.open(os.devnull, os.O_WRONLY) if like is None else like.fileno(), "w", closefd=False)
+        self.was_written = False
         self.reader_gone = False
         self.is_over = False  # further writes are discarded
         self.failure: OSError | None = None  # the error is raised only once
@@ -155,6 +196,7 @@ class _Stream(io.FileIO):
 
     def write(self, data: Any, /) -> int:
         size = memoryview(data).nbytes
+        self.was_written = True
         if self.is_over or self.reader_gone or self.failure:
             return size
         try:

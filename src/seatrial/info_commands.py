@@ -32,6 +32,8 @@ def docs(
         str | None,
         Argument(help="The documentation page to show, such as first-run. Without it, all pages are listed."),
     ] = None,
+    *,
+    json: Json = False,
 ) -> int:
     """Print a page of the documentation.
 
@@ -42,11 +44,13 @@ def docs(
     """
     from seatrial.harness.commands.docs_command import docs_command
 
-    return docs_command(page)
+    return docs_command(page, json=json)
 
 
 def examples(
     directory: Annotated[Path, Argument(help="The destination directory. Default: examples.")] = Path("examples"),
+    *,
+    json: Json = False,
 ) -> int:
     """Copy the documentation's example files to a directory.
 
@@ -57,4 +61,25 @@ def examples(
     """
     from seatrial.harness.commands.docs_command import examples_command
 
-    return examples_command(directory)
+    return examples_command(directory, json=json)
+
+
+def schema(
+    kind: Annotated[
+        str | None, Argument(help="The kind of file: system, trial, plan or verdict. Without it, all are printed.")
+    ] = None,
+    *,
+    json: Json = False,
+) -> int:
+    """Print the JSON Schema of a kind of file.
+
+    Editors use it to complete and check a TOML file that begins with `#:schema FILE`.
+
+    Example:
+
+    \b
+        seatrial schema system
+    """
+    from seatrial.harness.commands.schema_command import schema_command
+
+    return schema_command(kind)

@@ -86,7 +86,7 @@ def test_a_history_that_cannot_be_read_is_unknown_with_its_line(
         (["check", "x", "--model", "nonsense"], "no model 'nonsense'"),
         (["check", "x", "--memory-limit", "much"], "not a memory size"),
         (["run", "--duration", "soon"], "not a duration"),
-        (["run", "--nodes", "0"], "1 to 25 nodes"),
+        (["run", "--nodes", "0"], "1 to 50 nodes"),
         (["run", "--faults", "gremlins"], "no fault 'gremlins'"),
         (["run", "--workload", "gremlins"], "no workload 'gremlins'"),
         (["run", "--system", "gremlins"], "no system 'gremlins'"),

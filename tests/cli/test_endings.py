@@ -37,7 +37,7 @@ def stored(path: Path, *, events: int) -> Path:
 def test_what_is_wrong_is_said_however_python_buffers(unbuffered: str) -> None:
     environment = {**os.environ, "PYTHONUNBUFFERED": unbuffered}
     done = subprocess.run([*LAUNCH, "run", "--nodes", "0"], env=environment, capture_output=True, text=True, timeout=60)
-    assert (done.returncode, done.stderr) == (64, "seatrial: nodes = 0: a cluster has 1 to 25 nodes\n")
+    assert (done.returncode, done.stderr) == (64, "seatrial: nodes = 0: a cluster has 1 to 50 nodes\n")
 
 
 @pytest.mark.slow

@@ -67,10 +67,11 @@ MAY_IMPORT = {
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "
     "harness.systems sim.shim",
-    "harness.report": "harness.record_file harness.rundir checkers",
+    "harness.report": "harness.record_file harness.rundir harness.workloads.kv_api checkers",
+    "harness.explain": "harness.faults.base harness.report.summary checkers",
     "harness.view": "harness.report harness.rundir",
     "harness.trial": "harness.assertion_files harness.cluster harness.exact harness.registry harness.spawn "
-    "harness.faults harness.local harness.node harness.report harness.rundir "
+    "harness.explain harness.faults harness.local harness.node harness.report harness.rundir "
     "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
     "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
     "harness.packages harness.program harness.registry harness.spawn harness.trial harness.workloads checkers",

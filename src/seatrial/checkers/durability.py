@@ -22,6 +22,7 @@ from seatrial.inputs.wording import plural
 LOST_WRITE: Final = "lost-write"
 DURABLE_OPERATIONS: Final = frozenset({TRANSACTION, "read", "write", "cas", "delete", "add", "broadcast"})
 _EXAMPLES_MAX: Final = 5
+_ACKNOWLEDGEMENTS_MAX: Final = 2000
 
 
 class _Access(NamedTuple):
@@ -131,7 +132,9 @@ def describe_losses(
     subject = plural(count if total is None else total, f"acknowledged {noun}")
     if total is not None:
         subject = f"the only acknowledged {noun}" if total == 1 else f"{count:,} of {subject}"
-    detail = {"lost": count, "first_ns": first.time_ns, "last_ns": last.time_ns}
+    detail: dict[str, Json] = {"lost": count, "first_ns": first.time_ns, "last_ns": last.time_ns}
+    if isinstance(first, Op):  # Only a run has faults to which the writes can be related.
+        detail["acknowledgements"] = sorted(op.index for op in acknowledgements)[:_ACKNOWLEDGEMENTS_MAX]
     text = f"{subject} {'is' if count == 1 else 'are'} {fate} (acknowledged {span})"
     return text, detail if total is None else detail | {"acknowledged": total}
 

@@ -11,6 +11,8 @@ from seatrial.inputs.addresses import parse_address
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 
+NODES_MAX = 50
+
 
 class Address(NamedTuple):
     """A host and a port, written "host:port"."""

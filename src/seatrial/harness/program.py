@@ -26,7 +26,7 @@ from typing import Any, Final, Self
 import msgspec
 
 from seatrial.harness.node import Node
-from seatrial.inputs.plugins import BadExtension
+from seatrial.inputs.plugins import BadExtension, PlainError
 from seatrial.inputs.process_lifetime import die_with_parent
 
 Body = dict[str, Any]
@@ -47,7 +47,7 @@ class ProgramFailed(BadExtension):
     """The program could not start, exited, or broke the protocol. Retrying cannot help."""
 
 
-class ErrorReply(Exception):
+class ErrorReply(PlainError):
     """The program answered a request with an error. `definite` says whether the request certainly had no effect."""
 
     def __init__(self, body: Body) -> None:

@@ -125,8 +125,14 @@ def _imported_names(file: Path) -> set[str]:
     return {name.partition(".")[0] for name in names}
 
 
+class PlainError(Exception):
+    """An error whose message is complete without the name of its class, such as one that a program reported."""
+
+
 def where(error: BaseException) -> str:
     """Format an error with the last line of user code that led to it, if any: "mine.py:31: KeyError: 'x'"."""
+    if isinstance(error, PlainError):
+        return str(error)
     text = "".join(traceback.format_exception_only(error)).strip()
     line = users_line(traceback.extract_tb(error.__traceback__))
     return f"{line}: {text}" if line else text

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 from unicodedata import east_asian_width
 
-from seatrial.inputs.terminal import printable_line
+from seatrial.inputs.terminal import printable_block, printable_line
 
 COLUMNS, ROWS = 80, 24
 LABEL_COLUMNS: Final = 9
@@ -84,7 +84,11 @@ def without_middle(text: str, columns: int) -> str:
             del causes[0]
         shorter = f"{_split(name, columns // 2)[0]} … {': '.join(causes)}"
         text = shorter if len(shorter) < len(text) else text
-    return text if _width(text) <= columns else _split(text, columns - 1)[0] + "…"
+    if _width(text) <= columns:
+        return text
+    start = _split(text.partition(" … ")[0], columns // 3)[0]
+    end = _split(text[::-1], columns - _width(start) - 3)[0][::-1]
+    return f"{start} … {end.split(' ', 1)[-1]}"
 
 
 def _width(text: str) -> int:
@@ -115,14 +119,16 @@ def _lines(paragraph: Paragraph, *, shorten: bool) -> list[tuple[str, str]]:
     if paragraph.verbatim:
         return [(label, printable_line(paragraph.text))]
     text = paragraph.text[:CHARACTERS_MAX] if shorten and paragraph.keep is not None else paragraph.text
-    lines = [line for part in text.split("\n") for line in _wrap(_clean(part), COLUMNS - len(label))]
+    # The text may come from a node or a user, so only its first line may start in the first column.
+    parts = text.split("\n") if label else printable_block(text).split("\n")
+    lines = [line for part in parts for line in _wrap(_clean(part), COLUMNS - len(label))]
     return [(" " * len(label) if number else label, line) for number, line in enumerate(lines)]
 
 
 def _wrap(text: str, columns: int) -> list[str]:
-    """Break text at spaces. The lines of an indented text are indented further, so that they read as one item."""
+    """Break text at spaces. Further lines are indented, unless a label already sets them off."""
     indent = text[: min(len(text) - len(text.lstrip(" ")), columns // 4)]
-    hanging = indent and indent + "  "
+    hanging = indent + "  " if indent or columns == COLUMNS else ""
     lines, gap = [indent], ""
     for word in text.lstrip(" ").split(" "):
         for part in _split(word, columns - len(hanging)):

@@ -30,3 +30,8 @@ def printable_line(text: str) -> str:
     The text then stays on one line and cannot imitate other output.
     """
     return printable(text).replace("\n", "\\n")
+
+
+def printable_block(text: str) -> str:
+    """Escape a message of several lines, and indent all but the first, so that none can imitate other output."""
+    return re.sub(r"\n(?=\S)", "\n  ", printable(text))

@@ -96,7 +96,7 @@ def test_a_stored_trial_and_its_command_mean_the_same_file_in_any_directory(
 @pytest.mark.parametrize(
     ("content", "said"),
     [
-        ("nodes = 0", "1 to 25 nodes"),
+        ("nodes = 0", "1 to 50 nodes"),
         ("nodes = 'three'", "nodes"),
         ("duration_s = 0", "duration"),
         ("nodez = 3", "did you mean 'nodes'"),

@@ -422,7 +422,7 @@ class Driver:
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         """Return the statement in the system's manual that permits an anomaly, or None if there is no such statement.
 
-        `anomaly` is the anomaly's name, and `faults` holds the kinds of faults that were injected. The result may also
+        `anomaly` is the anomaly's name, and `faults` holds the kinds of faults at its time. The result may also
         depend on `self.options`.
         """
         return None

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.harness.cluster.machine_faults import NEEDS, NO_RINGS
+from seatrial.harness.node import NODES_MAX as NODES_MAX
 from seatrial.inputs.suggestions import unknown_name_message
 
 ENVIRONMENTS = ("local", "netns")
-NODES_MAX = 50
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -22,7 +22,7 @@ from seatrial.checkers.registry import model as model_named
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.txn.list_append import ListAppend
-from seatrial.exit_status import EXIT_STATUS, UNKNOWN, print_error
+from seatrial.exit_status import EXIT_STATUS, UNKNOWN, error_object, print_error
 from seatrial.harness.commands.check_progress import progress_bar
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial
@@ -109,7 +109,7 @@ def _unreadable(path: Path, error: OSError | UnreadableHistory, *, json: bool) -
     reason = f"cannot check {path}{line}: {why}"
     print_error(printable_line(reason))
     if json:
-        print(json_library.dumps({"validity": Validity.UNKNOWN.name, "reason": reason, "history": str(path)}))
+        print(json_library.dumps({**error_object(reason), "history": str(path)}))
     return UNKNOWN
 
 
@@ -137,7 +137,7 @@ def _check_run(
     except (OSError, ValueError, OutOfBudget) as error:
         reason = f"cannot check {run.root}: {error}"
         if json:
-            print(json_library.dumps({"validity": "UNKNOWN", "reason": reason, "history": str(run.history)}))
+            print(json_library.dumps({**error_object(reason), "history": str(run.history)}))
         return print_error(reason)
     verdict["report"] = None if report is None else str(render(run, verdict, to=report))
     if json:
@@ -234,14 +234,13 @@ def _listed(numbers: Sequence[int | str]) -> str:
     return ", ".join(map(str, numbers[:_LISTED_MAX])) + (f" and {more:,} more" if more > 0 else "")
 
 
-def report_command(root: Path, *, allow_code: bool = False) -> int:
+def report_command(root: Path, *, json: bool = False, allow_code: bool = False) -> int:
     """Render a run directory's report, print its path, and return the exit status.
 
     A run without a verdict is checked first.
     """
     if not root.is_dir():
-        print(f"seatrial: {root} is not a run directory", file=sys.stderr)
-        return UNKNOWN
+        return print_error(f"{root} is not a run directory", "invalid-input")
     # Imported here because they pull in every client and fault, which would dominate the running time of `check`.
     from seatrial.harness.report.console import Console
     from seatrial.harness.report.html import render
@@ -255,7 +254,7 @@ def report_command(root: Path, *, allow_code: bool = False) -> int:
         page = render(run, verdict)
     except (MalformedRecord, OSError, ValueError) as error:
         return print_error(f"cannot render {root}: {error}")
-    print(page)
+    print(json_library.dumps({"report": str(page)}) if json else page)
     if verdict is not None:
         Console(sys.stderr).verdict(verdict)
     return 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from json import dumps
 from pathlib import Path
 from typing import Final
 
@@ -60,13 +61,14 @@ def _pages() -> dict[str, Path]:
     return pages | {name: shipped(path) for name, path in TEST_LISTS.items()}
 
 
-def docs_command(page: str | None) -> int:
+def docs_command(page: str | None, *, json: bool = False) -> int:
     """Print one page, or the list of pages, and return the exit status. The page's directory may be omitted."""
     pages = _pages()
     if page is None:
+        titles = {name: path.read_text().partition("\n")[0].removeprefix("# ") for name, path in pages.items()}
         width = max(map(len, pages))
-        for name, path in pages.items():
-            print(f"{name:{width}}  {path.read_text().partition(chr(10))[0].removeprefix('# ')}")
+        lines = (f"{name:{width}}  {title}" for name, title in titles.items())
+        print(dumps({"pages": titles}) if json else "\n".join(lines))
         return 0
     name = page.removeprefix("docs/").removesuffix(".md")
     short_names = {full.rpartition("/")[2]: full for full in pages}
@@ -77,7 +79,9 @@ def docs_command(page: str | None) -> int:
     else:
         return print_error(unknown_name_message("page", name.rpartition("/")[2], short_names))
     text = "\n".join(pages[full].read_text() for full in selected)
-    if sys.stdout.isatty():
+    if json:
+        print(dumps({"text": text}))
+    elif sys.stdout.isatty():
         from rich.console import Console
         from rich.markdown import Markdown
 
@@ -87,7 +91,7 @@ def docs_command(page: str | None) -> int:
     return 0
 
 
-def examples_command(directory: Path) -> int:
+def examples_command(directory: Path, *, json: bool = False) -> int:
     """Copy the examples into the directory and print their paths. Returns the exit status."""
     root = shipped("examples")
     files = {
@@ -104,5 +108,6 @@ def examples_command(directory: Path) -> int:
         if not path.exists():
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
-        print(path)
+    names = list(map(str, files))
+    print(dumps({"files": names}) if json else "\n".join(names))
     return 0

@@ -8,7 +8,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from seatrial.harness.report.summary import ClientError
+from seatrial.harness.workloads.kv_api import NO_VERSION
 from seatrial.history import Op, OpType
+from seatrial.inputs.screen import without_middle
 
 LISTED: Final = 3
 MESSAGE_MAX: Final = 300
@@ -29,6 +31,7 @@ def most_common_errors(history: Iterable[Op]) -> list[ClientError]:
     Messages count as one if their first lines differ only in numbers.
     """
     messages = Counter(op.error for op in history if op.error and op.type is not OpType.OK and not is_mismatch(op))
+    del messages[NO_VERSION]  # Compare-and-set is optional.
     counts: Counter[str] = Counter()
     examples: dict[str, tuple[str, str]] = {}
     for message, count in messages.most_common():
@@ -36,7 +39,7 @@ def most_common_errors(history: Iterable[Op]) -> list[ClientError]:
         brief = _first_line(text)
         pattern = _VARIABLE.sub(lambda match: match[1] or "#", brief)
         counts[pattern] += count
-        examples.setdefault(pattern, (" ".join(text.split())[:MESSAGE_MAX], brief))
+        examples.setdefault(pattern, (without_middle(" ".join(text.split()), MESSAGE_MAX), brief))
     return [
         ClientError(error=examples[pattern][0], brief=examples[pattern][1], count=count)
         for pattern, count in counts.most_common(LISTED)
@@ -47,4 +50,4 @@ def _first_line(message: str) -> str:
     """Return the first line of a message, which may be the `repr` of an exception. A colon continues the line."""
     if match := _EXCEPTION.fullmatch(message):
         message = f"{match[1]}: " + match[3].replace("\\n", "\n")
-    return " ".join(re.split(r"(?<!:)\n", message, maxsplit=1)[0].split())[:MESSAGE_MAX]
+    return without_middle(" ".join(re.split(r"(?<!:)\n", message, maxsplit=1)[0].split()), MESSAGE_MAX)

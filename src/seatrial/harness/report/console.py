@@ -18,7 +18,7 @@ from seatrial.harness.report.summary import RunSummary, plural
 from seatrial.harness.report.synopsis import synopsis
 from seatrial.history import Json
 from seatrial.inputs.screen import ROWS, lay_out
-from seatrial.inputs.terminal import printable, printable_line
+from seatrial.inputs.terminal import printable_block, printable_line
 
 LEADERS_SHOWN = 6
 PLAIN_LINE_EVERY_S = 5.0
@@ -40,7 +40,11 @@ class Progress:
 def progress_line(progress: Progress, phase: str) -> Text:
     """Format the elapsed time, the operations by outcome, the leaders and the active faults as one line."""
     line = Text(no_wrap=True, overflow="ellipsis")
-    line.append(f"{progress.elapsed_s:6.1f} / {progress.duration_s:g} s  ", style="bold")
+    if progress.elapsed_s <= progress.duration_s:
+        line.append(f"{progress.elapsed_s:6.1f} / {progress.duration_s:g} s  ", style="bold")
+    else:
+        line.append(f"{progress.elapsed_s:6.1f} s  ", style="bold")
+        phase = "waiting for the last faults" if phase == "under faults" else phase
     line.append(f"{phase}  ")
     line.append(f"{progress.ok:,} ok", style="green")
     line.append("  ")
@@ -83,7 +87,7 @@ class Console:
 
     def begin(self, command: str) -> None:
         """Print the replay command first, so that it is known even if the run never ends."""
-        self._rich.print(Text.assemble(("replay  ", "dim"), printable(command)), soft_wrap=True)
+        self._rich.print(Text.assemble(("replay  ", "dim"), printable_line(command)), soft_wrap=True)
 
     def phase(self, name: str) -> None:
         """Announce the start of a phase."""
@@ -111,7 +115,7 @@ class Console:
 
     def notice(self, text: str) -> None:
         """Print an event at once."""
-        self._rich.print(Text(printable(text), style="yellow"), soft_wrap=True)
+        self._rich.print(Text(printable_block(text), style="yellow"), soft_wrap=True)
 
     def verdict(self, verdict: Mapping[str, Json], *, verbose: bool = False) -> None:
         """Print the summary of the object of verdict.json. It fits one screen, unless `verbose` is set."""

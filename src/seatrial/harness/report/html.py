@@ -31,7 +31,7 @@ from seatrial.harness.report.charts import (
     sum_up,
 )
 from seatrial.harness.report.cycles import cycle_graphs
-from seatrial.harness.report.incident import first_incident, setup_files
+from seatrial.harness.report.incident import explained, first_incident, setup_files
 from seatrial.harness.report.loading import Operation, RunRecords, load_run
 from seatrial.harness.report.spacetime import draw_messages
 from seatrial.harness.report.summary import (
@@ -146,6 +146,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "has_times": records.has_times,
         "is_run": records.run is not None,
         "incident": first_incident(records, faults),
+        "explained": [explained(records, one) for one in summary.explanations],
         "setup": setup_files(records.run) if records.run else [],
         "data": _hover_data(records, bins, faults, nodes),
         "css": _static("report.css"),

@@ -5,6 +5,7 @@ Invariant: only regular files inside the run directory are read.
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
 from collections.abc import Sequence
@@ -15,6 +16,7 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.report.loading import RunRecords
+from seatrial.harness.report.summary import Explanation
 from seatrial.harness.report.timeline import FaultRow
 from seatrial.harness.rundir import RunDirectory
 from seatrial.inputs.terminal import without_colors
@@ -57,6 +59,30 @@ class Incident:
     faults: Sequence[FaultRow]  # the nearest first
     lines: Sequence[LogLine]
     is_loss: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Explained:
+    """An explanation with its faults, and its operations in time order among the nodes' log lines."""
+
+    explanation: Explanation
+    faults: Sequence[FaultRow]
+    lines: Sequence[LogLine]
+
+
+def explained(records: RunRecords, explanation: Explanation) -> Explained:
+    """Collect the records that an explanation rests on."""
+    faults = [FaultRow(span, records.end_ns) for span in records.faults if span.began.id in explanation.faults]
+    lines = [LogLine(fault.begin_ns, "", fault.description) for fault in faults[:1]]
+    for one in records.operations:
+        if one.invoked.index in explanation.ops and (response := one.completed):
+            where = "" if one.node is None else f" on node {one.node}"
+            text = f"{response.f} {response.key or ''} {json.dumps(response.value):.100}: {response.type}{where}"
+            lines.append(LogLine(response.time_ns, f"client {response.client}", text))
+    if records.run is not None and lines:
+        times = [line.time_ns for line in lines]
+        lines += _log_lines(records.run, min(times), max(times))
+    return Explained(explanation, faults[:FAULTS_LISTED], sorted(lines, key=lambda line: line.time_ns))
 
 
 def first_incident(records: RunRecords, faults: Sequence[FaultRow]) -> Incident | None:

@@ -149,6 +149,18 @@ class Documented(msgspec.Struct, frozen=True, kw_only=True):
     statement: str
 
 
+class Explanation(msgspec.Struct, frozen=True, kw_only=True):
+    """One sentence on what the operations behind an anomaly have in common, and the records that it rests on."""
+
+    anomaly: str
+    sentence: str
+    nodes: tuple[int, ...] = ()
+    faults: tuple[int, ...] = ()  # their ids in faults.jsonl
+    begin_ns: int = 0
+    end_ns: int = 0
+    ops: tuple[int, ...] = ()  # the first of those operations
+
+
 class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of a run. `validity` is UNFINISHED if there is no verdict yet."""
 
@@ -172,6 +184,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     client_errors: tuple[ClientError, ...] = ()
     reached: Reached = Reached()
     tunables: dict[str, str] = {}
+    explanations: tuple[Explanation, ...] = ()
     documented: tuple[Documented, ...] = ()
     inevitable_ns: tuple[int, int] | None = None  # the interval in which the failure became inevitable
 

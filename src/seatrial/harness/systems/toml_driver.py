@@ -276,7 +276,7 @@ class TomlDriver(Driver):
                 raise NotReady(str(error)) from error
         else:
             response = await request("GET", url := fill(health.url, self._words.of_node(node)))
-            if response.status_code != 200:
+            if not 200 <= response.status_code < 300:
                 raise NotReady(f"HTTP status {response.status_code} from {url}")
 
     async def form(self, nodes: Sequence[Node]) -> None:

@@ -15,6 +15,7 @@ from typing import Any, Literal, Self
 
 import msgspec
 
+from seatrial.harness.node import NODES_MAX
 from seatrial.harness.trial.settings import SETTINGS, parse_fields
 from seatrial.harness.trial.settings import BadTrial as BadTrial
 from seatrial.harness.trial.settings import option_text as option_text
@@ -88,7 +89,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     recording: str | None = None  # the execution that a run with `--env exact` must repeat
 
     def __post_init__(self) -> None:
-        most = 9 if self.environment == "sim" else 25
+        most = 9 if self.environment == "sim" else NODES_MAX
         if not 1 <= self.nodes <= most:
             raise BadTrial(f"nodes = {self.nodes}: a cluster has 1 to {most} nodes")
         if not 0 < self.duration_s <= 24 * 3600:

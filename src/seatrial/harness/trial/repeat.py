@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from seatrial.checkers import assertions
 from seatrial.env import RealClock
-from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.report.html import render
 from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
@@ -108,7 +108,8 @@ def repeat_command(
     in_system = assertions.merged(run["assertions"] for run in runs if "assertions" in run)
     if json:
         more = {"assertions": in_system} if in_system else {}
-        print(json_library.dumps({"validity": validity, "reason": problem, "runs": runs, **more}))
+        failure = error_object(problem) if problem else {}
+        print(json_library.dumps({**failure, "validity": validity, "reason": problem, "runs": runs, **more}))
     else:
         print(_summary(validity, counts, runs))
         if in_system:

@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime
 from pathlib import Path
 
-from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, explain, print_error
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.report.console import Console
 from seatrial.harness.report.junit import junit
@@ -113,7 +113,7 @@ def run_in_environment(
 def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool) -> int:
     """Report why there is no verdict, and where the records are."""
     if json:
-        result = {"validity": "UNKNOWN", "reason": reason, "seed": trial.seed, "run_directory": str(run.root)}
+        result = {**error_object(reason), "seed": trial.seed, "run_directory": str(run.root)}
         print(json_library.dumps(result))
     if run.history.exists():
         directory = shlex.quote(str(run.root))

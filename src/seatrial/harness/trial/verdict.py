@@ -18,6 +18,8 @@ from seatrial import __version__
 from seatrial.checkers.base import Evidence, Validity, Verdict, merge
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.explain.sentence import explanations
+from seatrial.harness.explain.timing import kinds_at
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.report.client_errors import most_common_errors
@@ -81,6 +83,7 @@ def results(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
         "validity": merge(verdicts).name,
         "node_ids": list(evidence.nodes),
         "stats": stats_of(evidence),
+        "explanations": msgspec.to_builtins(explanations(verdicts, evidence)),
         "client_errors": msgspec.to_builtins(most_common_errors(evidence.history)),
         "faults": {"injected": injected, "bit": bit},
         "reached": reached(evidence, verdicts),
@@ -128,17 +131,21 @@ def with_system(
 
 
 def _documented(driver: Driver, verdicts: Sequence[Verdict], evidence: Evidence) -> list[dict[str, Json]]:
-    """Return the statements in the system's documentation that allow the anomalies that were found."""
-    faults = {event.fault for event in evidence.faults if event.type == "inject"}
-    names = dict.fromkeys(one.name for v in verdicts if v.validity is Validity.INVALID for one in v.anomalies)
-    statements: dict[str, list[str]] = {}
-    for name in names:
+    """Return the statements in the system's documentation that allow the anomalies that were found.
+
+    Each anomaly is judged by the faults at its time. A name is covered only if all its listed anomalies are.
+    """
+    by_name: dict[str, list[str | None]] = {}
+    for anomaly in (one for verdict in verdicts if verdict.validity is Validity.INVALID for one in verdict.anomalies):
         try:
-            statement = driver.documented(name, faults)
+            statement = driver.documented(anomaly.name, kinds_at(anomaly, evidence))
         except Exception as error:  # A mistake in a user's driver must not lose the verdict.
             statement = f"the driver's method `documented` failed: {plugins.where(error)}"
-        if statement:
-            statements.setdefault(str(statement), []).append(name)
+        by_name.setdefault(anomaly.name, []).append(statement)
+    statements: dict[str, list[str]] = {}
+    for name, found in by_name.items():
+        if all(found):
+            statements.setdefault(str(found[0]), []).append(name)
     return [{"anomalies": anomalies, "statement": statement} for statement, anomalies in statements.items()]
 
 

@@ -90,4 +90,4 @@ async def _ask(http: httpx.AsyncClient, endpoint: Endpoint) -> tuple[Dialect | N
     except httpx.HTTPError as error:
         return None, f"{type(error).__name__}: {error}"
     said = f"HTTP {ready.status_code} from {ready.request.url}: {ready.text[:120]}"
-    return (Dialect.SEATRIAL if ready.status_code == 200 else None), said
+    return (Dialect.SEATRIAL if 200 <= ready.status_code < 300 else None), said

@@ -26,6 +26,9 @@ async def send(
         return await http.request(method, url, params=parameters, content=content, headers=dict(headers))
 
 
+NO_VERSION = "the node sends no version (ETag), or ignores If-Match, so compare-and-set is impossible"
+
+
 def session_headers(client_id: str, sequence: int) -> dict[str, str]:
     """Return the headers under which the server applies a write at most once."""
     return {"Seatrial-Client-Id": client_id, "Seatrial-Sequence": str(sequence)}

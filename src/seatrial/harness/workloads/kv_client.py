@@ -19,6 +19,7 @@ from seatrial.env import Rng
 from seatrial.harness.workloads import kv_api
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.http_outcomes import REFUSALS, after_exception, error_completion, open_client
+from seatrial.harness.workloads.kv_api import NO_VERSION
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.payload import Payload
 from seatrial.history import Json, OpType
@@ -26,7 +27,6 @@ from seatrial.history import Json, OpType
 SERVER_TIMEOUT_MS = 1200  # sent to the server; shorter than the client's timeout so that its error arrives
 ATTEMPTS = 3  # The most attempts per write if the client has a session.
 MISMATCH = "mismatch"
-NO_VERSION = "the node sends no version (ETag), or ignores If-Match, so compare-and-set is impossible"
 
 
 class KvClient:

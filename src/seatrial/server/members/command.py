@@ -10,13 +10,13 @@ from __future__ import annotations
 import asyncio
 import json
 import ssl
-import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 import httpx
 
+from seatrial.exit_status import error_object, print_error
 from seatrial.server.option_parsers import read_address
 
 COULD_NOT: Final = 2
@@ -75,12 +75,12 @@ def members_command(action: str, arguments: Sequence[str], options: MembersOptio
         plan = plan_of(action, arguments, options)
         answer = asyncio.run(carry_out(plan, options))
     except Usage as error:
-        print(f"seatrial: {error}", file=sys.stderr)
+        print_error(str(error))
         return USAGE
     except Failed as error:
         if options.json:
-            print(json.dumps({"error": str(error)}))
-        print(f"seatrial: {error}", file=sys.stderr)
+            print(json.dumps({"error": str(error), **error_object(str(error))}))
+        print_error(str(error))
         return COULD_NOT
     print(json.dumps(answer) if options.json else format_members(answer))
     return 0

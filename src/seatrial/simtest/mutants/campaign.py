@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
+from seatrial.inputs.cancellation import run_shielded
 from seatrial.sim.case import Level
 from seatrial.simtest.mutants.mutation import Mutant
 from seatrial.simtest.mutants.registry import chosen
@@ -142,7 +143,7 @@ async def _hunting_process(arguments: list[str], seconds_max: float) -> dict[str
     finally:
         if process.returncode is None:
             os.killpg(process.pid, 9)
-            await process.wait()
+            await run_shielded(process.wait())  # A second cancellation must not leave it unreaped.
     if process.returncode != 0:
         last = err.decode(errors="replace").strip().splitlines()[-1:]
         raise HuntFailed(

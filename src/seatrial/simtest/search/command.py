@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.exit_status import EXIT_STATUS, print_error
+from seatrial.exit_status import EXIT_STATUS, error_object, print_error
 from seatrial.harness.simulated.budget import malformed, over_budget
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.sim.case import Case, Level, Violation
@@ -91,7 +91,7 @@ def sim_command(asked: SimOptions) -> int:
             raise  # the caller reports errors about a named file or standard output
         reason = f"could not run at level {asked.level}: {error}"
         if asked.json:
-            print(json_library.dumps({"validity": "UNKNOWN", "reason": reason}))
+            print(json_library.dumps(error_object(reason)))
         return print_error(reason)
     finally:
         console.close()

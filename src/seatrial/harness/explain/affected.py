@@ -1,0 +1,149 @@
+"""Finds the operations behind the anomalies of a run: the lost, diverged, stale and duplicated ones."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+from typing import Final
+
+from seatrial.checkers.access import access_of
+from seatrial.checkers.base import Anomaly, Verdict
+from seatrial.checkers.txn.ops import identity
+from seatrial.history import History, Op, OpType
+
+LOST: Final = frozenset({"lost", "lost-write", "lost-effect", "lost-transaction"})
+DUPLICATED: Final = frozenset({"duplicate", "duplicated"})
+
+
+class Symptom(Enum):
+    """What happened to an operation. The value is the noun for such an operation."""
+
+    LOST = "lost write"
+    DIVERGED = "diverged write"
+    MISSED = "missed write"
+    STALE = "stale read"
+    DUPLICATED = "duplicated request"
+
+
+@dataclass(frozen=True, slots=True)
+class Affected:
+    """An operation behind an anomaly. Only a fault between `since_ns` and `until_ns` can have caused the anomaly."""
+
+    request: Op
+    response: Op
+    since_ns: float = 0
+    until_ns: float = math.inf
+    missing_on: frozenset[int] = frozenset()  # the nodes that lack a diverged write
+
+    @property
+    def node(self) -> int | None:
+        return self.request.node if self.response.node is None else self.response.node
+
+    @property
+    def is_acknowledged_write(self) -> bool:
+        return self.response.type is OpType.OK and access_of(self.request) == "write"
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """The known operations with one symptom. `total` also counts those that a checker did not list."""
+
+    anomaly: str
+    symptom: Symptom
+    operations: Sequence[Affected]
+    total: int
+
+
+def affected_groups(verdict: Verdict, history: History) -> Iterator[Group]:
+    """Yield the operations behind one checker's anomalies. A stale read also gives the write that it missed."""
+    by_name: dict[str, list[Anomaly]] = defaultdict(list)
+    for anomaly in verdict.anomalies:
+        if "caused_by" not in anomaly.detail:
+            by_name[anomaly.name].append(anomaly)
+    operations = _cited_operations(verdict.anomalies, history)
+    for name, anomalies in by_name.items():
+        found: dict[Symptom, dict[int, Affected]] = defaultdict(dict)
+        for anomaly in anomalies:
+            for symptom, one in _behind(anomaly, operations):
+                found[symptom][one.request.index] = one
+        if name == "diverged":
+            workload = (anomalies[0].key or "").rpartition(".")[0]
+            found[Symptom.DIVERGED] = dict(enumerate(_diverged_writes(history, workload)))
+        for symptom, some in found.items():
+            total = len(some) if symptom in (Symptom.STALE, Symptom.MISSED) else _count(verdict, name)
+            yield Group(name, symptom, list(some.values()), max(total, len(some)))
+
+
+def _count(verdict: Verdict, name: str) -> int:
+    counts = verdict.stats.get("anomalies")
+    return int(counts.get(name, 0)) if isinstance(counts, dict) else 0
+
+
+def _events(anomaly: Anomaly) -> Sequence[int]:
+    return anomaly.detail.get("acknowledgements") or anomaly.ops
+
+
+def _cited_operations(anomalies: Sequence[Anomaly], history: History) -> dict[int, Affected]:
+    """Return the completed operations that anomalies cite, by the index of each of their events."""
+    wanted = {index for anomaly in anomalies for index in _events(anomaly)}
+    found: dict[int, Affected] = {}
+    for response, request in history.answered() if wanted else ():
+        if request is not None and not wanted.isdisjoint((request.index, response.index)):
+            found[request.index] = found[response.index] = Affected(request, response)
+    return found
+
+
+def _behind(anomaly: Anomaly, operations: Mapping[int, Affected]) -> Iterator[tuple[Symptom, Affected]]:
+    cited = [operations[index] for index in _events(anomaly) if index in operations]
+    if not cited:
+        return
+    cited.sort(key=lambda one: one.response.index)
+    writes = [one for one in cited if one.is_acknowledged_write]
+    if anomaly.name in LOST:
+        for write in writes if "acknowledgements" in anomaly.detail else writes[:1]:
+            yield Symptom.LOST, write
+    elif anomaly.name in DUPLICATED and access_of(cited[0].request) == "write":
+        yield Symptom.DUPLICATED, cited[0]
+    elif "stale-read" in (anomaly.name, anomaly.detail.get("kind")):
+        yield from _stale_read(cited)
+
+
+def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]:
+    """Yield the stale read among the operations of a proof, and the last write that ended before it."""
+    succeeded = [one for one in cited if one.response.type is OpType.OK]
+    if not succeeded:
+        return
+    read = succeeded[-1]
+    earlier = [one for one in succeeded if one.response.index < read.request.index]
+    if not earlier:
+        return
+    yield Symptom.STALE, replace(read, since_ns=earlier[-1].request.time_ns)
+    if earlier[-1].is_acknowledged_write:
+        yield Symptom.MISSED, replace(earlier[-1], until_ns=read.response.time_ns)
+
+
+def _diverged_writes(history: History, prefix: str) -> Iterator[Affected]:
+    """Yield, for each register on which the nodes' final reads differ, the newest write that some node holds."""
+    last_reads: dict[str | None, dict[int, object]] = defaultdict(dict)
+    writes: dict[tuple[str | None, object], Affected] = {}
+    for response, request in history.answered():
+        if request is None or not (request.key or "").startswith(prefix):
+            continue
+        one = Affected(request, response)
+        if request.f != "read":
+            last_reads[request.key].clear()
+        elif response.type is OpType.OK and one.node is not None:
+            last_reads[request.key][one.node] = identity(response.value)
+        if one.is_acknowledged_write:
+            value = request.value[1] if request.f == "cas" else request.value
+            writes[request.key, identity(value)] = one
+    for key, by_node in last_reads.items():
+        values = set(by_node.values())
+        held = [value for value in values if (key, value) in writes]
+        if len(values) > 1 and held:
+            newest = max(held, key=lambda value: writes[key, value].request.index)
+            missing_on = frozenset(node for node, value in by_node.items() if value != newest)
+            yield replace(writes[key, newest], missing_on=missing_on)

@@ -1,0 +1,162 @@
+"""Words what the operations behind an anomaly have in common: the node, its role, the interval and the fault.
+
+Invariant: a sentence states only what the records show, and claims no cause. Without a pattern, there is none.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.harness.explain.affected import Affected, Group, Symptom, affected_groups
+from seatrial.harness.explain.timing import POWER, Link, Relation, Span, link_of, spans_of
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.report.summary import Explanation
+from seatrial.history import StatusSample
+from seatrial.inputs.wording import plural
+
+OPERATIONS_LISTED: Final = 20
+STATUS_AGE_NS_MAX: Final = 1_000_000_000
+VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
+
+
+def explanations(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Explanation]:
+    """Return at most one explanation for each checker and name of anomaly, the earliest first."""
+    spans = spans_of(evidence.faults)
+    found = [one for verdict in verdicts for one in _of_checker(verdict, evidence, spans)]
+    return sorted(found, key=lambda one: one.begin_ns)
+
+
+def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Iterator[Explanation]:
+    patterns = [(group, _pattern(group, spans)) for group in affected_groups(verdict, evidence.history)]
+    patterns = [(group, linked) for group, linked in patterns if linked]
+    patterns.sort(key=lambda pattern: _strength(pattern[1]))
+    strongest = {group.anomaly: (group, linked) for group, linked in patterns}
+    for group, linked in strongest.values():
+        yield _explain(group, linked, evidence.statuses)
+    divergences = [one for one in verdict.anomalies if one.name == "replica-divergence"]
+    if divergences:
+        yield from _of_divergence(min(divergences, key=lambda one: one.time_ns or 0), evidence.statuses, spans)
+
+
+def _strength(linked: Sequence[tuple[Affected, Link]]) -> tuple[int, int]:
+    _, link = linked[0]
+    return len(linked), ("after", "before", "during").index(link.relation)
+
+
+def _pattern(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
+    """Return the operations that relate to one kind of fault in one way, if they are at least half of the group."""
+    alike: dict[tuple[Relation, str], list[tuple[Affected, Link]]] = defaultdict(list)
+    for one in sorted(group.operations, key=lambda one: one.response.index):
+        if link := link_of(one, group.symptom, spans):
+            alike[link.relation, link.fault.kind].append((one, link))
+    largest = max(alike.values(), key=len, default=[])
+    return largest if 2 * len(largest) >= len(group.operations) else []
+
+
+def _explain(group: Group, linked: Sequence[tuple[Affected, Link]], statuses: Sequence[StatusSample]) -> Explanation:
+    operations = [one for one, _ in linked]
+    faults = {link.fault.injected.id: link.fault for _, link in linked}
+    nodes = tuple(sorted({one.node for one in operations if one.node is not None}))
+    if any(one.node is None for one in operations):
+        nodes = ()
+    subject = node_names(nodes) if nodes else "the cluster"
+    if role := _common_role(operations, statuses):
+        subject += f", as {role},"
+    verb = VERBS.get(group.symptom, "acknowledged")
+    clauses = [f"{subject} {verb} {_share(len(operations), group)} {_when(linked, list(faults.values()), nodes)}"]
+    if missing_on := frozenset.intersection(*(one.missing_on for one in operations)):
+        clauses.append(f"{'it is' if len(operations) == 1 else 'they are'} missing on {node_names(sorted(missing_on))}")
+    if discarded := sum(fault.observed("writes_lost") or 0 for fault in faults.values()):
+        clauses.append(f"this discarded {plural(discarded, 'file write')} that had not been synced")
+    return Explanation(
+        anomaly=group.anomaly,
+        sentence="; ".join(clauses),
+        nodes=nodes,
+        faults=tuple(faults),
+        begin_ns=operations[0].request.time_ns,
+        end_ns=operations[-1].response.time_ns,
+        ops=tuple(one.request.index for one in operations[:OPERATIONS_LISTED]),
+    )
+
+
+def _share(count: int, group: Group) -> str:
+    if group.total == 1:
+        return f"the {group.symptom.value}"
+    if count == group.total == 2:
+        return f"both {group.symptom.value}s"
+    everything = plural(group.total, group.symptom.value)
+    if count == group.total:
+        return f"all {everything}"
+    return f"{'at least ' if len(group.operations) < group.total else ''}{count:,} of {everything}"
+
+
+def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes: tuple[int, ...]) -> str:
+    relation = linked[0][1].relation
+    if relation == "during":
+        return f"during {_name(faults)}"
+    farthest_ns = max(abs(link.fault.begin_ns - one.response.time_ns) for one, link in linked)
+    interval = f"in the {max(1, math.ceil(farthest_ns / 1e8)) / 10:g} s {relation}"
+    first = faults[0]
+    if len(faults) > 1 or first.kind not in POWER:
+        return f"{interval} {_name(faults)}"
+    victims = node_names(first.injected.targets)
+    if first.injected.targets == nodes:
+        victims = "it" if len(nodes) == 1 else "they"
+    return f"{interval} {victims} lost power at {first.begin_ns / 1e9:.1f} s"
+
+
+def _name(faults: Sequence[Span]) -> str:
+    first = f'"{faults[0].injected.description}" at {faults[0].begin_ns / 1e9:.1f} s'
+    if len(faults) == 1:
+        return first
+    return f"{first} or {plural(len(faults) - 1, f'other {faults[0].kind} fault')}"
+
+
+def _common_role(operations: Sequence[Affected], statuses: Iterable[StatusSample]) -> str | None:
+    """Return the role that each operation's node had last reported in all its groups, if it is always the same."""
+    samples = iter(statuses)
+    sample = next(samples, None)
+    latest: dict[int | None, dict[str, StatusSample]] = defaultdict(dict)
+    roles: set[str | None] = set()
+    for one in operations:
+        while sample is not None and sample.time_ns <= one.response.time_ns:
+            latest[sample.node][sample.group] = sample
+            sample = next(samples, None)
+        oldest_ns = one.response.time_ns - STATUS_AGE_NS_MAX
+        roles |= {seen.role for seen in latest[one.node].values() if seen.time_ns >= oldest_ns} or {None}
+    return roles.pop() if len(roles) == 1 else None
+
+
+def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[Span]) -> Iterator[Explanation]:
+    """Name the one replica that differs from the others, and the faults on it since it last agreed with them."""
+    by_index: dict[int | None, dict[int, StatusSample]] = defaultdict(dict)
+    for sample in statuses:
+        if sample.group == anomaly.key and sample.digest is not None:
+            by_index[sample.last_applied][sample.node] = sample
+    compared = by_index[anomaly.detail.get("last_applied")].values()
+    votes = Counter(sample.digest for sample in compared)
+    alone = [sample for sample in compared if votes[sample.digest] == 1]
+    if len(alone) != 1 or len(votes) != 2:
+        return
+    node = alone[0].node
+    differed_ns = anomaly.time_ns or alone[0].time_ns
+    agreed_ns = 0
+    for by_node in by_index.values():
+        is_compared = node in by_node and len(by_node) > 1 and by_node[node].time_ns < differed_ns
+        if is_compared and len({sample.digest for sample in by_node.values()}) == 1:
+            agreed_ns = max(agreed_ns, by_node[node].time_ns)
+    faults = [span for span in spans if span.hits(node) and span.overlaps(agreed_ns, differed_ns)]
+    if len({span.kind for span in faults}) != 1:
+        return
+    yield Explanation(
+        anomaly=anomaly.name,
+        sentence=f"node {node} alone differs from the others, at {differed_ns / 1e9:.1f} s, after {_name(faults)}",
+        nodes=(node,),
+        faults=tuple(span.injected.id for span in faults),
+        begin_ns=agreed_ns,
+        end_ns=differed_ns,
+    )

@@ -1,0 +1,104 @@
+"""The sentence on a failure, from real checkers on generated histories whose culprit is known."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from seatrial.checkers.base import Evidence, run_checkers
+from seatrial.checkers.durability import Durability
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.weak_registers import Convergence
+from seatrial.harness.explain.sentence import explanations
+from seatrial.harness.explain.timing import kinds_at
+from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
+
+NODES = (1, 2, 3)
+SECOND = 10**9
+
+
+def fault(number, kind, node, begin_s, **observed):
+    others = tuple(other for other in NODES if other != node)
+    text = f"{kind} node {node}"
+    injected = FaultEvent(
+        time_ns=begin_s * SECOND, type="inject", id=number, fault=kind, description=text, targets=(node,)
+    )
+    healed = replace(injected, type="heal", time_ns=(begin_s + 2) * SECOND, evidence=observed)
+    return [replace(injected, majority=others), healed]
+
+
+def evidence_of(operations, faults, statuses=()):
+    history = History()
+    for time_s, node, f, key, value in sorted(operations, key=lambda one: one[0]):
+        response = Op(index=0, time_ns=int(time_s * SECOND), client=0, type=OpType.OK, f=f, key=key, node=node)
+        history.append(replace(response, index=len(history), type=OpType.INVOKE, value=None if f == "read" else value))
+        history.append(replace(response, index=len(history), value=value))
+    return Evidence(history=history, faults=faults, statuses=statuses, nodes=NODES, duration_ns=50 * SECOND)
+
+
+def with_missing_writes(is_missing, faults, statuses=()):
+    """Each node writes one key a second. `is_missing` takes the write's time, its node and the node that reads."""
+    operations = []
+    for second in range(40):
+        for node in NODES:
+            key, time_s = f"set.{second}-{node}", second + node / 4
+            operations.append((time_s, node, "write", key, 1))
+            operations += [(60, at, "read", key, None if is_missing(time_s, node, at) else 1) for at in NODES]
+    return evidence_of(operations, faults, statuses)
+
+
+def explain(checker, evidence):
+    verdicts = run_checkers([checker], evidence)
+    assert verdicts[0].anomalies
+    return explanations(verdicts, evidence)
+
+
+def test_lost_writes_name_the_node_its_role_and_the_power_failure():
+    statuses = [StatusSample(time_ns=second * SECOND, node=2, group="g", role="leader") for second in range(10)]
+    faults = fault(0, "power-failure", 2, 10, writes_lost=7)
+    (one,) = explain(Durability(), with_missing_writes(lambda at, node, _: node == 2 and 7 < at < 10, faults, statuses))
+    assert one.sentence == (
+        "node 2, as leader, acknowledged all 3 lost writes in the 2.5 s before it lost power at 10.0 s; "
+        "this discarded 7 file writes that had not been synced"
+    )
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_culprit_is_found_among_other_faults(seed):
+    rng = random.Random(seed)
+    plan = [(n, rng.choice(["kill", "isolate", "power-failure"]), rng.choice(NODES), 4 + 4 * n) for n in range(8)]
+    number, kind, victim, begin_s = rng.choice(plan)
+    first_s = begin_s if kind == "isolate" else begin_s - 2
+    faults = [event for planned in plan for event in fault(*planned)]
+    evidence = with_missing_writes(lambda at, node, _: node == victim and first_s < at < first_s + 2, faults)
+    (one,) = explain(Durability(), evidence)
+    assert (one.nodes, one.faults) == ((victim,), (number,))
+
+
+@pytest.mark.parametrize("faults", [[], fault(0, "kill", 2, 10), fault(0, "isolate", 1, 10)])
+def test_losses_throughout_the_run_have_no_pattern(faults):
+    assert explain(Durability(), with_missing_writes(lambda at, node, _: node == 2, faults)) == []
+
+
+def test_diverged_writes_name_the_node_that_lacks_them():
+    evidence = with_missing_writes(
+        lambda at, node, reader: reader == 1 != node and 10 < at < 12, fault(0, "kill", 1, 10)
+    )
+    (one,) = explain(Convergence(), evidence)
+    assert one.sentence == (
+        'nodes 2 and 3 acknowledged all 4 diverged writes during "kill node 1" at 10.0 s; they are missing on node 1'
+    )
+
+
+def test_a_stale_read_is_related_only_to_a_fault_on_its_node():
+    operations = [(1, 1, "write", "k", 1), (10.5, 2, "write", "k", 2), (11, 1, "read", "k", 1), (60, 1, "read", "k", 2)]
+    (one,) = explain(Linearizability(), evidence_of(operations, fault(0, "isolate", 1, 10)))
+    assert one.sentence == 'node 1 answered the stale read during "isolate node 1" at 10.0 s'
+    assert explain(Linearizability(), evidence_of(operations, fault(0, "isolate", 3, 10))) == []
+
+
+@pytest.mark.parametrize(("power_s", "counts"), [(3, False), (11, True), (30, False)])
+def test_only_a_fault_at_the_time_of_a_loss_can_make_it_documented(power_s, counts):
+    evidence = with_missing_writes(lambda at, *_: 10 < at < 11, fault(0, "power-failure", 2, power_s))
+    (anomaly,) = Durability().check(evidence).anomalies
+    assert ("power-failure" in kinds_at(anomaly, evidence)) is counts
