@@ -1,0 +1,101 @@
+"""Which checkers the judge chooses, and what it adds to their verdicts."""
+
+import signal
+from dataclasses import replace
+
+import pytest
+
+from seatrial.checkers.base import Evidence, Validity
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.trial.checking import Checks, verdict_of_exits
+from seatrial.harness.trial.earned import Claims
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.history import Assertion, FaultEvent, History, Op, OpType, StatusSample
+
+SECOND = 10**9
+BOTH = {"last_applied": 1, "digest": "a"}
+
+
+@pytest.mark.parametrize(
+    ("declared", "reported", "nodes", "expected"),
+    [
+        ("", {}, 2, ""),
+        ("tells_leader", {}, 2, "raft-invariants"),
+        ("", {"last_applied": 1}, 2, "catch-up"),
+        ("", {"last_applied": 1}, 1, ""),
+        ("", {"digest": "a"}, 3, "catch-up"),
+        ("", BOTH, 2, "replica-equality catch-up"),
+        ("status_is_atomic", BOTH, 2, "replica-equality catch-up"),
+        ("status_is_atomic gives_digests", {}, 2, "replica-equality"),
+    ],
+)
+def test_the_checkers_follow_what_the_nodes_report(declared, reported, nodes, expected):
+    driver = type("Store", (Driver,), dict.fromkeys(declared.split(), True))()
+    statuses = [StatusSample(time_ns=0, node=node + 1, group="g", **reported) for node in range(nodes)]
+    assert [one.name for one in Checks.of(driver, statuses=statuses).cluster] == [*expected.split(), "availability"]
+
+
+def history_of(*operations):
+    history = History()
+    for second, (f, value) in enumerate(operations, 5):
+        op = Op(index=len(history), time_ns=second * SECOND, client=0, type=OpType.INVOKE, f=f, key="kv.0", node=1)
+        history.append(replace(op, value=None if f == "read" else value))
+        history.append(replace(op, index=len(history), type=OpType.OK, value=value))
+    return history
+
+
+def judged(evidence, **arguments):
+    checker = ScopedChecker(Linearizability(), "kv", "kv.", has_final_reads=False)
+    return {verdict.checker: verdict.validity for verdict in Checks([checker]).judge(evidence, **arguments)}
+
+
+SOUND = Evidence(history=history_of(("write", 1), ("read", 1)), nodes=(1,))
+
+
+def test_the_conditions_have_a_verdict_if_they_are_claimed_or_not_met():
+    assert "assumptions" not in judged(SOUND)
+    assert judged(SOUND, claims=Claims())["assumptions"] is Validity.VALID
+    assert judged(SOUND, claims=Claims(kinds={"kill": ""}))["assumptions"] is Validity.UNKNOWN
+    assert judged(SOUND, unfinished=["cut short"])["assumptions"] is Validity.UNKNOWN
+    assert [verdict.checker for verdict in Checks().judge(SOUND, claims=Claims())] == ["assumptions"]
+
+
+def test_a_store_that_never_returned_a_written_value_does_not_pass():
+    assert judged(Evidence(history=history_of(("read", None), ("write", 1))))["assumptions"] is Validity.UNKNOWN
+    assert "assumptions" not in judged(Evidence(history=history_of(("write", 1), ("read", None))))  # It is INVALID.
+
+
+@pytest.mark.parametrize(("killed", "expected"), [(1, Validity.UNKNOWN), (2, None)])
+def test_an_answer_of_a_killed_node_makes_the_run_unknown(killed, expected):
+    injected = FaultEvent(time_ns=SECOND, type="inject", id=0, fault="kill", description="kill", targets=(killed,))
+    observed = {"halted_nodes": [killed], "halted_until_ns": 40 * SECOND}
+    healed = replace(injected, type="heal", time_ns=41 * SECOND, bit=True, evidence=observed)
+    history = history_of(("write", 1), *[("read", 1)] * 20)
+    assert judged(replace(SOUND, history=history, faults=[injected, healed])).get("assumptions") is expected
+
+
+def test_the_systems_own_assertions_count():
+    failed = Assertion(name="balanced", outcome="failed", kind="Always", node=1)
+    assert judged(replace(SOUND, assertions=[failed]))["assertions"] is Validity.INVALID
+    assert "assertions" not in judged(SOUND)
+
+
+@pytest.mark.parametrize(
+    ("status", "log", "cause", "validity", "reason"),
+    [
+        (1, "panic", None, Validity.INVALID, ""),
+        (-signal.SIGSEGV, "", None, Validity.INVALID, ""),
+        (-signal.SIGKILL, "", None, Validity.UNKNOWN, "SIGKILL"),
+        (1, "No space left on device", None, Validity.UNKNOWN, "disk was full"),
+        (1, "panic", "the harness refused a call", Validity.UNKNOWN, "refused a call"),
+    ],
+)
+def test_an_exit_is_a_violation_unless_its_cause_lies_outside(status, log, cause, validity, reason):
+    exited = NodeExited("node 1", status, log)
+    exited.cause = cause
+    verdict = verdict_of_exits([exited])
+    assert verdict.validity is validity
+    assert reason in verdict.reason
+    assert verdict_of_exits([]).validity is Validity.VALID
