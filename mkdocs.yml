@@ -55,6 +55,7 @@ nav:
       - guides/troubleshooting.md
   - Reference:
       - reference/cli.md
+      - reference/scripts.md
       - reference/faults.md
       - reference/support.md
       - reference/workloads.md
@@ -80,6 +81,10 @@ nav:
       - server/divergence.md
       - server/follower-reads.md
       - server/security.md
+      - server/securing.md
+      - server/members.md
+      - server/limits.md
+      - server/responses.md
   - Project:
       - project/performance.md
       - project/compatibility.md

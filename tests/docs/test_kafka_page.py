@@ -34,7 +34,7 @@ def test_the_page_lists_the_requests_that_are_served() -> None:
 
 
 def test_the_page_names_settings_and_bounds_as_they_are() -> None:
-    page = PAGE.read_text() + (PAGE.parents[2] / "src/seatrial/server/kafka/LIMITS.md").read_text()
+    page = PAGE.read_text() + (PAGE.parents[2] / "docs/server/limits.md").read_text()
     named = {
         line.split("`")[1] for line in page.split("## Settings")[1].split("## Limits")[0].splitlines() if "| `" in line
     }

@@ -1,4 +1,4 @@
-"""Send the same requests to Apache Kafka and the built-in server. RESPONSES.md lists the differences.
+"""Send the same requests to Apache Kafka and the built-in server. responses.md lists the differences.
 
 One test, because a broker of Kafka's takes longer to start than all questions together.
 """
@@ -24,7 +24,7 @@ from apache_kafka import apache_kafka, lacking
 from client_brokers import started_brokers
 from conversation import Conversation
 
-PAGE: Final = Path(__file__).parents[3] / "src/seatrial/server/kafka/RESPONSES.md"
+PAGE: Final = Path(__file__).parents[3] / "docs/server/responses.md"
 REASON = lacking()
 DIALOGUES: Final = (
     *(produced, idempotent, fetched, positions),

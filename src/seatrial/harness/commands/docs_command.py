@@ -41,11 +41,7 @@ TEST_LISTS: Final = {"mutants": "tests/simtest/mutants/README.md", "scenarios": 
 SOURCE_PAGES: Final = {
     "server/benchmarks": "server/BENCHMARKS.md",
     "server/design": "server/DESIGN.md",
-    "server/limits": "server/kafka/LIMITS.md",
-    "server/members": "server/MEMBERS.md",
     "server/raft": "server/raft/README.md",
-    "server/responses": "server/kafka/RESPONSES.md",
-    "server/securing": "server/SECURING.md",
     "server/simulation": "simtest/README.md",
     "server/transport": "server/transport/README.md",
 }

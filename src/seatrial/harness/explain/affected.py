@@ -19,7 +19,7 @@ DUPLICATED: Final = frozenset({"duplicate", "duplicated"})
 
 
 class Symptom(Enum):
-    """What happened to an operation. The value is the noun for such an operation."""
+    """The fate of an operation. The value is the noun for such an operation."""
 
     LOST = "lost write"
     DIVERGED = "diverged write"
