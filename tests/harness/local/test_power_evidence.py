@@ -87,7 +87,7 @@ def test_a_power_failure_that_saw_no_write_had_no_effect_and_names_the_likely_ca
 
 @pytest.mark.parametrize(
     ("interface", "setup"),
-    [("Linux AIO", "206, 1, ctypes.byref(ctypes.c_ulong())"), ("io_uring", "425, 1, ctypes.create_string_buffer(120)")],
+    [("io_uring", "425, 1, ctypes.create_string_buffer(120)")],
 )
 def test_a_power_failure_is_rejected_for_asynchronous_io(tmp_path, interface, setup):
     action = f"assert ctypes.CDLL(None).syscall({setup}) >= 0"

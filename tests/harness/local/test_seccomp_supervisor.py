@@ -290,10 +290,10 @@ def test_the_availability_probe_notices_a_supervisor_that_cannot_examine_calls(m
 
 def test_nothing_is_lost_after_asynchronous_io_which_may_have_synced(tmp_path):
     cut, content = cut_power_after(
-        tmp_path, "import ctypes; os.write(f, b'AA'); ctypes.CDLL(None).syscall(209, 0, 0, 0)"
+        tmp_path, "import ctypes; os.write(f, b'AA'); ctypes.CDLL(None).syscall(426, -1, 0, 0)"
     )
     assert (content, cut.observed) == (b"AA", False)
-    assert "uses Linux AIO" in cut.notes[0]
+    assert "uses io_uring" in cut.notes[0]
 
 
 @pytest.mark.parametrize(("afterwards", "continued"), [("os.write(2, b'giving up')", False), ("os.fsync(f)", True)])

@@ -1,58 +1,79 @@
-"""Reverts the writes that a power failure loses. The engine records them, and `local.persistence` decides."""
+"""Reverts the changes that a power failure loses. The engine records them, and `local.unsynced` decides."""
 
 from __future__ import annotations
 
 import os
 import struct
 import tempfile
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Sequence
+from enum import IntEnum
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from seatrial.harness.exact.control import Request, control
-from seatrial.harness.local.persistence import Mode, Operation, surviving
+from seatrial.harness.local.persistence import PAGE, File, Operation, pages_of
+from seatrial.harness.local.unsynced import UnsyncedFile, writable
 
-HEADER: Final = struct.Struct("5Q")  # See `engine/power.c`.
+# These three are defined in `engine/power.c`.
+LAST_SYNC: Final = struct.Struct("Q")
+HEADER: Final = struct.Struct("7Q")
+Kind = IntEnum("Kind", "WRITE DURABLE_WRITE TRUNCATION", start=0)
 
 
-class _Write(NamedTuple):
-    operation: Operation
+class _Change(NamedTuple):
+    kind: Kind
+    time_ns: int
+    offset: int
+    length: int
     old_size: int
     old_bytes: bytes
 
 
 def lose_writes(node: int, directory: Path, written_back_at_ns: int) -> int:
-    """Revert the unsynced writes after this time in the files of a node that is down, and return their number."""
-    files = sorted(path for path in directory.rglob("*") if path.is_file() and not path.is_symlink())
-    return sum(_revert(path, list(_unsynced(node, path)), written_back_at_ns) for path in files)
-
-
-def _unsynced(node: int, path: Path) -> Iterator[_Write]:
-    """Yield the unsynced writes to a file, newest first."""
-    with tempfile.TemporaryFile(buffering=0) as records:
-        descriptor = os.open(path, os.O_PATH)
-        try:
-            control(Request.TAKE_UNSYNCED, node, descriptor, records.fileno())
-        finally:
-            os.close(descriptor)
+    """Revert the unsynced changes after this time in the files of a node that is down, and return their number."""
+    with tempfile.TemporaryFile() as records:
+        lost = control(Request.TAKE_UNSYNCED, node, max(written_back_at_ns, 0), records.fileno())
         records.seek(0)
-        while header := records.read(HEADER.size):
-            time_ns, offset, length, old_size, saved = HEADER.unpack(header)
-            yield _Write(
-                Operation("write", offset=offset, data=bytes(length), time=time_ns), old_size, records.read(saved)
-            )
+        (last_sync_ns,) = LAST_SYNC.unpack(records.read(LAST_SYNC.size))
+        by_inode = _read_changes(records)
+    for path in sorted(directory.rglob("*")):
+        if changes := by_inode.pop(path.lstat().st_ino, None):
+            with writable(str(path)) as descriptor:
+                file = _reconstruct(descriptor, changes)
+                lost += file.revert(descriptor, last_sync=last_sync_ns, written_back_at=written_back_at_ns)
+    return lost
 
 
-def _revert(path: Path, writes: list[_Write], written_back_at_ns: int) -> int:
-    log = [*(write.operation for write in reversed(writes)), Operation("sync_all", time=written_back_at_ns)]
-    kept = {operation.time for operation in surviving(sorted(log, key=lambda one: one.time), Mode.POWER) or ()}
-    lost = [write for write in writes if write.operation.time not in kept]
-    if lost:
-        mode = path.stat().st_mode
-        path.chmod(0o600)
-        with path.open("r+b", buffering=0) as file:
-            for write in lost:
-                os.pwrite(file.fileno(), write.old_bytes, write.operation.offset)
-                file.truncate(write.old_size)
-        path.chmod(mode)
-    return len(lost)
+def _read_changes(records: IO[bytes]) -> dict[int, list[_Change]]:
+    changes = defaultdict(list)
+    while header := records.read(HEADER.size):
+        inode, kind, time_ns, offset, length, old_size, saved = HEADER.unpack(header)
+        changes[inode].append(_Change(Kind(kind), time_ns, offset, length, old_size, records.read(saved)))
+    return changes
+
+
+def _reconstruct(descriptor: int, newest_first: Sequence[_Change]) -> UnsyncedFile:
+    """Undo the changes in memory, which reveals both the data of each write and the earlier content."""
+    content = File()
+    operations: list[Operation] = []
+    for change in newest_first:
+        for number in pages_of(change.offset, max(change.length, len(change.old_bytes), 1)):
+            if number not in content.pages:
+                content.pages[number] = os.pread(descriptor, PAGE, number * PAGE).ljust(PAGE, b"\0")
+        operations += reversed(_operations(change, content))
+        content.apply(Operation("write", offset=change.offset, data=change.old_bytes))
+    content.apply(Operation("truncate", offset=newest_first[-1].old_size))
+    return UnsyncedFile(content, operations[::-1])
+
+
+def _operations(change: _Change, after: File) -> list[Operation]:
+    if change.kind == Kind.TRUNCATION:
+        return [Operation("truncate", file=1, offset=change.offset, time=change.time_ns)]
+    pages = b"".join(after.pages[number] for number in pages_of(change.offset, change.length))
+    start = change.offset % PAGE
+    data = pages[start : start + change.length]
+    write = Operation("write", file=1, offset=change.offset, data=data, time=change.time_ns)
+    if change.kind == Kind.WRITE:
+        return [write]
+    return [write, write._replace(kind="sync", data=b"", length=change.length)]

@@ -13,6 +13,10 @@ static long succeed(Thread *t) {
 }
 
 static long absent(Thread *t) {
+    return lack(t, "", -ENOSYS);
+}
+
+static long replaced_by_library(Thread *t) {
     (void)t;
     return -ENOSYS;
 }
@@ -24,13 +28,11 @@ static long denied(Thread *t) {
 
 /* Go copies the bytes itself only after this error. */
 static long cannot_splice(Thread *t) {
-    (void)t;
-    return -EINVAL;
+    return lack(t, "", -EINVAL);
 }
 
 static long no_attributes(Thread *t) {
-    (void)t;
-    return -EOPNOTSUPP;
+    return lack(t, "", -EOPNOTSUPP);
 }
 
 static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
@@ -106,10 +108,6 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_getdents64] = call_getdents,
     [SYS_fsync] = call_sync,
     [SYS_fdatasync] = call_sync,
-    [SYS_pwrite64] = call_change_file,
-    [SYS_pwritev] = call_change_file,
-    [SYS_fallocate] = call_change_file,
-    [SYS_ftruncate] = call_change_file,
     [SYS_io_submit] = call_io_submit,
     [SYS_io_getevents] = call_io_getevents,
     [SYS_sendfile] = call_sendfile,
@@ -118,8 +116,28 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_truncate] = call_truncate,
     [SYS_sync] = call_sync_all,
     [SYS_syncfs] = call_sync_all,
-    [SYS_sync_file_range] = call_sync_all,
-    [SYS_msync] = call_sync_all,
+    [SYS_pread64] = call_read_write,
+    [SYS_pwrite64] = call_read_write,
+    [SYS_preadv] = call_read_write,
+    [SYS_pwritev] = call_read_write,
+    [SYS_preadv2] = call_read_write,
+    [SYS_pwritev2] = call_read_write,
+    [SYS_ftruncate] = call_truncate,
+    [SYS_fallocate] = call_fallocate,
+    [SYS_msync] = call_msync,
+    [SYS_sync_file_range] = native, /* It only starts a write-back. */
+    [SYS_mkdir] = call_change_name,
+    [SYS_mkdirat] = call_change_name,
+    [SYS_rmdir] = call_change_name,
+    [SYS_link] = call_change_name,
+    [SYS_linkat] = call_change_name,
+    [SYS_symlink] = call_change_name,
+    [SYS_symlinkat] = call_change_name,
+    [SYS_unlink] = call_change_name,
+    [SYS_unlinkat] = call_change_name,
+    [SYS_rename] = call_rename,
+    [SYS_renameat] = call_rename,
+    [SYS_renameat2] = call_rename,
 
     /* Sockets */
     [SYS_socket] = call_socket,
@@ -170,25 +188,12 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_inotify_init1] = native,
     [SYS_inotify_add_watch] = native,
     [SYS_inotify_rm_watch] = native,
-    [SYS_preadv] = native,
     [SYS_io_setup] = native,
     [SYS_io_destroy] = native,
     [SYS_io_cancel] = native,
     [SYS_process_vm_readv] = native,
     [SYS_chdir] = native,
     [SYS_fchdir] = native,
-    [SYS_mkdir] = native,
-    [SYS_mkdirat] = native,
-    [SYS_rmdir] = native,
-    [SYS_rename] = native,
-    [SYS_renameat] = native,
-    [SYS_renameat2] = native,
-    [SYS_link] = native,
-    [SYS_linkat] = native,
-    [SYS_symlink] = native,
-    [SYS_symlinkat] = native,
-    [SYS_unlink] = native,
-    [SYS_unlinkat] = native,
     [SYS_mknod] = native,
     [SYS_mknodat] = native,
     [SYS_chmod] = native,
@@ -263,17 +268,17 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_getgroups] = succeed,
     [SYS_timer_getoverrun] = succeed,
 
+    /* Calls that the C library tries in every program, and replaces by older ones */
+    [SYS_clone3] = replaced_by_library,
+    [SYS_rseq] = replaced_by_library,
+    [SYS_statx] = replaced_by_library,
+
     /* Optional features of the kernel, for which programs have a fallback */
-    [SYS_clone3] = absent,
-    [SYS_rseq] = absent,
-    [SYS_statx] = absent,
     [SYS_openat2] = absent,
     [449 /* futex_waitv */] = absent,
     [SYS_io_uring_setup] = absent,
     [SYS_mincore] = absent,
     [SYS_copy_file_range] = absent,
-    [SYS_preadv2] = absent,
-    [SYS_pwritev2] = absent,
     [SYS_get_mempolicy] = absent,
     [SYS_set_mempolicy] = absent,
     [SYS_mbind] = absent,
@@ -330,13 +335,14 @@ static bool has_name(long number) {
 }
 
 const char *call_name(long number) {
-    return number == SYS_control ? "control" : has_name(number) ? names[number] : "unknown";
+    if (number == SYS_control) return "control";
+    return has_name(number) ? names[number] : "unknown";
 }
 
 long attempt_call(Thread *t) {
     long number = t->call.number;
     if (number == SYS_control) return call_control(t);
-    if (number > LAST_KNOWN_CALL || !has_name(number)) return -ENOSYS;
+    if (number > LAST_KNOWN_CALL || !has_name(number)) return absent(t);
     if (!handlers[number]) unsupported(t, "");
     return handlers[number](t);
 }

@@ -23,6 +23,12 @@ static bool copy_link(int from, int to, const char *name) {
     return readlinkat(from, name, target, sizeof target - 1) > 0 && !symlinkat(target, to, name);
 }
 
+/* The caller's umask must not show in the sandbox. Outside it, the user must be able to read and delete the copy. */
+static mode_t mode_of_copy(const struct stat *status) {
+    if (status->st_dev != private_device) return status->st_mode & S_IXUSR ? 0755 : 0644;
+    return (status->st_mode & 0777) | (S_ISDIR(status->st_mode) ? S_IRWXU : S_IRUSR);
+}
+
 static bool copy_entry(int from, int to, const char *name) {
     struct stat status;
     if (fstatat(from, name, &status, AT_SYMLINK_NOFOLLOW)) return false;
@@ -33,8 +39,9 @@ static bool copy_entry(int from, int to, const char *name) {
     int source = openat(from, name, O_RDONLY | O_NOFOLLOW);
     if (source < 0) return false;
     int flags = is_directory ? O_DIRECTORY : O_WRONLY | O_CREAT | O_TRUNC;
-    int target = openat(to, name, flags | O_NOFOLLOW, status.st_mode & S_IXUSR ? 0755 : 0644);
-    bool copied = target >= 0 && (is_directory ? copy_tree(source, target) : copy_content(source, target));
+    int target = openat(to, name, flags | O_NOFOLLOW, 0600);
+    bool copied = target >= 0 && !fchmod(target, mode_of_copy(&status));
+    if (copied) copied = is_directory ? copy_tree(source, target) : copy_content(source, target);
     int error = errno;
     close(source);
     close(target);

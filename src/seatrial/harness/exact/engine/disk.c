@@ -1,11 +1,13 @@
-/* The time that syncs take, and the faults of a node's disk. That disk holds the files below its data directory. */
+/* Writes, truncations and syncs, and the faults of a node's disk. That disk holds the files below its data directory.
+ */
 #include "engine.h"
 
-#include <limits.h>
-#include <linux/aio_abi.h>
+#include <sys/mman.h>
+#include <sys/sysmacros.h>
 
 #define SYNC_NS_MIN (200 * MICROSECOND)
 #define SYNC_NS_SPREAD (1800 * MICROSECOND)
+#define NO_APPEND 0x20 /* RWF_NOAPPEND */
 
 typedef struct {
     char *directory;
@@ -33,144 +35,203 @@ long disk_count(int node, u64 setting) {
     return setting < DISK_SETTINGS ? (long)disks[node].counts[setting] : -EINVAL;
 }
 
-bool is_on_disk(const Thread *t, int fd) {
-    const char *directory = disks[t->process->node].directory;
-    char path[PATH_BYTES];
-    if (!directory || !descriptor_path(t, fd, path)) return false;
+bool disk_has_path(int node, const char *path) {
+    const char *directory = disks[node].directory;
+    if (!directory) return false;
     size_t size = strlen(directory);
     return !strncmp(path, directory, size) && (!path[size] || path[size] == '/');
 }
 
-/* Return the setting's value if it applies to this file, and count that. Otherwise return 0. */
-static u64 strike(const Thread *t, int fd, DiskSetting setting) {
-    Disk *disk = &disks[t->process->node];
+/* In this file, `fd` is one of the engine's descriptors. */
+bool disk_has_file(int node, int fd) {
+    char link[64], path[PATH_BYTES];
+    if (!disks[node].directory) return false;
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    ssize_t size = readlink(link, path, sizeof path - 1);
+    path[MAX(size, 0)] = 0;
+    return disk_has_path(node, path);
+}
+
+/* Return the value of a fault's setting, or 0 if the fault is not active. Count the call as affected. */
+static u64 strike(int node, DiskSetting setting) {
+    Disk *disk = &disks[node];
     u64 value = disk->settings[setting];
-    if (!value || !is_on_disk(t, fd)) return 0;
+    if (!value) return 0;
     disk->counts[setting]++;
     if (setting == DISK_FAIL_WRITE || setting == DISK_FAIL_SYNC) disk->settings[setting]--;
     return value;
 }
 
-/* Return the error with which a write to this descriptor fails, or 0. */
-long check_write(const Thread *t, int fd) {
-    return strike(t, fd, DISK_FULL) ? -ENOSPC : strike(t, fd, DISK_FAIL_WRITE) ? -EIO : 0;
+/* Return the error with which a write to this file fails, or 0. */
+long check_write(int node, int fd) {
+    const u64 *settings = disks[node].settings;
+    if (!settings[DISK_FULL] && !settings[DISK_FAIL_WRITE]) return 0;
+    if (!disk_has_file(node, fd)) return 0;
+    if (strike(node, DISK_FULL)) return -ENOSPC;
+    strike(node, DISK_FAIL_WRITE);
+    return -EIO;
 }
 
-/* fsync and fdatasync */
-long call_sync(Thread *t) {
-    int fd = t->call.args[0];
-    struct stat status;
-    if (!t->call.retrying) {
-        if (!stat_descriptor(t, fd, &status)) return -EBADF;
-        if (!S_ISREG(status.st_mode) && !S_ISDIR(status.st_mode)) return -EINVAL;
-        t->call.on_signal = WAITS;
-        t->call.deadline = NOW + SYNC_NS_MIN + draw(DISK, SYNC_NS_SPREAD) + strike(t, fd, DISK_SYNC_DELAY);
+/* Block for as long as a sync takes, and then return 0 or its error. */
+static long await_sync(Thread *t, bool is_on_disk) {
+    Call *call = &t->call;
+    int node = t->process->node;
+    if (!call->sync_began) {
+        call->sync_began = NOW;
+        call->on_signal = WAITS;
+        call->deadline = NOW + SYNC_NS_MIN + draw(DISK, SYNC_NS_SPREAD);
+        if (is_on_disk) call->deadline += strike(node, DISK_SYNC_DELAY);
+        NOW++; /* Later writes must have a later time. */
     }
-    if (t->call.deadline > NOW) return BLOCK;
-    if (strike(t, fd, DISK_FAIL_SYNC)) return -EIO;
-    if (stat_descriptor(t, fd, &status)) mark_synced(&status);
+    if (call->deadline > NOW) return BLOCK;
+    if (!is_on_disk) return 0;
+    if (strike(node, DISK_FAIL_SYNC)) return -EIO;
     return 0;
 }
 
-long call_truncate(Thread *t) {
-    char path[PATH_BYTES];
+/* Return the flags of the open file, as the RWF_ `options` of one write change them. */
+int write_flags(int fd, int options) {
+    int flags = fcntl(fd, F_GETFL);
+    if (options & (RWF_DSYNC | RWF_SYNC)) flags |= O_DSYNC;
+    if (options & RWF_APPEND) flags |= O_APPEND;
+    if (options & NO_APPEND) flags &= ~O_APPEND;
+    return flags;
+}
+
+/* Write to a regular file. An `offset` of -1 means the file position. */
+long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int options) {
+    struct stat status;
+    int node = t->process->node, flags = write_flags(fd, options);
+    if (flags & O_DSYNC) TRY(await_sync(t, disk_has_file(node, fd)));
+    TRY(check_write(node, fd));
+    MUST(!fstat(fd, &status));
+    off_t start = offset < 0 ? lseek(fd, 0, SEEK_CUR) : offset;
+    if (flags & O_APPEND) start = status.st_size;
+    Change *change = before_change(node, fd, start, data.iov_len);
+    long written = or_error(pwritev2(fd, &data, 1, offset, options));
+    if (written == -ENOSPC) fail("the run's files no longer fit in memory");
+    after_write(node, fd, change, written, flags);
+    if (written > 0) touch(t, &status);
+    return written;
+}
+
+static long sync_descriptor(Thread *t, int fd) {
+    struct stat status;
+    int node = t->process->node;
+    if (fstat(fd, &status) || fcntl(fd, F_GETFL) & O_PATH) return -EBADF;
+    if (!S_ISREG(status.st_mode) && !S_ISDIR(status.st_mode)) return -EINVAL;
+    t->call.synced = inode_of(status.st_dev, status.st_ino);
+    t->call.syncs_disk = t->call.synced->dirty || disk_has_file(node, fd);
+    return 0;
+}
+
+/* fsync and fdatasync. Another thread may close the descriptor during the call. */
+long call_sync(Thread *t) {
+    Call *call = &t->call;
+    if (!call->synced) TRY(with_descriptor(t, sync_descriptor));
+    TRY(await_sync(t, call->syncs_disk));
+    if (call->syncs_disk) sync_file(t->process->node, call->synced, call->sync_began);
+    return 0;
+}
+
+/* sync and syncfs */
+long call_sync_all(Thread *t) {
+    struct stat status = {.st_dev = private_device};
+    if (t->call.number == SYS_syncfs && !stat_descriptor(t, t->call.args[0], &status)) return -EBADF;
+    if (status.st_dev == private_device) sync_all_files(t->process->node, NOW);
+    return 0;
+}
+
+/* Return whether the range of an msync has a shared mapping of a file on the disk. With `sync`, sync those files. */
+static bool visit_mapped_files(const Thread *t, bool sync) {
+    char path[64], line[PATH_BYTES + 128], access[8];
+    const u64 *args = t->call.args;
+    bool found = false;
+    snprintf(path, sizeof path, "/proc/%d/maps", t->tid);
+    FILE *maps = fopen(path, "r");
+    MUST(maps);
+    while (fgets(line, sizeof line, maps)) {
+        u64 start, end, number;
+        unsigned major, minor;
+        int name;
+        if (sscanf(line, "%lx-%lx %7s %*s %x:%x %lu %n", &start, &end, access, &major, &minor, &number, &name) != 6)
+            continue;
+        if (end <= args[0] || start >= args[0] + args[1]) continue;
+        if (access[3] != 's' || !disk_has_path(t->process->node, line + name)) continue;
+        found = true;
+        if (sync) sync_file(t->process->node, inode_of(makedev(major, minor), number), t->call.sync_began);
+    }
+    fclose(maps);
+    return found;
+}
+
+/* Without MS_SYNC, Linux only checks the arguments. */
+long call_msync(Thread *t) {
+    if (!t->call.sync_began) {
+        TRY(native(t));
+        if (!(t->call.args[2] & MS_SYNC) || !visit_mapped_files(t, false)) return 0;
+    }
+    TRY(await_sync(t, true));
+    visit_mapped_files(t, true);
+    return 0;
+}
+
+static long change_natively(Thread *t, int fd) {
     struct stat status;
     long result = native(t);
-    if (result || !resolve_path(t, AT_FDCWD, t->call.args[0], path) || stat(path, &status)) return result;
-    touch(t, &status);
-    mark_synced(&status);
-    return 0;
-}
-
-static void digest_memory(const Thread *t, u64 address, u64 size) {
-    static char block[1 << 16];
-    for (u64 at = 0, part; at < size; at += part) {
-        part = MIN(sizeof block, size - at);
-        if (peek(t, address + at, block, part)) digest_written(block, part);
-    }
-}
-
-static void digest_vector(const Thread *t, u64 address, u64 size) {
-    struct iovec part;
-    for (int i = 0; size && i < IOV_MAX && peek(t, address + i * sizeof part, &part, sizeof part); i++) {
-        digest_memory(t, (u64)part.iov_base, MIN(size, part.iov_len));
-        size -= MIN(size, part.iov_len);
-    }
-}
-
-static u64 vector_size(const Thread *t, u64 address, u64 count) {
-    struct iovec part;
-    u64 size = 0;
-    for (u64 i = 0; i < MIN(count, IOV_MAX) && peek(t, address + i * sizeof part, &part, sizeof part); i++)
-        size += part.iov_len;
-    return size;
-}
-
-/* A write at an offset. If it `is_vector`, `data` points to `count` parts. */
-typedef struct {
-    int fd;
-    u64 data, count, offset;
-    bool is_vector;
-} Write;
-
-static u64 size_of(const Thread *t, Write write) {
-    return write.is_vector ? vector_size(t, write.data, write.count) : write.count;
-}
-
-static void after_change(const Thread *t, int fd, bool is_durable) {
-    struct stat status;
-    MUST(stat_descriptor(t, fd, &status));
-    touch(t, &status);
-    if (is_durable) mark_synced(&status);
-}
-
-/* pwrite64, pwritev, fallocate and ftruncate */
-long call_change_file(Thread *t) {
-    u64 *args = t->call.args;
-    long number = t->call.number, result = number == SYS_ftruncate ? 0 : check_write(t, args[0]);
-    if (result) return result;
-    Write write = {args[0], args[1], args[2], args[3], number == SYS_pwritev};
-    bool writes = number == SYS_pwrite64 || number == SYS_pwritev;
-    if (writes) before_write(t, write.fd, write.offset, size_of(t, write));
-    result = native(t);
     if (result == -ENOSPC) fail("the run's files no longer fit in memory");
-    if (result < 0) return result;
-    after_change(t, write.fd, !writes);
-    if (writes) (write.is_vector ? digest_vector : digest_memory)(t, write.data, result);
+    if (result >= 0 && !fstat(fd, &status)) touch(t, &status);
     return result;
 }
 
-/* Submit the first request. On a tmpfs, a read or write is complete when the call returns, but a sync or poll is not.
- */
-long call_io_submit(Thread *t) {
-    u64 *args = t->call.args, address;
-    struct iocb request;
-    if ((long)args[1] <= 0) return native(t);
-    if (!peek(t, args[2], &address, sizeof address) || !peek(t, address, &request, sizeof request)) return -EFAULT;
-    int command = request.aio_lio_opcode;
-    bool writes = command == IOCB_CMD_PWRITE || command == IOCB_CMD_PWRITEV;
-    if (!writes && command != IOCB_CMD_PREAD && command != IOCB_CMD_PREADV) unsupported(t, "a sync or poll request");
-    Write write = {request.aio_fildes, request.aio_buf, request.aio_nbytes, request.aio_offset,
-                   command == IOCB_CMD_PWRITEV};
-    long result = writes ? check_write(t, write.fd) : 0;
-    if (result) return result;
-    if (writes) before_write(t, write.fd, write.offset, size_of(t, write));
-    result = native_as(t, SYS_io_submit, args[0], 1, args[2], 0);
-    if (result < 0) return result;
-    EACH_THREAD(other) {
-        if (other->process == t->process && other->call.number == SYS_io_getevents) other->blocked = false;
-    }
-    if (!writes) return result;
-    after_change(t, write.fd, request.aio_rw_flags & (RWF_DSYNC | RWF_SYNC));
-    (write.is_vector ? digest_vector : digest_memory)(t, write.data, size_of(t, write));
+/* Execute a call that changes the size of a file, and keeps at least its first `kept` bytes. */
+static long resize_file(Thread *t, int fd, u64 kept) {
+    Change *change = before_change(t->process->node, fd, kept, UINT64_MAX);
+    long result = change_natively(t, fd);
+    after_truncation(t->process->node, fd, change);
     return result;
 }
 
-/* Return as soon as there is an event, even if the thread has asked for more. */
-long call_io_getevents(Thread *t) {
-    u64 *args = t->call.args, timeout;
-    long result = peek_time(t, args[4], 1, &timeout) ?: native_as(t, SYS_io_getevents, args[0], 0, args[2], args[3]);
-    if (result || !args[1] || timed_out(t, timeout)) return result;
-    rewind_call(t);
-    return BLOCK;
+/* Execute a call that truncates the file at this path, if there is one. */
+long truncate_path(Thread *t, const char *path, u64 size) {
+    int fd = open(path, O_PATH);
+    long result = resize_file(t, fd, size);
+    close(fd);
+    return result;
+}
+
+static long truncate_descriptor(Thread *t, int fd) {
+    return resize_file(t, fd, t->call.args[1]);
+}
+
+/* truncate and ftruncate */
+long call_truncate(Thread *t) {
+    char path[PATH_BYTES];
+    if (t->call.number == SYS_ftruncate) return with_descriptor(t, truncate_descriptor);
+    if (!resolve_path(t, AT_FDCWD, t->call.args[0], path)) return native(t);
+    return truncate_path(t, path, t->call.args[1]);
+}
+
+/* A hole is a write of zeros within the file. */
+static long punch_hole(Thread *t, int fd, u64 offset, u64 length) {
+    struct stat status;
+    if (fstat(fd, &status) || offset >= (u64)status.st_size) return native(t);
+    length = MIN(length, status.st_size - offset);
+    Change *change = before_change(t->process->node, fd, offset, length);
+    long result = change_natively(t, fd);
+    after_write(t->process->node, fd, change, result ? 0 : length, 0);
+    return result;
+}
+
+static long allocate_range(Thread *t, int fd) {
+    const u64 *args = t->call.args;
+    int mode = args[1] & ~FALLOC_FL_KEEP_SIZE;
+    TRY(check_write(t->process->node, fd));
+    if (!mode) return resize_file(t, fd, UINT64_MAX);
+    if (mode == FALLOC_FL_PUNCH_HOLE) return punch_hole(t, fd, args[2], args[3]);
+    return lack(t, "a mode that zeroes or moves a range", -EOPNOTSUPP);
+}
+
+long call_fallocate(Thread *t) {
+    return with_descriptor(t, allocate_range);
 }

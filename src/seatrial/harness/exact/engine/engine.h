@@ -47,8 +47,15 @@ typedef uint64_t u64;
 #define MIN(a, b) ((a) < (b) ? (a) : (b))
 #define MAX(a, b) ((a) > (b) ? (a) : (b))
 #define LENGTH(array) (sizeof(array) / sizeof *(array))
-#define SIGNAL_BIT(number) (1ul << ((number) - 1))
+#define SIGNAL_BIT(number) (1ul << ((number)-1))
 #define MUST(ok) ((ok) ? (void)0 : fail("internal error at %s:%d: %s: %s", __FILE__, __LINE__, #ok, strerror(errno)))
+
+/* Return from the calling function with the result of a step, unless that is 0. */
+#define TRY(step)                                                                                                      \
+    do {                                                                                                               \
+        long outcome = (step);                                                                                         \
+        if (outcome) return outcome;                                                                                   \
+    } while (0)
 
 /* A handler returns the call's result, or one of these. */
 enum {
@@ -87,6 +94,9 @@ typedef struct {
     uint32_t futex_bits;
     bool futex_shared;
     FifoWait fifo;
+    u64 sync_began;
+    struct Inode *synced;
+    bool syncs_disk;
     u64 held_until, rule; /* The call does not begin before this time, because of this rule or of a site. */
     int error;            /* The error with which a rule fails the call. */
 } Call;
@@ -196,6 +206,8 @@ bool poke(const Thread *t, u64 address, const void *data, size_t size);
 long give(const Thread *t, u64 address, const void *data, size_t size);
 bool peek_string(const Thread *t, u64 address, char *text, size_t size);
 int borrow(const Thread *t, int fd);
+long with_descriptor(Thread *t, long handler(Thread *t, int fd));
+long or_error(long result);
 bool read_proc(pid_t tid, const char *name, char *text, size_t size);
 
 /* calls.c and control.c */
@@ -203,6 +215,10 @@ bool read_proc(pid_t tid, const char *name, char *text, size_t size);
 const char *call_name(long number);
 long attempt_call(Thread *t);
 Handler call_control;
+
+/* departures.c */
+long lack(const Thread *t, const char *what, long result);
+long refuse(const Thread *t, const char *what, long result);
 
 /* clock.c */
 u64 time_of(int node, long id);
@@ -277,11 +293,11 @@ bool emulate_instruction(Thread *t);
 long wait_on_socket(Thread *t, int fd, bool writing);
 Handler call_read_write, call_send_receive, call_message, call_messages, call_sendfile;
 
-/* files.c, metadata.c, procfs.c and disk.c */
-typedef struct {
+/* files.c, metadata.c, procfs.c, disk.c, names.c and aio.c */
+typedef struct Inode {
     u64 number, modified, size;
     bool reported;
-    struct Unsynced *unsynced;
+    struct Dirty *dirty;
 } Inode;
 typedef enum { DISK_FULL, DISK_SYNC_DELAY, DISK_FAIL_WRITE, DISK_FAIL_SYNC, DISK_SETTINGS } DiskSetting;
 bool resolve_path(const Thread *t, int directory, u64 address, char *path);
@@ -291,13 +307,17 @@ void note_input(const char *path, const struct stat *status);
 Inode *inode_of(dev_t device, ino_t number);
 void touch(const Thread *t, const struct stat *status);
 long open_proc(Thread *t, const char *path, int flags);
-bool is_on_disk(const Thread *t, int fd);
-long check_write(const Thread *t, int fd);
+bool disk_has_path(int node, const char *path);
+bool disk_has_file(int node, int fd);
+long check_write(int node, int fd);
+int write_flags(int fd, int options);
+long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int options);
+long truncate_path(Thread *t, const char *path, u64 size);
 long set_disk_directory(const Thread *t, int node, u64 address);
 long set_disk(int node, u64 setting, u64 value);
 long disk_count(int node, u64 setting);
 Handler call_open, call_readlink, call_ioctl, call_stat, call_getdents, call_utimensat, call_sync, call_truncate,
-    call_change_file, call_io_submit, call_io_getevents;
+    call_sync_all, call_msync, call_fallocate, call_change_name, call_rename, call_io_submit, call_io_getevents;
 
 /* fifo.c */
 long open_fifo(Thread *t, int directory, u64 name, int flags, const char *path, ino_t inode);
@@ -306,7 +326,13 @@ void wake_fifo_waiters(ino_t inode, int flags);
 
 /* power.c */
 long track_writes(int node);
-void before_write(const Thread *t, int number, off_t offset, u64 length);
-void mark_synced(const struct stat *status);
-long take_unsynced(const Thread *t, int node, int file, int out);
-Handler call_sync_all;
+typedef struct Change Change;
+Change *before_change(int node, int fd, u64 offset, u64 length);
+void after_write(int node, int fd, Change *change, long written, int flags);
+void after_truncation(int node, int fd, Change *change);
+void after_rename(int node, const char *from, const char *to, int replaced);
+void keep_changes(Inode *inode);
+void keep_rename(int node);
+void sync_file(int node, Inode *inode, u64 began);
+void sync_all_files(int node, u64 began);
+long take_unsynced(const Thread *t, int node, u64 since, int out);

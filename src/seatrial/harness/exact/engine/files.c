@@ -1,7 +1,9 @@
 /* Opening files, and recording which of the host's files a run has used. */
 #include "engine.h"
 
+#include <linux/magic.h>
 #include <sys/ioctl.h>
+#include <sys/statfs.h>
 
 static bool starts_with(const char *text, const char *prefix) {
     return !strncmp(text, prefix, strlen(prefix));
@@ -42,11 +44,67 @@ void note_input(const char *path, const struct stat *status) {
     inode->reported = true;
 }
 
-/* Return whether this open may wait. Here, /dev/fd and /dev/stdin would lead to the engine's own descriptors. */
-static bool is_waiting_fifo(const char *path, int flags, struct stat *status) {
-    if (flags & (O_NONBLOCK | O_PATH | O_RDWR) || starts_with(path, "/dev/fd/") || starts_with(path, "/dev/std"))
-        return false;
-    return !stat(path, status) && S_ISFIFO(status->st_mode) && status->st_dev == private_device;
+/* In the engine, /proc/self and the links to it would lead to the engine's own descriptors. */
+static void translate_self(const Thread *t, const char *path, char *own) {
+    static const char *const aliases[][2] = {{"/proc/self/", ""},     {"/proc/thread-self/", ""},
+                                             {"/dev/fd/", "fd/"},     {"/dev/stdin", "fd/0"},
+                                             {"/dev/stdout", "fd/1"}, {"/dev/stderr", "fd/2"}};
+    strcpy(own, path);
+    for (size_t i = 0; i < LENGTH(aliases); i++) {
+        if (starts_with(path, aliases[i][0]))
+            snprintf(own, PATH_BYTES, "/proc/%d/%s%s", t->tid, aliases[i][1], path + strlen(aliases[i][0]));
+    }
+}
+
+/* A read-only mount does not prevent writes to a named pipe. */
+static bool is_pipe_of_host(const char *path, const struct stat *status) {
+    struct statfs system;
+    if (!S_ISFIFO(status->st_mode) || status->st_dev == private_device) return false;
+    return statfs(path, &system) || system.f_type != PIPEFS_MAGIC;
+}
+
+/* Links may have led the thread to another file than the engine, so the open file is checked too. */
+static long check_opened(Thread *t, long fd, const char *path, int flags) {
+    char link[64];
+    struct stat status;
+    if (fd < 0 || !stat_descriptor(t, fd, &status)) return fd;
+    snprintf(link, sizeof link, "/proc/%d/fd/%ld", t->tid, fd);
+    if (is_pipe_of_host(link, &status)) {
+        native_as(t, SYS_close, fd, 0, 0, 0);
+        return refuse(t, "a named pipe of the host", -EACCES);
+    }
+    if (S_ISFIFO(status.st_mode) && status.st_dev == private_device && !(flags & O_PATH))
+        wake_fifo_waiters(status.st_ino, flags);
+    if (*path && status.st_nlink) note_input(path, &status);
+    return fd;
+}
+
+static long create_file(Thread *t) {
+    char path[PATH_BYTES];
+    struct stat status;
+    long fd = native(t);
+    if (fd < 0 || !stat_descriptor(t, fd, &status)) return fd;
+    touch(t, &status);
+    if (descriptor_path(t, fd, path) && disk_has_path(t->process->node, path)) keep_rename(t->process->node);
+    return fd;
+}
+
+/* `path` is the absolute form of `name`, which is an address in the thread. */
+static long open_path(Thread *t, int directory, u64 name, const char *path, int flags) {
+    char own[PATH_BYTES];
+    struct stat status;
+    translate_self(t, path, own);
+    bool exists = !stat(own, &status);
+    if (exists && is_pipe_of_host(own, &status)) return refuse(t, "a named pipe of the host", -EACCES);
+    if (exists && status.st_dev == private_device) {
+        bool may_wait = !(flags & (O_NONBLOCK | O_PATH | O_RDWR));
+        if (S_ISFIFO(status.st_mode) && may_wait) return open_fifo(t, directory, name, flags, own, status.st_ino);
+        if (S_ISREG(status.st_mode) && flags & O_TRUNC) return truncate_path(t, own, 0);
+    }
+    if (starts_with(path, "/proc/")) return open_proc(t, path, flags);
+    if (!strcmp(path, "/etc/mtab")) return open_proc(t, "/proc/mounts", flags);
+    if (!exists && flags & O_CREAT) return create_file(t);
+    return native(t);
 }
 
 /* open, creat and openat */
@@ -55,20 +113,10 @@ long call_open(Thread *t) {
     const u64 *args = t->call.args + (t->call.number == SYS_openat);
     int flags = t->call.number == SYS_creat ? O_WRONLY | O_CREAT | O_TRUNC : (int)args[1];
     char path[PATH_BYTES];
-    struct stat status;
     int directory = t->call.number == SYS_openat ? (int)t->call.args[0] : AT_FDCWD;
-    if (!resolve_path(t, directory, args[0], path)) return native(t);
-    if (starts_with(path, "/proc/")) return open_proc(t, path, flags);
-    if (!strcmp(path, "/etc/mtab")) return open_proc(t, "/proc/mounts", flags);
-    if (is_waiting_fifo(path, flags, &status)) return open_fifo(t, directory, args[0], flags, path, status.st_ino);
-    long result = native(t);
-    if (result < 0 || !stat_descriptor(t, result, &status)) return result;
-    if (S_ISFIFO(status.st_mode) && status.st_dev == private_device && !(flags & O_PATH))
-        wake_fifo_waiters(status.st_ino, flags);
-    note_input(path, &status);
-    if (flags & O_TRUNC || (flags & O_CREAT && !status.st_size)) touch(t, &status);
-    if (flags & O_TRUNC) mark_synced(&status);
-    return result;
+    if (!resolve_path(t, directory, args[0], path)) *path = 0;
+    long fd = open_path(t, directory, args[0], path, flags);
+    return check_opened(t, fd, path, flags);
 }
 
 /* The links in /proc/PID/fd show the inode numbers of sockets and pipes, which the whole host shares. */
@@ -82,10 +130,8 @@ long call_readlink(Thread *t) {
     if (sscanf(text, "%7[a-z]:[%lu]", kind, &number) != 2) return size;
     int directory = t->call.number == SYS_readlinkat ? (int)t->call.args[0] : AT_FDCWD;
     if (!resolve_path(t, directory, args[0], path) || !starts_with(path, "/proc/")) return size;
-    char own[PATH_BYTES + 32];
-    if (starts_with(path, "/proc/self/"))
-        snprintf(own, sizeof own, "/proc/%d/%s", t->tid, path + strlen("/proc/self/"));
-    else strcpy(own, path);
+    char own[PATH_BYTES];
+    translate_self(t, path, own);
     if (stat(own, &status)) return size;
     size = snprintf(text, sizeof text, "%s:[%lu]", kind, inode_of(status.st_dev, status.st_ino)->number);
     size = MIN(size, (int)args[2]);

@@ -34,6 +34,20 @@ int borrow(const Thread *t, int fd) {
     return own;
 }
 
+/* Call `handler` with a duplicate of the descriptor in the call's first argument. */
+long with_descriptor(Thread *t, long handler(Thread *t, int fd)) {
+    int fd = borrow(t, t->call.args[0]);
+    if (fd < 0) return -EBADF;
+    long result = handler(t, fd);
+    close(fd);
+    return result;
+}
+
+/* Convert the result of a function of the C library to that of a system call. */
+long or_error(long result) {
+    return result < 0 ? -errno : result;
+}
+
 /* Read the start of /proc/TID/NAME as a string. */
 bool read_proc(pid_t tid, const char *name, char *text, size_t size) {
     char path[64];

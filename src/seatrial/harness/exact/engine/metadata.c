@@ -18,8 +18,9 @@ Inode *inode_of(dev_t device, ino_t number) {
 }
 
 void touch(const Thread *t, const struct stat *status) {
-    inode_of(status->st_dev, status->st_ino)->modified = time_of(t->process->node, CLOCK_REALTIME);
-    if (!t->process->node) mark_synced(status); /* What the harness writes is durable. */
+    Inode *inode = inode_of(status->st_dev, status->st_ino);
+    inode->modified = time_of(t->process->node, CLOCK_REALTIME);
+    if (!t->process->node) keep_changes(inode); /* What the harness writes is durable. */
 }
 
 static void normalize(const Thread *t, struct stat *status) {

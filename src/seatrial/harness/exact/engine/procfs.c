@@ -2,8 +2,8 @@
 #include "network.h"
 
 #include <fnmatch.h>
+#include <sys/mman.h>
 
-#define REPLACEMENT_FILE "/seatrial/replacement"
 #define PF_FORKNOEXEC 0x40
 
 typedef bool Writer(FILE *out, pid_t pid);
@@ -12,9 +12,9 @@ static const char *const reproducible_of_process[] = {
     "cmdline",         "comm", "environ", "exe",    "auxv",     "limits",  "children", "oom_score_adj",
     "coredump_filter", "fd/*", "cwd/*",   "root/*", "net/tcp6", "net/udp", "net/udp6",
 };
-static const char *const reproducible[] = {
-    "version",  "filesystems",          "net/tcp6",          "net/udp",
-    "net/udp6", "sys/kernel/osrelease", "sys/kernel/ostype", "sys/kernel/hostname"};
+static const char *const reproducible[] = {"version",           "filesystems",        "net/tcp6",
+                                           "net/udp",           "net/udp6",           "sys/kernel/osrelease",
+                                           "sys/kernel/ostype", "sys/kernel/hostname"};
 static const struct {
     const char *name, *content;
 } constants[] = {
@@ -114,17 +114,23 @@ static const struct {
     Writer *write;
 } writers[] = {{"stat", write_stat}, {"status", write_status}, {"statm", write_statm}, {"maps", write_maps}};
 
-/* Open a file with this content, or with the output of `write`, in place of the one that the thread asked for. */
+/* Open a file with this content, or with the output of `write`, in place of the one that the thread asked for. It
+ * has no name, so a program cannot redirect the engine's write with a link. */
 static long open_replacement(Thread *t, int flags, const char *content, Writer *write, pid_t pid) {
     if ((flags & O_ACCMODE) != O_RDONLY) return -EACCES;
-    FILE *out = fopen(REPLACEMENT_FILE, "w");
+    strcpy((char *)shared->scratch, "proc");
+    long fd = native_as(t, SYS_memfd_create, SCRATCH_ADDRESS, flags & O_CLOEXEC ? MFD_CLOEXEC : 0, 0, 0);
+    if (fd < 0) return fd;
+    FILE *out = fdopen(borrow(t, fd), "w");
     MUST(out);
-    bool exists = write ? write(out, pid) : fputs(content, out) >= 0;
+    bool exists = true;
+    if (write) exists = write(out, pid);
+    else fputs(content, out);
+    rewind(out);
     MUST(!fclose(out));
-    memcpy(shared->scratch, REPLACEMENT_FILE, sizeof REPLACEMENT_FILE);
-    long result = exists ? native_as(t, SYS_open, SCRATCH_ADDRESS, flags, 0, 0) : -ENOENT;
-    MUST(!unlink(REPLACEMENT_FILE));
-    return result;
+    if (exists) return fd;
+    native_as(t, SYS_close, fd, 0, 0, 0);
+    return -ENOENT;
 }
 
 static bool matches(const char *name, const char *const *patterns, size_t count) {
@@ -136,9 +142,9 @@ static bool matches(const char *name, const char *const *patterns, size_t count)
 /* If `*name` starts with the directory of a process or thread, skip that and return its ID. Otherwise return 0. */
 static pid_t skip_process(const Thread *t, const char **name) {
     size_t size = strcspn(*name, "/");
-    pid_t pid = !strncmp(*name, "self/", 5)           ? t->process->pid
-                : !strncmp(*name, "thread-self/", 12) ? t->tid
-                                                      : atoi(*name);
+    pid_t pid = atoi(*name);
+    if (!strncmp(*name, "self/", 5)) pid = t->process->pid;
+    if (!strncmp(*name, "thread-self/", 12)) pid = t->tid;
     if (pid <= 0) return 0;
     *name += size + ((*name)[size] == '/');
     int used = 0;

@@ -10,6 +10,9 @@
 typedef struct {
     bool writing;
     int number, flags;
+    bool has_offset;
+    off_t offset;
+    int options;         /* RWF_ flags */
     struct iovec *parts; /* In the thread's memory. */
     size_t part_count;
     u64 name, name_size; /* When reading, `name_size` is the address of the size. */
@@ -118,32 +121,42 @@ static void mirror_output(const char *data, size_t size) {
     }
 }
 
+static off_t offset_of(const Transfer *x) {
+    return x->has_offset ? x->offset : -1;
+}
+
 static long on_file(Thread *t, Transfer *x, char *data, size_t size) {
-    long done = x->writing ? check_write(t, x->number) : 0;
-    if (done) return done;
-    if (x->writing) before_write(t, x->number, -1, size);
-    done = x->writing ? write(x->fd, data, size) : read(x->fd, data, size);
-    if (done < 0 && errno == ENOSPC) fail("the run's files no longer fit in memory");
-    if (done < 0) return -errno;
-    if (!x->writing) return done;
-    touch(t, &x->status);
-    if (x->status.st_dev == private_device && x->status.st_ino == output_inode) mirror_output(data, done);
+    struct iovec whole = {data, size};
+    if (!x->writing) return or_error(preadv2(x->fd, &whole, 1, offset_of(x), x->options));
+    long done = write_to_file(t, x->fd, whole, offset_of(x), x->options);
+    bool is_output = x->status.st_dev == private_device && x->status.st_ino == output_inode;
+    if (done > 0 && is_output) mirror_output(data, done);
     return done;
+}
+
+static bool is_random_device(const struct stat *status) {
+    return S_ISCHR(status->st_mode) && (status->st_rdev == makedev(1, 8) || status->st_rdev == makedev(1, 9));
 }
 
 /* Pipes, devices, eventfds and the like. */
 static long on_other(Transfer *x, char *data, size_t size) {
-    dev_t device = S_ISCHR(x->status.st_mode) ? x->status.st_rdev : 0;
-    if (!x->writing && (device == makedev(1, 8) || device == makedev(1, 9))) {
+    if (!x->writing && is_random_device(&x->status)) {
         fill_random(data, size);
         return size;
     }
     int mode = fcntl(x->fd, F_GETFL);
     if (!(mode & O_NONBLOCK)) fcntl(x->fd, F_SETFL, mode | O_NONBLOCK);
-    long done = x->writing ? write(x->fd, data, size) : read(x->fd, data, size);
-    if (done < 0) done = -errno;
+    long done = or_error(x->writing ? write(x->fd, data, size) : read(x->fd, data, size));
     if (!(mode & O_NONBLOCK)) fcntl(x->fd, F_SETFL, mode);
     return done;
+}
+
+static long on_descriptor(Thread *t, Transfer *x, char *data, size_t size) {
+    mode_t mode = x->status.st_mode;
+    if (S_ISREG(mode)) return on_file(t, x, data, size);
+    if (x->has_offset && !S_ISCHR(mode) && !S_ISDIR(mode)) return -ESPIPE;
+    if (S_ISSOCK(mode)) return on_socket(t, x, data, size);
+    return on_other(x, data, size);
 }
 
 static bool may_block(const Transfer *x) {
@@ -162,11 +175,11 @@ static long in_thread(Thread *t, const Transfer *x) {
 }
 
 static long attempt(Thread *t, Transfer *x) {
-    bool is_file = S_ISREG(x->status.st_mode), is_socket = S_ISSOCK(x->status.st_mode);
+    bool is_file = S_ISREG(x->status.st_mode);
     size_t left = total_size(x), size = is_file ? left : MIN(left, STREAM_BYTES_MAX);
     char *data = buffer_for(size);
     if (x->writing && !move_bytes(t, x, data, size)) return -EFAULT;
-    long done = is_file ? on_file(t, x, data, size) : is_socket ? on_socket(t, x, data, size) : on_other(x, data, size);
+    long done = on_descriptor(t, x, data, size);
     if (done == -EPIPE && !(x->flags & MSG_NOSIGNAL))
         send_signal(t->process, t->tid, &(siginfo_t){.si_signo = SIGPIPE, .si_code = SI_QUEUE});
     if (done < 0) return done;
@@ -215,15 +228,25 @@ static long peek_parts(const Thread *t, Transfer *x, u64 address, u64 count) {
     return peek(t, address, parts, count * sizeof *parts) ? 0 : -EFAULT;
 }
 
-/* read, write, readv and writev */
+/* read and write, and their forms with vectors, offsets and flags */
 long call_read_write(Thread *t) {
     u64 *args = t->call.args;
     long number = t->call.number;
+    bool has_options = number == SYS_preadv2 || number == SYS_pwritev2;
+    bool is_plain = number == SYS_read || number == SYS_write;
     struct iovec whole = {(void *)args[1], args[2]};
-    Transfer x = {
-        .writing = number == SYS_write || number == SYS_writev, .number = args[0], .parts = &whole, .part_count = 1};
-    long error = number == SYS_readv || number == SYS_writev ? peek_parts(t, &x, args[1], (unsigned)args[2]) : 0;
-    return error ?: transfer(t, &x, false, &(bool){0});
+    Transfer x = {.number = args[0], .offset = args[3], .parts = &whole, .part_count = 1};
+    x.writing = strstr(call_name(number), "write");
+    x.has_offset = !is_plain && number != SYS_readv && number != SYS_writev;
+    if (has_options) {
+        x.has_offset = x.offset != -1;
+        x.options = args[5];
+    }
+    if (x.has_offset && x.offset < 0) return -EINVAL;
+    if (x.options & RWF_NOWAIT) return lack(t, "RWF_NOWAIT", -EOPNOTSUPP); /* It would reveal the host's cache. */
+    if (!is_plain && number != SYS_pread64 && number != SYS_pwrite64)
+        TRY(peek_parts(t, &x, args[1], (unsigned)args[2]));
+    return transfer(t, &x, false, &(bool){0});
 }
 
 /* sendto and recvfrom */
@@ -278,12 +301,16 @@ static long send_from(Thread *t, Transfer *x, int source) {
     if (args[2] && !peek(t, args[2], &offset, sizeof offset)) return -EFAULT;
     char *data = buffer_for(STREAM_BYTES_MAX);
     long size = pread(source, data, MIN(args[3], STREAM_BYTES_MAX), offset);
-    if (size <= 0) return size ? (errno == ESPIPE ? -EINVAL : -errno) : 0;
-    mode_t mode = x->status.st_mode;
+    if (size < 0) return errno == ESPIPE ? -EINVAL : -errno;
+    int flags = fcntl(x->fd, F_GETFL);
+    if ((flags & O_ACCMODE) == O_RDONLY) return -EBADF;
+    if (flags & O_APPEND && !S_ISFIFO(x->status.st_mode)) return -EINVAL;
+    if (!size) return 0;
+    struct stat origin;
+    MUST(!fstat(source, &origin));
+    if (is_random_device(&origin)) fill_random(data, size);
     x->socket = socket_of(x->fd);
-    long done = S_ISREG(mode)    ? on_file(t, x, data, size)
-                : S_ISSOCK(mode) ? on_socket(t, x, data, size)
-                                 : on_other(x, data, size);
+    long done = on_descriptor(t, x, data, size);
     if (done == -EAGAIN && may_block(x)) return wait_on_socket(t, x->fd, true);
     if (done < 0) return done;
     digest_written(data, done);

@@ -149,13 +149,11 @@ def _filtered_command(
 
 
 def asynchronous_io(processes: Sequence[int]) -> str | None:
-    """Return the asynchronous I/O interface that one of these processes has set up. Its I/O bypasses the filter."""
+    """Return the I/O interface that bypasses the filter, if one of these processes has set one up."""
     for pid in processes:
         # A PermissionError is reported later, when the filter is attached.
         with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             mappings = Path(f"/proc/{pid}/maps").read_bytes()
-            if b"/[aio]" in mappings:
-                return "Linux AIO"
             if b"anon_inode:[io_uring]" in mappings:
                 if only_polls(pid):
                     continue

@@ -35,6 +35,12 @@ MAP_SYNC: Final = 0x80000
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 0x1, 0x2, 0x10
 AT_SYMLINK_FOLLOW: Final = 0x400
 ATTRIBUTE_BYTES_MAX: Final = 1 << 16
+# The fields of a `struct iocb`: RWF flags, command, descriptor, buffer, count and offset.
+AIO_REQUEST: Final = struct.Struct("<12xIH2xIQQq")
+AIO_WRITE, AIO_FSYNC, AIO_FDATASYNC, AIO_WRITEV = 1, 2, 3, 8
+AIO_REQUESTS_MAX: Final = 1 << 16
+# The errors that show that the kernel will reject a call.
+REJECTIONS: Final = (errno.ENOENT, errno.ENOTDIR, errno.EFAULT, errno.ELOOP, errno.ENAMETOOLONG, errno.ESRCH)
 
 # An inode is a device number and an inode number.
 Inode: TypeAlias = tuple[int, int]
@@ -83,6 +89,8 @@ class Request:
     durable = False  # Whether a write is on the disk when the call returns.
     direct = False  # Whether a write bypasses the page cache.
     moves_offset = False  # Whether a write uses and advances the offset of its descriptor.
+    appends = False
+    submitted = False  # Whether it is a request of Linux AIO.
     descriptor = -1
     permissions = 0  # The mode that a chmod sets.
     attribute = ""  # The name of the extended attribute that is set to `data`, or removed if `data` is None.
@@ -94,6 +102,11 @@ class Request:
         self.status = status
         self.time = time.monotonic()
 
+    @property
+    def in_background(self) -> bool:
+        """Whether it can still be in progress after its system call has returned."""
+        return self.submitted and self.direct
+
 
 class Call:
     """An intercepted syscall. The callback `open_memory` returns a descriptor for reading a thread's memory."""
@@ -103,6 +116,7 @@ class Call:
         self.name = CALL_NAMES[number]
         self.arguments = arguments
         self._open_memory = open_memory
+        self._arrived = time.monotonic()
         self._directory = ""
         self._known: Container[Inode] = ()
         self._reads_data = False
@@ -116,10 +130,15 @@ class Call:
         """
         self._directory, self._known, self._reads_data = directory + "/", known, reads_data
         try:
+            if self.name.endswith(("truncate", "fallocate")):
+                return self._resize()
             if self.name in seccomp_exec.WRITES:
-                return self._resize() if self.name.endswith(("truncate", "fallocate")) else self._write()
+                return self._write(self.name, self.arguments)
             if self.name in seccomp_exec.SYNCS:
-                return self._sync()
+                request = self._sync()
+                if request is not None:
+                    request.time = self._arrived
+                return request
             if self.name in seccomp_exec.OPENS:
                 return self._open()
             if self.name in seccomp_exec.NAMES:
@@ -134,9 +153,42 @@ class Call:
                 return self._on_descriptor("map", self.arguments[4]) if is_writable else None
             return self._on_descriptor("close" if self.name == "close" else "read", self.arguments[0])
         except OSError as error:
-            if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.EFAULT, errno.ELOOP, errno.ENAMETOOLONG, errno.ESRCH):
+            if error.errno in REJECTIONS:
                 return None
             raise
+
+    def decode_submitted(self, directory: str, known: Container[Inode]) -> list[Request]:
+        """Return the relevant writes and syncs of an `io_submit`, up to the first that the kernel will reject."""
+        self._directory, self._known, self._reads_data = directory + "/", known, True
+        _, count, pointers, *_ = self.arguments
+        requests: list[Request] = []
+        ends: dict[str, int] = {}
+        for index in range(min(count, AIO_REQUESTS_MAX)):
+            try:
+                request = self._submitted(self._integer_at(pointers + 8 * index))
+            except OSError as error:
+                if error.errno in REJECTIONS:
+                    break
+                raise
+            if request is None:
+                continue
+            request.submitted = True
+            end = ends.get(request.path, 0)
+            if request.appends:
+                request.offset = max(request.offset, end)
+            ends[request.path] = max(end, request.offset + request.length)
+            requests.append(request)
+        return requests
+
+    def _submitted(self, address: int) -> Request | None:
+        block = self._memory((address, AIO_REQUEST.size))
+        options, command, descriptor, buffer, count, offset = AIO_REQUEST.unpack(block)
+        if command in (AIO_FSYNC, AIO_FDATASYNC):
+            return self._on_descriptor("sync", descriptor)
+        if command not in (AIO_WRITE, AIO_WRITEV):
+            return None
+        name = "pwrite64" if command == AIO_WRITE else "pwritev"
+        return self._write(name, [descriptor, buffer, count, offset, 0, options])
 
     def concerns(self, directory: str, known: Container[Inode]) -> bool:
         """Return whether this system call may concern a file that is below `directory` or whose inode is in `known`.
@@ -230,15 +282,15 @@ class Call:
             return os.path.realpath(name)
         return os.path.join(os.path.realpath(parent), last)
 
-    def _write(self) -> Request | None:
-        name, (first, second, third, fourth, fifth, sixth) = self.name, self.arguments
+    def _write(self, name: str, arguments: list[int]) -> Request | None:
+        first, second, third, fourth, fifth, sixth = arguments
         copies = name in ("splice", "copy_file_range")
         request = self._on_descriptor("write", third if copies else first)
         if request is None:
             return None
         assert request.status is not None
         position, flags = self._offset_and_flags(request.descriptor)
-        options = sixth if name == "pwritev2" else 0
+        options = sixth if self.name in ("pwritev2", "io_submit") else 0
         request.durable = bool(flags & os.O_DSYNC or options & (RWF_DSYNC | RWF_SYNC))
         request.direct = bool(flags & os.O_DIRECT)
         if not self._reads_data:
@@ -260,6 +312,7 @@ class Call:
                 return None
         request.length = PIPE_BYTES if request.data is None else len(request.data)
         if options & RWF_APPEND or (flags & os.O_APPEND and not options & RWF_NOAPPEND):
+            request.appends = True
             request.offset = request.status.st_size
         return request if request.length and request.offset >= 0 and flags & os.O_ACCMODE else None
 

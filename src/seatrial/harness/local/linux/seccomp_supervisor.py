@@ -36,19 +36,15 @@ from typing import Any, Final
 from seatrial.harness.local.linux import seccomp_exec
 from seatrial.harness.local.linux.io_uring import only_polls
 from seatrial.harness.local.linux.seccomp_calls import Call, Request, copy_descriptor, read_proc
-from seatrial.harness.local.linux.seccomp_tracking import Recorder, Tracker, UnsyncedWrites, open_regardless, relative
+from seatrial.harness.local.linux.seccomp_tracking import Recorder, Tracker, UnsyncedWrites, relative
 from seatrial.harness.local.persistence import INSPECTIONS, Operation, label_of
+from seatrial.harness.local.unsynced import open_regardless
 
 RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104  # SECCOMP_IOCTL_NOTIF_*
 SYNC_WAKE_UP = 1
 CONTINUE = 1
 MESSAGE_BYTES = 1 << 16
-ASYNCHRONOUS: Final = {
-    "io_uring_setup": "io_uring",
-    "io_uring_enter": "io_uring",
-    "io_setup": "Linux AIO",
-    "io_submit": "Linux AIO",
-}
+ASYNCHRONOUS: Final = ("io_uring_setup", "io_uring_enter", "io_setup", "io_submit")
 PROBLEMS_MAX: Final = 20
 INTERRUPTION: Final = struct.Struct("d?")  # The fields of `interruptions.Interruption`, or zeros.
 
@@ -158,6 +154,15 @@ class Node:
         if self.tracker is not None:
             with self.examining("the effect of a call"):
                 self.tracker.settle()
+
+    def track_submitted(self, call: Call) -> None:
+        """Track the requests of Linux AIO. No rule applies to them, because the call does not report their results."""
+        if self.tracker is None:
+            return
+        self.settle()
+        with self.examining(f"a call of {call.name}"):
+            for request in call.decode_submitted(self.directory, self.tracker.identities):
+                self.tracker.begin(request, call.thread)
 
 
 @dataclass
@@ -348,8 +353,10 @@ class Supervisor:
             if isinstance(node.tracker, Recorder):
                 notification.respond(error=errno.ENOSYS)
                 return
-            if not node.asynchronous and (call.name != "io_uring_enter" or not only_polls(call.thread)):
-                node.asynchronous = ASYNCHRONOUS[call.name]
+            if call.name == "io_submit":
+                node.track_submitted(call)
+            elif call.name == "io_uring_enter" and not (node.asynchronous or only_polls(call.thread)):
+                node.asynchronous = "io_uring"
         elif node.rules or node.tracker or node.interrupted:
             with node.examining(f"a call of {call.name}"):
                 request = self._decode(node, call)

@@ -19,7 +19,6 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from typing import Any, Final
 
 from seatrial.harness.local.linux.seccomp_calls import Inode, Request, inode_at, inode_of, read_proc
@@ -31,37 +30,22 @@ from seatrial.harness.local.persistence import (
     NAMES,
     PAGE,
     ROOT,
-    SYNCS,
     Entry,
     File,
-    Mode,
     Operation,
     Tree,
     is_modelled,
     pages_of,
     read_attributes,
     read_file,
-    surviving,
 )
+from seatrial.harness.local.unsynced import UnsyncedFile, open_regardless, writable
 
 SETTLE_TIMEOUT_S: Final = 5.0
 SETTLE_POLL_S: Final = 0.00005
 # A file with more unsynced data than this counts as written back, which bounds the supervisor's memory.
 UNSYNCED_BYTES_MAX: Final = 256 << 20
 OPERATION_BYTES: Final = 300
-
-
-def open_regardless(path: str, flags: int) -> int:
-    """Open a file that this user owns even if its permissions forbid it, as for a log created with mode 0444."""
-    try:
-        return os.open(path, flags)
-    except PermissionError:
-        permissions = stat.S_IMODE(os.stat(path).st_mode)
-        os.chmod(path, permissions | 0o600)
-        try:
-            return os.open(path, flags)
-        finally:
-            os.chmod(path, permissions)
 
 
 def relative(path: str, directory: str) -> str:
@@ -81,7 +65,7 @@ class Tracker(ABC):
         self.identities: dict[Inode, int] = {}
         self._descriptors: dict[int, int] = {}  # An open descriptor prevents the reuse of an inode number.
         self._last_identity = ROOT
-        self._pending: Request | None = None
+        self._pending: list[Request] = []  # Only `io_submit` makes several requests in one call.
         self._completing: Request | None = None
         self._thread = 0  # The thread that may still be executing the pending request.
 
@@ -98,7 +82,7 @@ class Tracker(ABC):
 
     def is_busy(self) -> bool:
         """Return whether another thread's syscall may still be in progress, so that `settle` would have to wait."""
-        return self._pending is not None and self._thread != 0
+        return bool(self._pending) and self._thread != 0
 
     @abstractmethod
     def begin(self, request: Request, thread: int) -> None:
@@ -117,9 +101,14 @@ class Tracker(ABC):
 
         The wait ends when the change is visible in the file system or the system call has returned.
         """
-        request, self._pending = self._pending, None
-        if request is None:
-            return
+        while self._pending:
+            self._settle(self._pending.pop(0))
+
+    def _await(self, request: Request, thread: int) -> None:
+        self._pending.append(request)
+        self._thread = thread
+
+    def _settle(self, request: Request) -> None:
         deadline = time.monotonic() + SETTLE_TIMEOUT_S
         while self._thread and not self._has_effect(request) and _may_be_in_call(self._thread):
             if time.monotonic() > deadline:
@@ -148,6 +137,8 @@ class Tracker(ABC):
             return attributes.get(request.attribute) == request.data
         if request.kind == "truncate":
             return os.fstat(descriptor).st_size == request.offset
+        if request.in_background:
+            return os.fstat(descriptor).st_size >= request.offset + request.length
         return request.data is not None and os.pread(descriptor, request.length, request.offset) == request.data
 
     def _identity(self, request: Request) -> int:
@@ -178,13 +169,16 @@ class Tracker(ABC):
             yield self.operation("truncate", path, file, offset=size)
         if request.kind == "truncate":
             return
-        end = size if size > request.status.st_size else min(size, offset + request.length)
-        if end > offset:
-            yield self.operation("write", path, file, offset=offset, data=os.pread(descriptor, end - offset, offset))
-            if request.durable or (
-                request.direct and size == request.status.st_size
-            ):  # An O_DIRECT overwrite is durable, because it changes no metadata.
-                yield self.operation("sync", path, file, offset=offset, length=end - offset)
+        end = min(size, offset + request.length)
+        if size > request.status.st_size and not request.submitted:
+            end = size
+        if end <= offset:
+            return
+        data = request.data if request.in_background else os.pread(descriptor, end - offset, offset)
+        yield self.operation("write", path, file, offset=offset, data=data)
+        # An O_DIRECT overwrite is durable, because it changes no metadata.
+        if request.durable or (request.direct and end <= request.status.st_size):
+            yield self.operation("sync", path, file, offset=offset, length=end - offset)
 
 
 def _may_be_in_call(thread: int) -> bool:
@@ -197,15 +191,6 @@ def _may_be_in_call(thread: int) -> bool:
         return read_proc(f"/proc/{thread}/stat").rpartition(") ")[2][:1] in ("R", "D")
     except (FileNotFoundError, ProcessLookupError):
         return False
-
-
-class _Dirty:
-    """The operations on a file since its last sync, and the earlier content of the pages that they touch."""
-
-    def __init__(self, size: int) -> None:
-        self.before = File(size)
-        self.operations: list[Operation] = []
-        self.memory = 0
 
 
 class _Rename:
@@ -257,7 +242,8 @@ class UnsyncedWrites(Tracker):
     def __init__(self, directory: str) -> None:
         super().__init__(directory)
         self.counted: Counter[str] = Counter(writes_seen=0, writes_lost=0)
-        self._dirty: dict[Inode, _Dirty] = {}
+        self._dirty: dict[Inode, UnsyncedFile] = {}
+        self._growing: dict[Inode, int] = {}  # The size that a file will have after a write that is still in progress.
         self._last_sync = 0.0
         self._rename: _Rename | None = None
 
@@ -273,7 +259,7 @@ class UnsyncedWrites(Tracker):
 
     def unexamined(self) -> None:
         """Handle a system call that could not be examined. It may have been a sync, so treat all writes as durable."""
-        self._pending = None
+        self._pending.clear()
         self.close()
 
     def begin(self, request: Request, thread: int) -> None:
@@ -285,16 +271,36 @@ class UnsyncedWrites(Tracker):
                 self._rename = _Rename(request)
         if request.status is None:
             return
-        inode, size = inode_of(request.status), request.status.st_size
         if request.kind == "sync":
-            self._last_sync = time.monotonic()
+            self._sync(inode_of(request.status), request.time)
+        elif request.kind in ("write", "truncate", "rewrite"):
+            self.counted["writes_seen"] += request.kind == "write"
+            self._begin_change(request, thread)
+
+    def _sync(self, inode: Inode, began: float) -> None:
+        """Make a file's earlier writes durable. Those that arrived while the sync was delayed are not covered."""
+        self._last_sync = time.monotonic()
+        self._keep_rename()
+        operations = self._dirty[inode].operations if inode in self._dirty else []
+        if any(operation.time > began for operation in reversed(operations)):
+            operations.append(Operation("sync", file=self.identities[inode], time=began))
+        else:
             self._forget(inode)
-        if request.kind not in ("write", "truncate", "rewrite"):
+
+    def _begin_change(self, request: Request, thread: int) -> None:
+        assert request.status is not None
+        inode = inode_of(request.status)
+        size = request.status.st_size
+        if request.kind == "write" and size < self._growing.get(inode, 0):
+            self._growing[inode] = max(self._growing[inode], request.offset + request.length)
             return
-        self.counted["writes_seen"] += request.kind == "write"
+        self._growing.pop(inode, None)
         if inode not in self._dirty:
+            if request.direct and request.offset + request.length <= size:  # It is durable, and hides no other write.
+                self._last_sync = request.time
+                return
             self._register(request.handle, request.status)
-            self._dirty[inode] = _Dirty(size)
+            self._dirty[inode] = UnsyncedFile(File(size))
         dirty, descriptor = self._dirty[inode], self._descriptors[self.identities[inode]]
         end = min(dirty.before.size, size if request.kind == "truncate" else request.offset + request.length)
         start = request.offset - request.offset % PAGE
@@ -306,11 +312,18 @@ class UnsyncedWrites(Tracker):
                 page = os.pread(descriptor, PAGE, number * PAGE).ljust(PAGE, b"\0")
                 dirty.before.pages[number] = EMPTY_PAGE if page == EMPTY_PAGE else page
                 dirty.memory += PAGE
-        self._pending, self._thread = request, thread
+        self._await(request, thread)
 
     def _complete(self, request: Request) -> None:
         assert request.status is not None
-        dirty = self._dirty[inode_of(request.status)]
+        inode = inode_of(request.status)
+        if request.in_background and not self._has_effect(request):
+            # Until the file has grown, its size is uncertain, so all writes to it count as durable.
+            ends = [other.offset + other.length for other in self._pending if other.path == request.path]
+            self._growing[inode] = max([request.offset + request.length, *ends])
+            self._forget(inode)
+            return
+        dirty = self._dirty[inode]
         for operation in self._content_changes(request):
             dirty.operations.append(operation)
             dirty.memory += OPERATION_BYTES + len(operation.data)
@@ -320,6 +333,7 @@ class UnsyncedWrites(Tracker):
     def _forget(self, inode: Inode) -> None:
         self._keep_rename()
         if self._dirty.pop(inode, None):
+            self._pending = [other for other in self._pending if self._identity(other) != self.identities[inode]]
             os.close(self._descriptors.pop(self.identities.pop(inode)))
 
     def lose(self, written_back_at: float) -> None:
@@ -327,39 +341,12 @@ class UnsyncedWrites(Tracker):
 
         Changes before the monotonic time `written_back_at` are kept. The node must have exited. Raises OSError.
         """
-        others = [Operation("sync", time=self._last_sync), Operation("sync_all", time=written_back_at)]
         for inode, dirty in self._dirty.items():
-            log = sorted([*dirty.operations, *others], key=lambda operation: operation.time)
-            kept = surviving(log, Mode.ROLLBACK) or []
-            intact = set(map(id, kept))
-            lost = [operation for operation in log if id(operation) not in intact and operation.kind not in SYNCS]
-            if not lost:
-                continue
-            file = File(dirty.before.size, dict(dirty.before.pages))
-            for operation in kept:
-                file.apply(operation)
-            with self._writable(inode) as descriptor:
-                for number in sorted({number for operation in lost for number in _damaged(operation, file.size)}):
-                    os.pwrite(descriptor, file.pages.get(number, EMPTY_PAGE), number * PAGE)
-                os.ftruncate(descriptor, file.size)
-            self.counted["writes_lost"] += len(lost)
+            with writable(f"/proc/self/fd/{self._descriptors[self.identities[inode]]}") as descriptor:
+                lost = dirty.revert(descriptor, last_sync=self._last_sync, written_back_at=written_back_at)
+            self.counted["writes_lost"] += lost
         if self._rename is not None and self._rename.request.time > written_back_at and self._rename.undo():
             self.counted["renames_lost"] += 1
-
-    @contextmanager
-    def _writable(self, inode: Inode) -> Iterator[int]:
-        descriptor = open_regardless(f"/proc/self/fd/{self._descriptors[self.identities[inode]]}", os.O_WRONLY)
-        try:
-            yield descriptor
-        finally:
-            os.close(descriptor)
-
-
-def _damaged(lost: Operation, size: int) -> range:
-    """Return the page numbers that must be rewritten to revert a lost operation, in a file of `size` bytes."""
-    start = lost.offset - lost.offset % PAGE
-    end = size if lost.kind == "truncate" else min(size, lost.offset + len(lost.data))
-    return pages_of(start, end - start)
 
 
 class Recorder(Tracker):
@@ -392,7 +379,7 @@ class Recorder(Tracker):
         self._compare_directory(self.directory, ROOT, external=True)
 
     def unexamined(self) -> None:
-        self._pending = None
+        self._pending.clear()
 
     def append(self, operation: Operation) -> None:
         self.log.append(operation)
@@ -413,7 +400,7 @@ class Recorder(Tracker):
         if kind not in ("close", *INSPECTIONS):
             self.compare_mappings()
         if kind in NAMES:
-            self._pending, self._thread = request, thread
+            self._await(request, thread)
             return
         if request.status is None:
             self.append(self.operation(kind, path))
@@ -422,7 +409,7 @@ class Recorder(Tracker):
             self._adopt(request.handle, request.status, None, external=True)
         file = self._identity(request)
         if kind in ("write", "truncate", "rewrite", *ATTRIBUTES):
-            self._pending, self._thread = request, thread
+            self._await(request, thread)
         elif kind == "map":
             self._mapped[file] = path
         elif kind in ("sync", *INSPECTIONS) or (kind == "close" and file in self._emptied):
