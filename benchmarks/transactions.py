@@ -1,8 +1,9 @@
 """Measure the transaction checkers: time against length, agreement with brute force, and one whole file.
 
-Exits with 1 if time grows faster than length, or if a verdict is wrong. Times are CPU time, the best of three rounds.
+Exits with 1 if time grows faster than length, if a kind of file costs more than twice what lists of integers do, or if
+a verdict is wrong. Times are CPU time, the best of three rounds.
 
-    python benchmarks/transactions.py [--seed 0] [--only speed|agreement|planted|file] [--against OTHER/src]
+    python benchmarks/transactions.py [--seed 0] [--only speed|agreement|planted|file|million] [--against OTHER/src]
 """
 
 from __future__ import annotations
@@ -30,6 +31,9 @@ from seatrial.checkers.txn.checker import Transactional
 MODELS: Final = {"list-append": "append", "rw-register": "w"}
 SHORT, LONG = 25_000, 100_000
 GROWTH_MAX: Final = 2.0  # time for each transaction of the long history, against that of the short one
+RATIO_MAX: Final = 2.0  # time and memory of each kind of file, against the first kind
+KINDS: Final = ("list-append", "strings", "report", "rw-register")
+MILLION_MB_MAX: Final = 1000
 
 
 def speed() -> bool:
@@ -102,29 +106,54 @@ def planted_anomalies(sizes: list[int], each: int, first_seed: int) -> bool:
     return is_right
 
 
-def whole_file(count: int, against: Path | None, stale: float, forms: list[str], rounds: int) -> None:
-    """Print the CPU time and peak memory of `seatrial check` on Jepsen's files, including startup and reading."""
-    with tempfile.TemporaryDirectory() as directory:
-        if (writer := os.fork()) == 0:  # a child inherits the peak memory of this process, which must stay small
-            history = long_history(count, "append", stale=stale)
-            for form in forms:
-                with Path(directory, form).open("w") as file:
-                    file.writelines(jepsen_line(op, form) for op in history)
-            os._exit(0)
-        os.waitpid(writer, 0)
-        sources = [{}, *([{"PYTHONPATH": str(against)}] if against else [])]
-        for form in forms:
-            results = [[_measure(Path(directory, form), one, bool(stale)) for one in sources] for _ in range(rounds)]
-            (seconds, megabytes), *other = (min(one) for one in zip(*results, strict=True))
-            text = f"  {form:4} {count:,} transactions, {stale:.1%} of reads stale: {seconds:.2f} s, {megabytes:.0f} MB"
-            for other_seconds, other_megabytes in other:
-                text += f" against {other_seconds:.2f} s, {other_megabytes:.0f} MB: {other_seconds / seconds:.1f} "
-                text += f"times the speed, {megabytes / other_megabytes:.2f} times the memory"
+def whole_file(count: int, against: Path | None, stale: float, form: str, rounds: int) -> bool:
+    """Print the CPU time and peak memory of `seatrial check`, including startup. Return whether all kinds are close."""
+    print(f"  {form}, {count:,} transactions, {stale:.1%} of reads stale")
+    results = []
+    for kind in KINDS:
+        with tempfile.TemporaryDirectory() as directory:
+            arguments = _write(Path(directory), kind, count, stale, form)
+            seconds, megabytes = min(_measure(arguments, {}, bool(stale)) for _ in range(rounds))
+            results.append((seconds, megabytes))
+            text = f"    {kind:11} {seconds:5.2f} s ({seconds / results[0][0]:.2f} times)"
+            text += f" {megabytes:4.0f} MB ({megabytes / results[0][1]:.2f} times)"
+            if against:
+                other = min(_measure(arguments, {"PYTHONPATH": str(against)}, bool(stale)) for _ in range(rounds))
+                text += f", against {other[0]:.2f} s and {other[1]:.0f} MB"
             print(text, flush=True)
+    return all(max(figures) <= RATIO_MAX * figures[0] for figures in zip(*results, strict=True))
 
 
-def _measure(path: Path, environment: dict[str, str], is_invalid: bool) -> tuple[float, float]:
-    command = [sys.executable, "-m", "seatrial", "check", str(path), "--model", "list-append"]
+def million() -> bool:
+    """Return whether the check of a million transactions on registers fits in 1 GB."""
+    with tempfile.TemporaryDirectory() as directory:
+        seconds, megabytes = _measure(_write(Path(directory), "rw-register", 1_000_000, 0.0, "json"), {}, False)
+    print(f"  rw-register, 1,000,000 transactions: {seconds:.1f} s, {megabytes:.0f} MB (at most {MILLION_MB_MAX})")
+    return megabytes <= MILLION_MB_MAX
+
+
+def _write(directory: Path, kind: str, count: int, stale: float, form: str) -> list[str]:
+    """Write a history as Jepsen does, and return the arguments that check it."""
+    model = kind if kind in MODELS else "list-append"
+    if (writer := os.fork()) == 0:  # a child inherits the peak memory of this process, which must stay small
+        with (directory / form).open("w") as file:
+            for op in long_history(count, MODELS[model], stale=stale):
+                steps = [[f, key, _as_text(value)] for f, key, value in op.value] if kind == "strings" else op.value
+                file.write(jepsen_line(replace(op, value=steps), form))
+        os._exit(0)
+    os.waitpid(writer, 0)
+    report = ["--report", str(directory / "report.html")] if kind == "report" else []
+    return [str(directory / form), "--model", model, *report]
+
+
+def _as_text(value: int | list[int] | None) -> str | list[str] | None:
+    if value is None:
+        return None
+    return [f"v-{one}" for one in value] if isinstance(value, list) else f"v-{value}"
+
+
+def _measure(arguments: list[str], environment: dict[str, str], is_invalid: bool) -> tuple[float, float]:
+    command = [sys.executable, "-m", "seatrial", "check", *arguments]
     with subprocess.Popen(command, env=os.environ | environment, stdout=subprocess.DEVNULL) as process:
         _, status, usage = os.wait4(process.pid, 0)
     assert os.waitstatus_to_exitcode(status) == is_invalid, f"{command} ended with wait status {status}"
@@ -140,18 +169,19 @@ def main() -> int:
     parser.add_argument("--stale", nargs="+", type=float, default=[0.0, 0.001], help="the shares of stale reads")
     parser.add_argument("--rounds", type=int, default=3, help="how often each file is checked")
     parser.add_argument("--against", type=Path, help="the src directory of another version, which checks the same file")
-    parser.add_argument("--only", choices=("speed", "agreement", "planted", "file"))
+    parser.add_argument("--only", choices=("speed", "agreement", "planted", "file", "million"))
     parser.add_argument("--planted", type=int, default=100, help="how many anomalies to plant at each size and level")
     parser.add_argument("--sizes", type=int, nargs="+", default=[200, 1_000, 5_000], help="the lengths to plant in")
     options = parser.parse_args()
+    is_cheap = options.only not in (None, "million") or million()
     if options.only in (None, "file"):
-        for stale in options.stale:
-            whole_file(options.transactions, options.against, stale, options.forms, options.rounds)
+        for stale, form in product(options.stale, options.forms):
+            is_cheap &= whole_file(options.transactions, options.against, stale, form, options.rounds)
     is_linear = options.only not in (None, "speed") or speed()
     is_right = options.only not in (None, "agreement") or agreement(options.histories, options.seed)
     if options.only in (None, "planted"):
         is_right &= planted_anomalies(options.sizes, options.planted, options.seed)
-    return 0 if is_linear and is_right else 1
+    return 0 if is_cheap and is_linear and is_right else 1
 
 
 if __name__ == "__main__":

@@ -510,7 +510,8 @@ def check(
     consistency: Annotated[
         str | None,
         Option(
-            help="The isolation level for transactions, such as serializable, snapshot-isolation or read-committed."
+            help="The level to check: sequential, sessions or eventual for registers, or an isolation level for "
+            "transactions, such as serializable, snapshot-isolation or read-committed."
         ),
     ] = None,
     initial: Annotated[

@@ -90,7 +90,9 @@ STANDS_IN = {
     "uvloop": {"server.process", "harness.proxy.process"},
     "numpy": {
         "checkers.kafka.partition_log_numpy",
-        "checkers.formats.list_steps",
+        "checkers.formats.edn_tokens",
+        "checkers.formats.transaction_steps",
+        "checkers.txn.register_suspects",
         "checkers.txn.suspects",
         "checkers.linear.unique_values_numpy",
     },

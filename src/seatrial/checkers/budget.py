@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import importlib
+import mmap
 import os
 import resource
 import signal
@@ -23,6 +25,8 @@ _TICK_S: Final = 0.02
 _FAR_BYTES: Final = 2 << 30  # with this much memory left and no time limit, the timer fires less often
 _FAR_TICK_S: Final = 0.25
 _GRACE_S: Final = 0.5  # The time that the caller gets to report its results before it is interrupted again.
+_NUMPY_BYTES: Final = 160 << 20  # more address space than the import of NumPy takes
+_THREADS: Final = "OPENBLAS_NUM_THREADS"
 
 
 class OutOfBudget(BaseException):
@@ -86,6 +90,27 @@ def paused_gc() -> Iterator[None]:
     finally:
         if was_enabled:
             gc.enable()
+
+
+def can_use_numpy() -> bool:
+    """Import NumPy if there is memory for it, and return whether it is loaded.
+
+    If OpenBLAS cannot allocate its buffers, it ends the process with status 1, which would mean INVALID.
+    """
+    if "numpy" in sys.modules:
+        return True
+    threads = os.environ.get(_THREADS)
+    os.environ[_THREADS] = "1"  # Each thread would get a buffer.
+    try:
+        mmap.mmap(-1, _NUMPY_BYTES, flags=mmap.MAP_PRIVATE).close()
+        importlib.import_module("numpy")
+    except (OSError, ImportError, MemoryError):
+        return False
+    finally:
+        del os.environ[_THREADS]
+        if threads is not None:
+            os.environ[_THREADS] = threads
+    return True
 
 
 def default_memory_bytes() -> int:

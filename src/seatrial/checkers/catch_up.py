@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
@@ -93,7 +94,8 @@ def _lag(replica: Sequence[StatusSample], reference: Sequence[StatusSample], evi
         if (_position(sample), sample.incarnation) != (_position(last), last.incarnation):
             break
         since_ns = sample.time_ns
-    since_ns = max([since_ns, *(sample.time_ns for sample in reference if _has_reached(last, sample))])
+    overtaken = (later.time_ns for sample, later in pairwise(reference) if _has_reached(last, sample))
+    since_ns = max([since_ns, *overtaken])
     stalled_ns = sum(still.end_ns - still.time_ns for still in evidence.standstills if still.end_ns > since_ns)
     seconds = (last.time_ns - since_ns - stalled_ns) / _NANOSECONDS
     what = "digest" if last.last_applied is None else "applied index"

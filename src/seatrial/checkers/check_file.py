@@ -6,15 +6,16 @@ so the verdict is not VALID. A violation on any other key still counts.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from pathlib import Path
+from typing import Any, Final
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.budget import OutOfBudget, paused_gc
 from seatrial.checkers.durability import Durability, with_lost_writes
-from seatrial.checkers.formats.loader import StoredHistory
+from seatrial.checkers.formats.loader import StoredHistory, load_suspects
 from seatrial.checkers.formats.records import StoredOp
 from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.kafka.read_cycles import with_read_cycles
@@ -23,13 +24,13 @@ from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.checkers.linear.multi_register import MultiRegister
 from seatrial.checkers.linear.string_kv import StringKv
 from seatrial.checkers.notation import notation
-from seatrial.checkers.registry import MODELS, Model, starting_at, with_coverage
+from seatrial.checkers.registry import MODELS, Model, canonical, starting_at, with_coverage
 from seatrial.checkers.registry import model as named
 from seatrial.checkers.sessions import Sessions
 from seatrial.checkers.txn import levels
-from seatrial.checkers.txn.checker import Transactional
-from seatrial.checkers.txn.list_append import ListAppend
+from seatrial.checkers.txn.checker import Objects, Transactional
 from seatrial.checkers.txn.ops import READ, TRANSACTION
+from seatrial.checkers.weak_registers import LINEARIZABLE, WeakRegisters
 from seatrial.history import History, Json, Op, OpType
 from seatrial.inputs.suggestions import nearest
 
@@ -57,8 +58,11 @@ _SUGGESTED: Final = {
     name: model for name, model in MODELS.items() if name not in ("durability", "comments", "sequential")
 }
 _LOG_FAMILY: Final = frozenset({"append", "put", "consume", "transform"})
-_OBSERVING: Final = (Linearizability, MultiRegister, StringKv, Sessions)  # these find nothing without a read
+_OBSERVING: Final = (Linearizability, MultiRegister, StringKv, Sessions, WeakRegisters)  # these need a read
 _STALE_READ: Final = "stale-read"  # A stale read has no guarantee, so it is ignored.
+_ONLY_SUSPECTS: Final = (
+    "only the transactions around these violations were analyzed; to test a weaker level, name it with --consistency"
+)
 
 
 def judge(
@@ -75,7 +79,7 @@ def judge(
 
     The verdict numbers operations as the file does, and each anomaly has their line numbers in `detail["lines"]`.
 
-    `consistency` is the isolation level for transactions. `initial` is the initial value of each register or other
+    `consistency` is a level of transactions or of registers. `initial` is the initial value of each register or other
     object. With `durability`, a lost write is a violation. `seconds_max` and `memory_bytes_max` replace the default
     limits of the linearizability search.
 
@@ -87,19 +91,39 @@ def judge(
             checker = checker.within(seconds_max, memory_bytes_max)
         if (whole := stored.whole) is None:
             return _judge(stored, model, checker, Durability(initial), requires_durability=durability)
-        losses = Durability(only_keys=whole.lossy_keys, acknowledged=whole.acknowledged)
+        losses = Durability(initial, only_keys=whole.lossy_keys, acknowledged=whole.acknowledged)
         verdict = _judge(stored, model, checker, losses, requires_durability=durability)
         stats = {**verdict.stats, "transactions": whole.transactions - whole.aborted}
+        if not whole.is_complete:
+            stats |= {"holds": [], "unproven": [], "notes": [*stats.get("notes", ()), _ONLY_SUSPECTS]}
         return replace(verdict, stats=stats, examined=whole.transactions)
+
+
+def judge_suspects(
+    path: Path, model: str, *, initial: Json = None, **options: Any
+) -> tuple[StoredHistory, Verdict] | None:
+    """Check a long file of transactions without loading all of it. The options are those of `judge`.
+
+    Return None if the verdict needs the whole history. Raises OSError or UnreadableHistory.
+    """
+    name = canonical(model)
+    stored = load_suspects(path, name, initial) if name in ("list-append", "rw-register") else None
+    if stored is None or stored.whole is None:
+        return None
+    verdict = judge(stored, model, initial=initial, **options)
+    return (stored, verdict) if stored.whole.is_complete or verdict.validity is Validity.INVALID else None
 
 
 def _configured(known: Model, stored: StoredHistory, consistency: str | None, initial: Json) -> Checker:
     checker = known.checker() if initial is None else starting_at(known.checker(), initial)
     if isinstance(checker, Transactional):
         if stored.whole is not None:
-            checker = replace(checker, objects=partial(ListAppend, whole_keys=stored.whole.irregular_keys))
+            objects: Callable[..., Objects] = checker.objects
+            checker = replace(checker, objects=partial(objects, whole_keys=stored.whole.irregular_keys))
         default = checker.consistency if stored.has_invocations else "strong-session-serializable"
         return replace(checker, consistency=consistency or default, has_real_time=stored.has_real_time)
+    if consistency and isinstance(checker, Linearizability | Sessions):
+        return Linearizability(initial=initial) if consistency == LINEARIZABLE else WeakRegisters(consistency, initial)
     return checker
 
 

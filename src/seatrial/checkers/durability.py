@@ -21,6 +21,7 @@ from seatrial.inputs.wording import plural
 
 LOST_WRITE: Final = "lost-write"
 DURABLE_OPERATIONS: Final = frozenset({TRANSACTION, "read", "write", "cas", "delete", "add", "broadcast"})
+QUIET_NS_MIN: Final = 900_000_000  # A read that follows the last write sooner is not a final read.
 _EXAMPLES_MAX: Final = 5
 _ACKNOWLEDGEMENTS_MAX: Final = 2000
 

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from seatrial.checkers.base import Evidence, Verdict
-from seatrial.checkers.durability import is_marked_final
-from seatrial.checkers.findings import Findings
+from seatrial.checkers.durability import QUIET_NS_MIN, is_marked_final
+from seatrial.checkers.findings import NEVER, Findings
 from seatrial.checkers.sets_counters import ADD, READ
+from seatrial.checkers.subset_sums import ONLY_BOUNDS, SubsetSums
 from seatrial.checkers.txn.ops import Identity, identity, shown, shown_identity
 from seatrial.history import History, Json, Op, OpType
 
 BROADCAST: Final = "broadcast"
-_SUMS_MAX: Final = 1 << 20  # width of the range in which the possible values of a counter are enumerated
 
 
 @dataclass(slots=True)
@@ -61,7 +60,8 @@ class SetFull:
 
     def _elements(self, here: _Operations, found: Findings) -> dict[Identity, Op]:
         """Return each element with the first response that shows it, and report the reads that are wrong anyway."""
-        attempted = {identity(op.value) for op in (*here.indeterminate, *(begun for begun, _ in here.acknowledged))}
+        additions = [*here.indeterminate, *(begun for begun, _ in here.acknowledged)]
+        attempted = {identity(op.value): op for op in sorted(additions, key=lambda op: -op.index)}  # the first of each
         events = [(ended, begun) for begun, ended in (*here.acknowledged, *here.reads)]
         known: dict[Identity, Op] = {}
         for ended, begun in sorted(events, key=lambda pair: pair[0].index):
@@ -76,6 +76,9 @@ class SetFull:
                 known[element] = ended
                 if element not in attempted:
                     found.add("unexpected", f"{shown_identity(element)} was read but never added", begun, ended)
+                elif attempted[element].index > ended.index:
+                    message = f"{shown_identity(element)} was read before any client tried to add it"
+                    found.add("unexpected", message, begun, ended, attempted[element])
         return known
 
     def _check_final(
@@ -114,7 +117,8 @@ class EventualCounter:
     name = "eventual-counter"
 
     def check(self, evidence: Evidence) -> Verdict:
-        found, checked = Findings(self.name), 0
+        found = Findings(self.name)
+        stats: dict[str, Json] = {"final_reads": 0}
         for here in _by_key(evidence.history):
             certain, final = [begun for begun, _ in here.acknowledged], _final_reads(here, evidence.duration_ns)
             numbers = (*certain, *here.indeterminate, *(ended for _, ended in final if ended.value is not None))
@@ -123,49 +127,35 @@ class EventualCounter:
                 continue
             if not final:
                 found.undecided.append("nothing to check: no read is marked as final or follows the last addition")
-            deltas = [op.value for op in here.indeterminate]
-            least = self.initial + sum(op.value for op in certain) + sum(delta for delta in deltas if delta < 0)
-            width, sums = sum(map(abs, deltas)), _subset_sums(deltas)
-            checked += len(final)
+            total = self.initial + sum(op.value for op in certain)
+            sums = SubsetSums().including([op.value for op in here.indeterminate])
+            if sums.offsets is None:
+                stats["notes"] = [ONLY_BOUNDS]
+            stats["final_reads"] += len(final)
             for begun, ended in final:
-                value = ended.value or 0
-                if not 0 <= value - least <= width:
-                    bounds = f"between {least:,} and {least + width:,}" if width else f"{least:,}"
-                    found.add("out-of-bounds", f"the final read is {value:,}, but must be {bounds}", begun, ended)
-                elif not sums >> min(value - least, _SUMS_MAX) & 1:
-                    message = (
-                        f"the final read is {value:,}, but no subset of the indeterminate additions gives that sum"
-                    )
-                    found.add("impossible-sum", message, begun, ended)
-        if not checked and not found.undecided:
+                if wrong := sums.violation("the final read is", ended.value or 0, total):
+                    found.add(*wrong, begun, ended)
+        if not stats["final_reads"] and not found.undecided:
             found.undecided.append("nothing to check: the history has no final read")
-        return found.verdict({"final_reads": checked})
-
-
-def _subset_sums(deltas: Sequence[int]) -> int:
-    """Return the sums of all subsets of `deltas` as a bit set.
-
-    Bit n is set if some subset adds up to the smallest possible sum plus n. If the range of sums is too large to
-    enumerate, all bits are set.
-    """
-    if sum(map(abs, deltas)) >= _SUMS_MAX:
-        return -1
-    sums = 1
-    for delta in deltas:
-        sums |= sums << abs(delta)
-    return sums
+        return found.verdict(stats)
 
 
 def _final_reads(here: _Operations, duration_ns: int) -> list[tuple[Op, Op]]:
     """Return the reads that show a key's final state, as (invocation, completion) pairs.
 
     These are the reads that have Jepsen's `final?` flag. If no read has it, each client's last read is used, provided
-    that it began after all additions and after the fault phase, which lasted `duration_ns`.
+    that it began after all additions and after the fault phase, which lasted `duration_ns`. If these reads pause
+    for a quiet period, only those after it count.
     """
     if marked := [pair for pair in here.reads if is_marked_final(*pair)]:
         return marked
-    quiet = max((op.index for op in (*here.indeterminate, *(ended for _, ended in here.acknowledged))), default=-1)
+    additions = [*here.indeterminate, *(ended for _, ended in here.acknowledged)]
+    quiet = max((op.index for op in additions), default=-1)
+    last_ns = max((op.time_ns for op in additions), default=NEVER)
     late = [
         pair for pair in here.reads if pair[0].index > quiet and (not duration_ns or pair[0].time_ns >= duration_ns)
     ]
+    pauses = [at for at in range(1, len(late)) if late[at][0].time_ns - late[at - 1][1].time_ns >= QUIET_NS_MIN]
+    if pauses and not duration_ns and late[0][0].time_ns < last_ns + QUIET_NS_MIN:
+        late = late[pauses[0] :]
     return [*{begun.client: (begun, ended) for begun, ended in late}.values()]

@@ -8,11 +8,11 @@ from statistics import median
 from typing import Final
 
 from seatrial.checkers.base import Checker, Evidence, Verdict
+from seatrial.checkers.durability import QUIET_NS_MIN
 from seatrial.checkers.eventual import BROADCAST, SetFull
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.txn.ops import identity, shown
-from seatrial.checkers.weak_registers import QUIET_NS_MIN
 from seatrial.history import History, Op, OpType
 
 COMMIT: Final = "offset-commit"

@@ -86,7 +86,7 @@ MODELS: Final[Mapping[str, Model]] = {
         "a linearizable grow-only set whose reads return all elements", lambda: Adding("set", of_set), ADDING_OPERATIONS
     ),
     "counter": Model(
-        "a counter: each read lies between the sums of the definite and of the possible additions",
+        "a counter: each read is the sum of all definite additions and some possible ones",
         lambda: Adding("counter", of_counter),
         ADDING_OPERATIONS,
     ),
@@ -301,7 +301,7 @@ def starting_at(checker: Checker, initial: Json) -> Checker:
     Raises ValueError if the checker takes no initial value or does not accept this one.
     """
     match checker:
-        case Linearizability() | MultiRegister() | Durability():
+        case Linearizability() | MultiRegister() | Durability() | Sessions():
             return replace(checker, initial=initial)
         case Transactional() if checker.objects is RwRegister:
             return replace(checker, objects=partial(RwRegister, initial=initial))

@@ -3,19 +3,18 @@
 The time is proportional to the amount of data added and read.
 
 Invariant: INVALID only for histories that no correct set or counter could produce. For a set whose elements are each
-added once, VALID is exact too. For a counter, VALID only means that no read was out of bounds.
+added once, VALID is exact too. The reads of a counter are checked one by one, and not against each other.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate
 from typing import Final, TypeAlias
 
 from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.findings import NEVER, Findings, located
+from seatrial.checkers.subset_sums import ONLY_BOUNDS, SubsetSums
 from seatrial.checkers.txn.ops import Identity, identity, shown, shown_identity
 from seatrial.history import History, Json, OpType
 
@@ -42,6 +41,7 @@ class _Added:
     reads: list[_Operation] = field(default_factory=list)
     refused: list[_Operation] = field(default_factory=list)
     initial: int = 0
+    only_bounds: bool = False  # a read of a counter had too many possible values
 
 
 _Found: TypeAlias = tuple[str, str, Sequence[_Operation]]  # a name, a message, and the operations that show it
@@ -73,7 +73,8 @@ class Adding:
             except BadValue as error:
                 found.undecided.append(str(error))
         adds, reads = sum(len(here.adds) for here in added.values()), sum(len(here.reads) for here in added.values())
-        return found.verdict({"adds": adds, "reads": reads})
+        notes = {"notes": [ONLY_BOUNDS]} if any(here.only_bounds for here in added.values()) else {}
+        return found.verdict({"adds": adds, "reads": reads, **notes})
 
 
 def _by_key(history: History) -> dict[str | None, _Added]:
@@ -174,7 +175,7 @@ def _text(elements: frozenset[Identity] | set[Identity]) -> str:
 
 
 def of_counter(here: _Added) -> Iterator[_Found]:
-    """Check that each read of a counter lies within the bounds that the additions allow.
+    """Check that each read of a counter is the sum of some of the additions.
 
     A read must include every addition that completed before it began. It must not include any that began after it
     completed.
@@ -182,32 +183,25 @@ def of_counter(here: _Added) -> Iterator[_Found]:
     for one in (*here.adds, *here.reads):
         if type(one.value) not in ((int,) if one.f == ADD else (int, type(None))):
             raise BadValue(f"a counter needs whole numbers, not {shown(one.value)[:80]}")
-    before = {sign: _Sums([one for one in here.adds if one.value * sign > 0]) for sign in (1, -1)}
-    for read in here.reads:
-        least = here.initial + before[1].definite(read) + before[-1].possible(read)
-        most = here.initial + before[1].possible(read) + before[-1].definite(read)
-        value = read.value or 0
-        if not least <= value <= most:
-            bounds = f"{least:,}" if least == most else f"between {least:,} and {most:,}"
-            yield "out-of-bounds", f"the counter was read as {value:,}, but must be {bounds}", (read,)
-
-
-class _Sums:
-    """Running totals of a counter's increments, or of its decrements, for finding the bounds of each read."""
-
-    def __init__(self, adds: Sequence[_Operation]) -> None:
-        self._begins = [one.begin for one in adds]
-        self._begun = [0, *accumulate(one.value for one in adds)]
-        ended = sorted((one.end, one.value) for one in adds if one.end < NEVER)
-        self._ends = [end for end, _ in ended]
-        self._ended = [0, *accumulate(value for _, value in ended)]
-
-    def definite(self, read: _Operation) -> int:
-        """Return the sum of the additions that completed before the read began."""
-        total: int = self._ended[bisect_left(self._ends, read.begin)]
-        return total
-
-    def possible(self, read: _Operation) -> int:
-        """Return the sum of the additions that began before the read completed."""
-        total: int = self._begun[bisect_left(self._begins, read.end)]
-        return total
+    events = [(at, one) for one in (*here.adds, *here.reads) for at in (one.begin, one.end) if at < NEVER]
+    certain = here.initial
+    indeterminate = SubsetSums()
+    in_flight: dict[int, int] = {}  # the additions that will be acknowledged, by their invocation
+    completed: list[int] = []
+    at_start: dict[int, tuple[int, int]] = {}  # for each read, the sum and the number of the completed additions
+    for at, one in sorted(events, key=lambda event: event[0]):
+        if one.f == READ and at == one.begin:
+            at_start[at] = certain, len(completed)
+        elif one.f == READ:
+            total, count = at_start.pop(one.begin)
+            sums = indeterminate.including([*completed[count:], *in_flight.values()])
+            here.only_bounds |= sums.offsets is None
+            if wrong := sums.violation("the counter was read as", one.value or 0, total):
+                yield *wrong, (one,)
+        elif one.end == NEVER:
+            indeterminate = indeterminate.including([one.value])
+        elif at == one.begin:
+            in_flight[at] = one.value
+        else:
+            completed.append(in_flight.pop(one.begin))
+            certain += one.value

@@ -22,7 +22,8 @@ def anomaly_count(stats: Mapping[str, Json], listed: int) -> int:
 
 def _is_violation(level: str, name: str) -> bool:
     is_isolation = name.removesuffix(levels.PROCESS).removesuffix(levels.REALTIME) in levels.ANOMALIES
-    return not is_isolation or levels.forbids(level, name)
+    is_known = level in (*levels.LEVELS, *levels.PARTLY_CHECKED)  # Stored verdicts can name a level of registers.
+    return not (is_isolation and is_known) or levels.forbids(level, name)
 
 
 def remarks(stats: Mapping[str, Json]) -> list[str]:

@@ -8,7 +8,8 @@ A `change` operation is one transaction. A `watch` operation holds the events th
     torn-revision      one transaction's changes split across two responses
     missing-event      a skipped change that was acknowledged or delivered to another watch
     differing-event    a key and revision with a different value than another client saw
-    invented-event     a value that was never written, or whose write definitely failed
+    invented-event     a value that had not been written, or whose write definitely failed
+    wrong-revision     one transaction with two revisions, or two transactions with the same one
 
 A change that has not been delivered yet is not an anomaly, because the watch may be slow.
 """
@@ -37,7 +38,10 @@ class _Observations:
 
     # The value, and the first operation that reported it.
     changes: dict[Place, tuple[Json, Op]] = field(default_factory=dict)
-    written: dict[tuple[str, str], Op | None] = field(default_factory=dict)  # the completion of each (key, value) write
+    # The invocation and completion of each write of a (key, value).
+    written: dict[tuple[str, str], list[tuple[Op, Op | None]]] = field(default_factory=dict)
+    # Each (revision, key, value) that was acknowledged or delivered, and the first operation that reported it.
+    puts: dict[tuple[int, str, str], Op] = field(default_factory=dict)
     watches: list[tuple[Op, int, list[list[tuple[int, str, Json]]]]] = field(default_factory=list)
 
 
@@ -55,27 +59,61 @@ class Watches:
                 reason = f"{(ended or request).place}: invalid value for {request.f}: {error!r}"
                 return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason)
         delivered = sum(len(answer) for _, _, answers in known.watches for answer in answers)
-        found, order = Findings(self.name, listed_max=10), sorted(known.changes)
+        misnumbered = _attribute_revisions(known)
+        found = Findings(self.name, listed_max=10)
+        order = sorted(known.changes)
         for watch in known.watches:
             found.extend(_wrong(*watch, known, order))
+        if not found.counts:  # Otherwise they repeat a finding.
+            found.extend(misnumbered)
         stats = {"watches": len(known.watches), "events": delivered, "changes": len(order), **found.counts}
         return found.verdict(stats, doubt="" if delivered else "nothing to check: no watch received an event")
 
 
 def _learn(known: _Observations, request: Op, ended: Op | None) -> None:
     if request.f == "change":
-        known.written |= {(key, str(value)): ended for key, value in request.value.items()}
+        for key, value in request.value.items():
+            known.written.setdefault((key, str(value)), []).append((request, ended))
     if ended is None or ended.type is not OpType.OK:
         return
     if request.f == "change":
         new = {(int(ended.value), key): str(value) for key, value in request.value.items() if value is not None}
         for place, written in new.items():
             known.changes.setdefault(place, (written, ended))
+            known.puts.setdefault((*place, written), ended)
     elif request.f == "watch":
         responses = [[(int(at), str(key), _text(value)) for at, key, value in one] for one in ended.value["told"]]
         known.watches.append((ended, int(ended.value["from"]), responses))
         for revision, key, value in (event for answer in responses for event in answer):
             known.changes.setdefault((revision, key), (value, ended))
+            if value is not None:
+                known.puts.setdefault((revision, key, value), ended)
+
+
+def _attribute_revisions(known: _Observations) -> list[Anomaly]:
+    """Match revisions with transactions, and return the contradictions.
+
+    One event of a transaction with an unknown outcome reveals its other changes, which are added to `known`.
+    """
+    found = []
+    owners: dict[int, tuple[int, Op]] = {}
+    revisions: dict[int, tuple[int, Op]] = {}
+    for (revision, key, value), teller in known.puts.items():
+        if len(writes := known.written.get((key, value), [])) != 1:
+            continue
+        request = writes[0][0]
+        owner, rival = owners.setdefault(revision, (request.index, teller))
+        first, witness = revisions.setdefault(request.index, (revision, teller))
+        if owner != request.index:
+            found.append(_anomaly(teller, key, "wrong-revision", f"two transactions have revision {revision}", rival))
+        elif first != revision:
+            message = f"{key} = {whole(value)} was written once, but has the revisions {first} and {revision}"
+            found.append(_anomaly(teller, key, "wrong-revision", message, witness))
+        else:
+            for other, written in request.value.items():
+                if written is not None:
+                    known.changes.setdefault((revision, other), (str(written), teller))
+    return found
 
 
 def _text(value: Json) -> str | None:
@@ -104,10 +142,11 @@ def _wrong(
             agreed, teller = known.changes[revision, key]
             if agreed != value:
                 yield anomaly("differing-event", f"{text}, but other clients observed {whole(agreed)}", teller)
-            if value is not None and (key, value) not in known.written:
+            ends = [ended for begun, ended in known.written.get((key, value), ()) if begun.index < op.index]
+            if value is not None and not ends:
                 yield anomaly("invented-event", f"{text}, which no client wrote")
-            elif (ended := known.written.get((key, value))) and ended.type is OpType.FAIL:
-                yield anomaly("invented-event", f"{text}, although its write had failed", ended)
+            elif ends and all(ended and ended.type is OpType.FAIL for ended in ends):
+                yield anomaly("invented-event", f"{text}, although its write had failed", ends[0])
             met.add((revision, key))
             last = max(last, revision)
         before = last

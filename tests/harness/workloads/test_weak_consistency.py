@@ -85,6 +85,8 @@ def replicated(delay_s):
         async def write(self, key, value):
             first = self.node.id if delay_s >= 0 else 3 - self.node.id
             merge_into(first, key, value)
+            if not delay_s:
+                merge_into(3 - first, key, value)
             asyncio.get_running_loop().call_later(abs(delay_s), merge_into, 3 - first, key, value)
 
     return Replica
@@ -97,7 +99,8 @@ def replicated(delay_s):
         ("sequential", -1, Validity.INVALID),
         ("sessions", -1, Validity.INVALID),
         ("eventual", -1, Validity.VALID),
-        ("sessions", 15, Validity.VALID),
+        ("sessions", 0.001, Validity.INVALID),  # Only a read directly after a write finds so short a delay.
+        ("sessions", 0, Validity.VALID),
         ("eventual", 15, Validity.VALID),
         ("eventual", 1000, Validity.INVALID),
         ("sequential", 0, Validity.VALID),
@@ -111,6 +114,7 @@ def test_the_final_reads_wait_for_slow_replicas(level, delay_s, validity):
         check_at_level([workload], level)
         nodes, stop, record = [Node(id=1), Node(id=2)], asyncio.Event(), cluster.records.recorder
         asyncio.get_running_loop().call_later(6, stop.set)
+        await workload.setup(nodes, timeout=5)
         await run_workload(workload, nodes, record=record, rng=Rng(1), stop=stop)
         await run_final(workload, nodes, record=record, rng=Rng(1), timeout=5)
         return workload, record.history

@@ -38,7 +38,8 @@ _REAL: Final = re.compile(r"([-+]?\d+(?=[.eEM])(?:\.\d*)?(?:[eE][-+]?\d+)?)M?")
 # A map without nested maps, strings, comments or tags. Nearly all records of a long history have this form.
 _PLAIN: Final = re.compile(r"""\{([^{}"\\;#/\n]*)\}""")
 _STRING: Final = re.compile(r'"((?:[^"\\\n]++|\\.)*+)"')
-_KEYWORD: Final = re.compile(r":([^,\[\]]+)")
+_WORD: Final = re.compile(r":([^,\[\]()]+)|,nil")  # a whole keyword, or nil at the start of a token
+_COMMA_AS_SPACE: Final = str.maketrans(",", " ")
 _DROPPED: Final = object()  # the next value is discarded
 _UNPAIRED: Final = "a map has a key without a value, for example because a keyword contains a space"
 _TRUNCATED: Final = "its end is missing"
@@ -106,13 +107,13 @@ def decode(text: str, position: int = 0) -> tuple[Json, int]:
 
 
 def _as_json(inside: str) -> Json:
-    """Parse a simple EDN map by rewriting it as JSON, which is several times faster than the EDN parser.
+    """Parse a simple EDN map by translating its tokens to JSON, which is several times faster than the EDN parser.
 
-    `inside` is the text between the braces. Return None if the rewritten text is not valid.
+    `inside` is the text between the braces. Return None if the result is not valid.
     """
-    listed = inside.replace(", ", " ").replace(" nil", " null").replace(" ", ",")
+    listed = ",".join(inside.translate(_COMMA_AS_SPACE).split())
     try:
-        values = msgspec.json.decode(f"[{_KEYWORD.sub(_quoted, listed)}]")
+        values = msgspec.json.decode(f"[{_WORD.sub(_json_token, listed)}]")
     except (msgspec.DecodeError, RecursionError):
         return None
     names = values[::2]
@@ -120,8 +121,8 @@ def _as_json(inside: str) -> Json:
     return dict(zip(names, values[1::2], strict=True)) if is_map else None
 
 
-def _quoted(keyword: re.Match[str]) -> str:
-    return f'"{keyword[1]}"'
+def _json_token(word: re.Match[str]) -> str:
+    return f'"{word[1]}"' if word[1] else ",null"
 
 
 def _collection(opened: str, values: list[Any]) -> Json:

@@ -28,7 +28,7 @@ from seatrial.history import OpType
 BLOCK_BYTES: Final = 1 << 15  # small enough for its events to fit in the CPU cache
 _SAME_TIME_BYTES_MAX: Final = 1 << 24
 # The operations whose completion repeats the invocation's value or has none.
-_REPEATED: Final = frozenset({"write", "cas", "delete"})
+_REPEATED: Final = frozenset({"write", "cas", "delete", "add", "broadcast", "enqueue"})
 # The operations that `normalize` rewrites, which requires the general reader.
 _TRANSLATED: Final = frozenset({"acquire", "lock", "release", "unlock", "txn"})
 

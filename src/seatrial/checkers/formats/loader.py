@@ -31,8 +31,8 @@ with neither invocations nor times supports no claim about real time or lost wri
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
 `value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
-also UNKNOWN for a response without a request, and for an operation that the model does not have. A violation on another
-key still makes the verdict INVALID.
+also UNKNOWN for a response that has no request or contradicts it, and for an operation that the model does not have. A
+violation on another key still makes the verdict INVALID.
 
 **Abandoned requests.** If a client sends a new request and never gets a response to its previous one, the previous
 request may take effect at any time, or never. Seatrial does not treat requests as abandoned if any client received
@@ -92,15 +92,15 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from operator import is_
 from pathlib import Path
-from typing import Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from seatrial.checkers.budget import paused_gc
+from seatrial.checkers.budget import can_use_numpy, paused_gc
 from seatrial.checkers.formats import jepsen_kafka
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.fast_jsonl import NotPlain, PlainOps
@@ -121,22 +121,29 @@ from seatrial.checkers.linear.columns import (
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.history import History, Json, Op, OpType
 
+if TYPE_CHECKING:
+    from seatrial.checkers.formats.transaction_steps import TransactionSteps
+
 LOG_BYTES_MIN: Final = 1 << 20  # minimum size of a log history for which importing NumPy pays off
-SUSPECTS_BYTES_MIN: Final = 1 << 18  # likewise for a `list-append` history, which may be compressed
+SUSPECTS_BYTES_MIN: Final = 1 << 18  # likewise for a history of transactions, which may be compressed
+INCOMPLETE_MIN: Final = 20_000  # Fewer transactions are checked whole if their suspects may not show every anomaly.
+SHOWN_MAX: Final = 4_000  # the transactions that a report shows beside the suspects
 # The file names to look for in a directory, the most precise format first.
 HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.json", "history.csv", "history.txt", "jepsen.log")
 _PORCUPINE_NAMES: Final = {"get": "read", "put": "write"}
 
 
 class Whole(NamedTuple):
-    """The figures of a `list-append` history of which only some transactions were loaded."""
+    """The figures of a history of which only some transactions were loaded."""
 
     events: int
     transactions: int
     aborted: int
     irregular_keys: frozenset[int | str]  # all of their transactions were loaded
     lossy_keys: frozenset[int | str]  # no other key can have lost a write
-    acknowledged: int  # the appends that are followed by a final read of their key
+    acknowledged: int  # the writes that are followed by a final read of their key
+    is_complete: bool  # False if the other transactions may have anomalies too
+    load_sample: Callable[[], StoredHistory]  # loads the same transactions, a sample of the others, and the faults
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,28 +194,41 @@ def load(path: Path, operations: Collection[str] = (), *, needs_invocations: boo
         return _load_any(read_records(path), operations, needs_invocations=needs_invocations)
 
 
-def load_suspects(path: Path) -> StoredHistory | None:
-    """Read only those transactions of a long `list-append` history that can take part in an anomaly.
+def load_suspects(path: Path, model: str = "list-append", initial: Json = None) -> StoredHistory | None:
+    """Read only those transactions of a long `list-append` or `rw-register` history that can take part in an anomaly.
 
     Return None if the file needs `load`. Raises OSError or UnreadableHistory.
     """
-    if not path.is_file() or path.stat().st_size < SUSPECTS_BYTES_MIN:
+    if not path.is_file() or path.stat().st_size < SUSPECTS_BYTES_MIN or not can_use_numpy():
         return None
-    with paused_gc(), contextlib.suppress(NotPlain):
-        from seatrial.checkers.formats.list_steps import ListSteps  # these import NumPy
-        from seatrial.checkers.txn.suspects import select
+    from seatrial.checkers.formats.transaction_steps import ListSteps, RegisterSteps
+    from seatrial.checkers.txn import register_suspects, suspects
 
-        steps = ListSteps(path)
-        chosen = select(steps)
-        events = (at for number in chosen.transactions for at in (steps.begins[number], steps.ends[number]) if at >= 0)
-        positions = {int(steps.lines[at]): int(at) for at in sorted(events)}
-        records = read_records(path, [*positions])
-        for op in () if steps.has_indexes else records.ops:
-            op.index = positions[op.line]
-        stored = _load_any(records, (TRANSACTION,), needs_invocations=False, trusts_times=True)
-        whole = Whole(len(steps.lines), len(steps.begins), len(steps.aborted), *chosen[1:])
-        return dataclasses.replace(stored, whole=whole)
+    with paused_gc(), contextlib.suppress(NotPlain):
+        steps = ListSteps(path) if model == "list-append" else RegisterSteps(path, initial)
+        chosen = suspects.select(steps) if isinstance(steps, ListSteps) else register_suspects.select(steps)
+        count = len(steps.begins)
+        if not chosen.is_complete and (count < INCOMPLETE_MIN or len(chosen.transactions) > count / 2):
+            return None
+
+        def load_sample() -> StoredHistory:
+            sample = range(0, count, 1 + count // SHOWN_MAX)
+            return _load_some(path, steps, {*chosen.transactions, *sample}, steps.other_lines)
+
+        whole = Whole(len(steps.lines), count, len(steps.aborted), *chosen[1:], load_sample)
+        return dataclasses.replace(_load_some(path, steps, chosen.transactions), whole=whole)
     return None
+
+
+def _load_some(
+    path: Path, steps: TransactionSteps, transactions: Collection[int], other_lines: Sequence[int] = ()
+) -> StoredHistory:
+    events = (at for number in transactions for at in (steps.begins[number], steps.ends[number]) if at >= 0)
+    positions = {int(steps.lines[at]): int(at) for at in events}
+    records = read_records(path, sorted([*positions, *other_lines]))
+    for op in () if steps.has_indexes else records.ops:
+        op.index = positions[op.line]
+    return _load_any(records, (TRANSACTION,), needs_invocations=False, trusts_times=True)
 
 
 def _load_any(
@@ -306,7 +326,7 @@ def _load_plain(path: Path, operations: Collection[str]) -> StoredHistory:
         columns = _columns(pairs)
         history = ColumnHistory.paired(cast(Sequence[Op], ops), ops.requests, ops.first_of)
         history.columns = {key: columns[key] for key in dict.fromkeys(key for _, key in ops.first_of) if key in columns}
-    elif {*operations} == LOG_OPERATIONS and path.stat().st_size >= LOG_BYTES_MIN:
+    elif {*operations} == LOG_OPERATIONS and path.stat().st_size >= LOG_BYTES_MIN and can_use_numpy():
         logs = logs_of(pairs)
         history = LogHistory.paired(cast(Sequence[Op], ops), ops.requests, ops.first_of)
         history.logs = logs

@@ -23,7 +23,8 @@ from seatrial.checkers.formats.transaction_values import is_same_transaction
 from seatrial.checkers.txn.ops import TRANSACTION, shown
 from seatrial.history import Json, OpType
 
-_REPEATED: Final = frozenset({"write", "cas", "delete", "append"})  # the completion repeats the invocation's value
+# The operations whose completion repeats the value of the invocation.
+_REPEATED: Final = frozenset({"write", "cas", "delete", "append", "add", "broadcast", "enqueue"})
 _STORING: Final = frozenset({"write", "put", "append", "add", "broadcast", "enqueue"})
 
 

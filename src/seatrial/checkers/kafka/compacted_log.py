@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple, TypeAlias, TypedDict
 
@@ -185,30 +186,25 @@ def _places(partition: _Partition) -> Iterator[Anomaly]:
     """Check that each offset has one record, each value has one offset, and every value was written."""
     at: dict[int, tuple[str, Json, int]] = {}
     places: dict[Json, int] = {}
-    written = {(key, put.value): put for key, puts in partition.puts.items() for put in puts}
-    for key, puts in partition.puts.items():
-        for put in puts:
-            if put.offset >= 0:
-                at.setdefault(put.offset, (key, put.value, put.over))
-    for scan in partition.scans:
-        for offset, key, value in scan.records:
-            known = at.setdefault(offset, (key, value, scan.over))
-            if known[:2] != (key, value):
-                message = (
-                    f"offset {offset} of {partition.key} held {known[0]}={whole(known[1])} and {key}={whole(value)}"
-                )
-                yield Anomaly(
-                    name="inconsistent-offsets", message=message, ops=(known[2], scan.over), key=partition.key
-                )
-            if value is None or value in partition.uncommitted:
-                continue
-            if places.setdefault(value, offset) != offset:
-                message = (
-                    f"{whole(value)} was written once to {partition.key}, but appears at offsets {places[value]} "
-                    f"and {offset}"
-                )
-                yield Anomaly(name="duplicate", message=message, ops=(scan.over,), key=partition.key)
-            if (key, value) not in written:
-                what = "its write had definitely failed" if value in partition.refused else "no client had written it"
-                message = f"a scan of {partition.key} returned {key}={whole(value)} at offset {offset}, but {what}"
-                yield Anomaly(name="phantom", message=message, ops=(scan.over,), key=partition.key)
+    puts = [(key, put) for key, some in partition.puts.items() for put in some]
+    first_sent = {(key, put.value): put.begun for key, put in reversed(puts)}
+    acknowledged = ((put.offset, key, put.value, put.over) for key, put in puts if put.offset >= 0)
+    scanned = ((*record, scan.over) for scan in partition.scans for record in scan.records)
+    anomaly = partial(Anomaly, key=partition.key)
+    for offset, key, value, op in chain(acknowledged, scanned):
+        known = at.setdefault(offset, (key, value, op))
+        if known[:2] != (key, value):
+            message = f"offset {offset} of {partition.key} held {known[0]}={whole(known[1])} and {key}={whole(value)}"
+            yield anomaly(name="inconsistent-offsets", message=message, ops=(known[2], op))
+        if value in partition.uncommitted:
+            continue
+        if known[:2] == (key, value) and value is not None and places.setdefault(value, offset) != offset:
+            message = (
+                f"{whole(value)} was written once to {partition.key}, but appears at offsets {places[value]} "
+                f"and {offset}"
+            )
+            yield anomaly(name="duplicate", message=message, ops=(op,))
+        if first_sent.get((key, value), op) >= op:
+            what = "its write had definitely failed" if value in partition.refused else "no client had written it"
+            message = f"a scan of {partition.key} returned {key}={whole(value)} at offset {offset}, but {what}"
+            yield anomaly(name="phantom", message=message, ops=(op,))

@@ -92,7 +92,9 @@ def _transactions(history: History) -> Mapping[str, _Transaction]:
         (_TRANSFORM if inputs else _TRANSFORM_OF_NOTHING).parse(latest)
         if latest is not over or not inputs:
             continue
-        commits = latest.value["commits"] if latest.type is OpType.OK else False if latest.type is OpType.FAIL else None
+        commits: bool | None = bool(latest.value["commits"]) and latest.type is not OpType.FAIL
+        if commits and latest.type is OpType.INFO:
+            commits = None
         found[str(latest.value["name"])] = _Transaction(tuple(map(str, inputs)), commits, latest.index)
     return found
 
@@ -157,6 +159,12 @@ def _effects(history: History, finished: Iterable[_Seen]) -> Iterator[Anomaly]:
         if str(over.value[1]) not in there:
             message = f"input {over.value[1]} was acknowledged at offset {over.value[0]}, but has no output"
             yield Anomaly(name="lost-effect", message=message, ops=(begun.index, over.index), key=begun.key)
+    sends = [(str(begun.value), over) for begun, over in history.pairs() if begun.f == "append"]
+    possible = {value for value, over in sends if over is None or over.type is not OpType.FAIL}
+    for value, failure in sends:
+        if failure and value in there and value not in possible:
+            message = f"input {value} has an output, although its append had definitely failed"
+            yield Anomaly(name="aborted-read", message=message, ops=(failure.index, there[value][0].op))
     for value, places in there.items():
         names = sorted({one.transaction for one in places})
         if len(names) > 1 or len(places) > COPIES:

@@ -101,6 +101,11 @@ def _without_sound_logs(history: History) -> tuple[list[LogColumns], History]:
     return [*sound.values()], history.select(lambda op: op.key in others) if others else History()
 
 
+def _needs_real_time(first: Append, second: Append) -> bool:
+    """Return whether only real time orders two appends. One client's acknowledged offsets have their own check."""
+    return first.client != second.client or (first.offset is not None and second.offset is None)
+
+
 class _Partition:
     """Applies the checks to one partition."""
 
@@ -122,6 +127,7 @@ class _Partition:
     def anomalies(self) -> Iterator[Anomaly]:
         yield from self._deleted_unasked()
         yield from self._lost_writes()
+        yield from self._vanished()
         yield from self._inconsistent_offsets()
         yield from self._duplicates()
         yield from self._unsent_values()
@@ -164,6 +170,20 @@ class _Partition:
                     "but was never read, although consumers read beyond that offset"
                 )
                 yield self._anomaly("lost-write", message, append.start, append.end, witness.end, node=witness.node)
+
+    def _vanished(self) -> Iterator[Anomaly]:
+        """Report the records with an unknown outcome that a consumer received and a later final read lacks."""
+        unanswered = {one.value for one in self.records.appends.values() if one.outcome is OpType.INFO}
+        polled: dict[Value, Read] = {}
+        for read in self.records.reads if unanswered else ():
+            kept = [value for offset, value in read.pairs if value in unanswered and offset >= self.records.log_start]
+            if not read.final:
+                polled.update({value: read for value in kept if value not in polled})
+            elif read.complete:
+                for value in sorted(polled.keys() - kept, key=str):
+                    if polled[value].end < read.start:
+                        message = f"a consumer received {whole(value)} from {self.key}, but a final read lacks it"
+                        yield self._anomaly("vanished-record", message, polled.pop(value).end, read.end, node=read.node)
 
     def _missing_on_nodes(self, append: Append, missing: list[Read]) -> Anomaly:
         nodes = sorted({read.node for read in missing if read.node is not None})
@@ -254,7 +274,7 @@ class _Partition:
             self.records.appends.get(value) for value in sorted(self.by_value, key=lambda it: min(self.by_value[it]))
         )
         for append in (one for one in placed if one and one.outcome is not OpType.FAIL):
-            if latest is not None and append.end < latest.start and append.client != latest.client:
+            if latest is not None and append.end < latest.start and _needs_real_time(append, latest):
                 yield self._anomaly(
                     "G0-realtime",
                     f"the append of {whole(append.value)} to {self.key} completed before that of {whole(latest.value)} "

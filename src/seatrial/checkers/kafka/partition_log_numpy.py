@@ -52,12 +52,15 @@ def is_sound(log: LogColumns) -> bool:
     offsets, owner = offsets[is_first], owner[is_first]
     if len(np.unique(owner)) != len(owner):
         return False
+    known_since = end.copy()  # A record with an unknown outcome must stay once it has been read.
+    unanswered = status[sent] != OK
+    np.minimum.at(known_since, sent[unanswered], read_end[reader[unanswered]])
     return (
         _sent_in_order(placed, client, start, offset)
         # No append completed before one at a lower offset began.
         and not (end[owner][1:] < np.maximum.accumulate(start[owner])[:-1]).any()
         and _read_in_order(offsets, at, length, previous)
-        and _final_reads_have_all(np.flatnonzero(complete), read_start, length, sent, end, status == OK)
+        and _final_reads_have_all(np.flatnonzero(complete), read_start, length, sent, known_since, seen)
     )
 
 
@@ -94,12 +97,12 @@ def _read_in_order(offsets: Ints, at: Ints, length: Ints, previous: Ints) -> boo
 
 
 def _final_reads_have_all(
-    reads: Ints, read_start: Ints, length: Ints, sent: Ints, end: Ints, acknowledged: NDArray[np.bool_]
+    reads: Ints, read_start: Ints, length: Ints, sent: Ints, known_since: Ints, exists: NDArray[np.bool_]
 ) -> bool:
     firsts = np.cumsum(length) - length
     for read in reads:
-        has = np.zeros(len(end), dtype=np.bool_)
+        has = np.zeros(len(exists), dtype=np.bool_)
         has[sent[firsts[read] : firsts[read] + length[read]]] = True
-        if (acknowledged & (end < read_start[read]) & ~has).any():
+        if (exists & (known_since < read_start[read]) & ~has).any():
             return False
     return True

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.checkers.budget import OutOfBudget
+from seatrial.checkers.budget import OutOfBudget, can_use_numpy
 from seatrial.checkers.linear.columns import (
     INITIAL,
     MISMATCH,
@@ -126,7 +126,7 @@ class Linearizability:
         Return None if that check cannot decide, so that a full search is needed.
         """
         try:
-            if self.numpy_from is not None and len(columns) >= self.numpy_from:
+            if self.numpy_from is not None and len(columns) >= self.numpy_from and can_use_numpy():
                 from seatrial.checkers.linear.unique_values_numpy import is_linearizable  # importing NumPy is slow
 
                 if is_linearizable(columns):

@@ -74,10 +74,27 @@ def transactions(history: History, operations: Collection[str]) -> Transactions:
         for part in parts:
             if type(part) is not list or not 2 <= len(part) <= 3 or part[0] not in operations:
                 raise _malformed(latest, part, operations)
+        if latest is not begun and _contradicts(begun.value, parts):
+            raise MalformedTransaction(
+                f"{latest.place}: the response {shown(parts)[:80]} has other steps than its request "
+                f"{shown(begun.value)[:80]} ({begun.place})"
+            )
         completion = None if ended is None else ended.index
         made = Transaction(begun.index, completion if outcome is ok else None, completion, begun.client, parts)
         (found.aborted if outcome is fail else found.possible).append(made)
     return found
+
+
+def _contradicts(request: Json, response: Sequence[Sequence[Json]]) -> bool:
+    """Return whether a response differs from the steps that its request lists, apart from the results of reads."""
+    if type(request) is not list or not request:
+        return False
+    for asked, told in zip(request, response, strict=False):
+        if type(asked) is not list:
+            return False
+        if asked != told and (told[0] != READ or asked[:2] != told[:2]):
+            return True
+    return len(request) != len(response)
 
 
 def successive(possible: Sequence[Transaction]) -> Iterator[tuple[int, int]]:

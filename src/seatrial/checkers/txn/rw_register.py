@@ -61,7 +61,11 @@ class RwRegister(TransactionObjects[_Register]):
 
     operations = frozenset({WRITE, READ})
 
-    def __init__(self, history: Transactions, find: Find, initial: Json = None) -> None:
+    def __init__(
+        self, history: Transactions, find: Find, initial: Json = None, *, whole_keys: Collection[Identity] | None = None
+    ) -> None:
+        """Analyze a history, or an excerpt that may omit the writers of all keys except `whole_keys`."""
+        self._whole_keys = whole_keys
         self._initial = identity(initial)
         super().__init__(history, find, _Register)
 
@@ -120,6 +124,8 @@ class RwRegister(TransactionObjects[_Register]):
                         "it committed"
                     )
                     self._find("G1b", message, here, self._all[others[0]], self._all[writer])
+            elif self._whole_keys is not None and identity(here.key) not in self._whole_keys:
+                continue
             elif value in here.aborted:
                 message = (
                     f"T1 read {shown_identity(value)} from {shown(here.key)}, which T2 had written before it aborted"

@@ -189,7 +189,8 @@ class _Search:
             branches.append((before, conflict))
         if len(branches) == 1:
             return branches[0][1]
-        return _Conflict(branches[0][1].decisions.union(branches[1][1].decisions).difference(choices), (), branches)
+        decisions = frozenset[Before]().union(*(conflict.decisions for _, conflict in branches))
+        return _Conflict(decisions.difference(choices), (), branches)
 
     def _excluded(self, before: Before) -> _Conflict | None:
         learned = self._learned.get(before, ())

@@ -18,8 +18,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from seatrial.checkers.formats.edn_tokens import Column
 from seatrial.checkers.formats.fast_jsonl import NotPlain
-from seatrial.checkers.formats.list_steps import Column, ListSteps
+from seatrial.checkers.formats.transaction_steps import ListSteps, TransactionSteps
 
 _ROUNDS_MAX: Final = 300  # the longest chain of dependencies that is followed back in time
 _NONE: Final = -1
@@ -31,13 +32,14 @@ class Selection(NamedTuple):
     transactions: list[int]
     irregular_keys: frozenset[int | str]  # all of their transactions are selected
     lossy_keys: frozenset[int | str]  # no other key can have lost a write
-    acknowledged: int  # the appends that are followed by a final read of their key
+    acknowledged: int  # the writes that are followed by a final read of their key
+    is_complete: bool = True  # False if the other transactions may have anomalies too
 
 
 def select(history: ListSteps) -> Selection:
     """Return the transactions that the general checker must examine. Raises NotPlain."""
     lists = _Lists(history)
-    suspect = _on_cycles(*lists.dependencies(), lists.begins, lists.ends)
+    suspect = on_cycles(*lists.dependencies(), lists.begins, lists.ends)
     suspect[lists.inconsistent()] = True
     suspect[lists.transaction[lists.irregular[lists.key]]] = True
     # The writers of what they read, and the longest read of each key that they use, show the order of their appends.
@@ -72,8 +74,7 @@ class _Lists:
         by_key = np.argsort(history.steps[1], kind="stable")
         self.transaction, self.key, self.is_read, numbers = (history.steps.pop(0)[by_key] for _ in range(4))
         self.begins, self._sessions, self._never = history.begins, history.sessions, len(history.lines)
-        self.ends = np.full(len(self.begins), self._never, np.int32)
-        self.ends[history.acknowledged] = history.ends[history.acknowledged]
+        self.ends = history.acknowledgements()
         appends = np.flatnonzero(~self.is_read)
         keys = np.repeat(np.arange(len(history.lengths)), history.lengths)
         found, ambiguous = _matches(self.key[appends], numbers[appends], keys, history.elements)
@@ -98,8 +99,8 @@ class _Lists:
         committed[writers] = committed[transaction[irregular]] = True
         unread = ~is_read & self.is_at_end & committed[transaction] & ~irregular
         after_last = unread & (place > self.first[self.key])
-        last_reads = np.flatnonzero(is_read & self.is_at_end)
-        begin, end = (np.searchsorted(self.key[unread], self.key[last_reads], side) for side in ("left", "right"))
+        whole_reads = np.flatnonzero(is_read & self.is_at_end)
+        begin, end = (np.searchsorted(self.key[unread], self.key[whole_reads], side) for side in ("left", "right"))
         counts = end - begin
         if counts.sum() > 4 * len(place) + 1000:
             raise NotPlain
@@ -110,7 +111,7 @@ class _Lists:
             (transaction[irregular], hubs),
             (writers[place[follows | after_last] - 1], transaction[follows | after_last]),
             (transaction[missing], writers[place[missing]]),
-            (np.repeat(transaction[last_reads], counts), transaction[unread][overwriters]),
+            (np.repeat(transaction[whole_reads], counts), transaction[unread][overwriters]),
             (self._sessions[self._sessions != _NONE], np.flatnonzero(self._sessions != _NONE).astype(np.int32)),
         )
         sources, targets = (np.concatenate(side) for side in zip(*edges, strict=True))
@@ -131,20 +132,25 @@ class _Lists:
         precede a final read.
         """
         key, is_read = self.key, self.is_read
-        marked = is_read & np.isin(self.transaction, history.finals)
-        candidates = marked | (is_read & ~np.isin(key, key[marked]))
-        begins, ends = self.begins[self.transaction], self.ends[self.transaction]
-        last_begin = np.full(len(history.keys), _NONE, np.int32)
-        np.maximum.at(last_begin, key[candidates], begins[candidates])
-        last = candidates & (begins == last_begin[key])
+        last_begin, last, final = last_reads(history, self.transaction, key, is_read)
         seen = np.zeros(len(history.keys), np.int32)
         seen[key[last]] = self.place[last]
-        due = ~is_read & (ends < last_begin[key])
+        due = ~is_read & (self.ends[self.transaction] < last_begin[key])
         missed = due & (self.place >= seen[key])
         lossy = np.zeros(len(history.keys), bool)
         lossy[key[missed]] = True
-        final = candidates & (marked | (ends > last_begin[key])) & lossy[key]
-        return self.transaction[missed | final], lossy, int(due.sum())
+        return self.transaction[missed | (final & lossy[key])], lossy, int(due.sum())
+
+
+def last_reads(history: TransactionSteps, transaction: Column, key: Column, is_read: Column) -> tuple[Column, ...]:
+    """Return when the last final read of each key began, and flags for its steps and for those of all final reads."""
+    marked = is_read & np.isin(transaction, history.finals)
+    candidates = marked | (is_read & ~np.isin(key, key[marked]))
+    begins = history.begins[transaction]
+    last_begin = np.full(len(history.keys), _NONE, np.int32)
+    np.maximum.at(last_begin, key[candidates], begins[candidates])
+    final = candidates & (marked | (history.ends[transaction] > last_begin[key]))
+    return last_begin, candidates & (begins == last_begin[key]), final
 
 
 def _matches(keys: Column, values: Column, read_keys: Column, read_values: Column) -> tuple[Column, Column]:
@@ -164,9 +170,9 @@ def _matches(keys: Column, values: Column, read_keys: Column, read_values: Colum
     return found, np.union1d(read_keys[is_wrong], keys[order[1:][codes[1:] == codes[:-1]]])
 
 
-def _on_cycles(sources: Column, targets: Column, begins: Column, ends: Column) -> Column:
+def on_cycles(sources: Column, targets: Column, begins: Column, ends: Column) -> Column:
     """Return a flag for each transaction, which is set at least for those on a cycle."""
-    earliest, latest = _spread(begins.copy(), sources, targets), -_spread(-ends, targets, sources)
+    earliest, latest = spread(begins.copy(), sources, targets), -spread(-ends, targets, sources)
     late = earliest > latest
     size = int(max(earliest.max(), latest.max())) + 2
     changes = np.zeros(size, np.int32)
@@ -184,7 +190,7 @@ def _on_cycles(sources: Column, targets: Column, begins: Column, ends: Column) -
     return found
 
 
-def _spread(values: Column, sources: Column, targets: Column) -> Column:
+def spread(values: Column, sources: Column, targets: Column) -> Column:
     """Raise each value to the highest one from which a path leads to it. Raises NotPlain if paths are too long."""
     edges = np.flatnonzero(values[sources] > values[targets])
     for _ in range(_ROUNDS_MAX):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json as json_library
-import os
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict, replace
@@ -14,14 +13,16 @@ from typing import TYPE_CHECKING, Final
 from seatrial.checkers import verdict_text
 from seatrial.checkers.base import Checker, Validity, Verdict, merge
 from seatrial.checkers.budget import OutOfBudget, budget, default_memory_bytes
-from seatrial.checkers.check_file import judge
+from seatrial.checkers.check_file import judge, judge_suspects
 from seatrial.checkers.formats.decoding import UnreadableHistory
-from seatrial.checkers.formats.loader import StoredHistory, history_in, load, load_suspects
+from seatrial.checkers.formats.loader import StoredHistory, history_in, load
+from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.registry import UnknownModel, by_model, starting_at
 from seatrial.checkers.registry import model as model_named
+from seatrial.checkers.sessions import Sessions
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import canonical
-from seatrial.checkers.txn.list_append import ListAppend
+from seatrial.checkers.weak_registers import REGISTER_LEVELS, Convergence
 from seatrial.exit_status import EXIT_STATUS, UNKNOWN, error_object, print_error
 from seatrial.harness.commands.check_progress import progress_bar
 from seatrial.harness.rundir import RunDirectory
@@ -64,20 +65,22 @@ def check_command(
     try:
         known, named = by_model(model), model_named(model)
         if consistency is not None:
-            _require_level(consistency, known)
+            _require_level(consistency, [known])
         start = None if initial is None else _initial_value(initial, known)
         path = history_in(path)
         with progress_bar(), budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes or default_memory_bytes()):
-            if run is None and report is None and isinstance(known, Transactional) and known.objects is ListAppend:
-                os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # idle threads would slow the import of NumPy
-                stored = load_suspects(path)
-            stored = stored or load(path, named.operations, needs_invocations=named.needs_invocations)
-            warnings, events = stored.warnings, stored.whole.events if stored.whole else len(stored.ops)
+            quick = (
+                None
+                if run
+                else judge_suspects(path, model, consistency=consistency, initial=start, durability=durability)
+            )
+            stored = quick[0] if quick else load(path, named.operations, needs_invocations=named.needs_invocations)
+            warnings = stored.warnings
+            events = stored.whole.events if stored.whole else len(stored.ops)
             parts, level = _as_in_run(run, stored, known, allow_code) if run else ([stored], None)
             check = partial(judge, model=model, consistency=consistency or level, initial=start, durability=durability)
-            verdict = _combined(
-                [check(part, seconds_max=time_limit_s, memory_bytes_max=memory_limit_bytes) for part in parts]
-            )
+            check = partial(check, seconds_max=time_limit_s, memory_bytes_max=memory_limit_bytes)
+            verdict = quick[1] if quick else _combined([*map(check, parts)])
     except (UnknownModel, BadExtension) as error:
         raise BadTrial(str(error)) from error
     except (OutOfBudget, MemoryError) as limit:
@@ -98,9 +101,23 @@ def check_command(
     if report is not None:
         from seatrial.harness.report.history_page import render_history
 
-        render_history(stored, verdict, report)
+        render_history(*_for_report(stored, verdict), report)
         print(printable(f"report  {report}"), file=sys.stderr)
     return EXIT_STATUS[verdict.validity.name]
+
+
+def _for_report(stored: StoredHistory | None, verdict: Verdict) -> tuple[StoredHistory | None, Verdict]:
+    """Add a sample of the other transactions to a history of suspects, and say so in the verdict."""
+    if stored is None or stored.whole is None:
+        return stored, verdict
+    sample = stored.whole.load_sample()
+    if len(sample.ops) == stored.whole.events:
+        return sample, verdict
+    note = (
+        f"the charts and counts of this page cover {len(sample.ops):,} of {stored.whole.events:,} events: those near "
+        "anomalies, and an even sample of the others"
+    )
+    return sample, replace(verdict, stats={**verdict.stats, "notes": [*verdict.stats.get("notes", ()), note]})
 
 
 def _unreadable(path: Path, error: OSError | UnreadableHistory, *, json: bool) -> int:
@@ -129,8 +146,7 @@ def _check_run(
     from seatrial.harness.trial.stored_run import as_check_result, check_run
 
     if consistency is not None:
-        inner = (one.checker for one in _scoped_checkers(run, allow_code))
-        _require_level(consistency, next((one for one in inner if isinstance(one, Transactional)), None))
+        _require_level(consistency, [one.checker for one in _scoped_checkers(run, allow_code)])
     try:
         with progress_bar(), budget(seconds=seconds, memory_bytes=memory or default_memory_bytes()):
             verdict = check_run(run, allow_code=allow_code, consistency=consistency)
@@ -184,9 +200,16 @@ def _combined(verdicts: Sequence[Verdict]) -> Verdict:
     )
 
 
-def _require_level(consistency: str, checker: Checker | None) -> None:
-    if not isinstance(checker, Transactional):
-        raise BadTrial("--consistency applies only to the transactional models list-append and rw-register")
+def _require_level(consistency: str, checkers: Sequence[Checker]) -> None:
+    """Raise BadTrial unless the level applies to one of the checkers."""
+    has_registers = any(isinstance(one, Linearizability | Sessions | Convergence) for one in checkers)
+    if has_registers and consistency in REGISTER_LEVELS:
+        return
+    if not any(isinstance(one, Transactional) for one in checkers):
+        raise BadTrial(
+            f"--consistency {consistency} does not apply: an isolation level applies only to the transactional models "
+            f"list-append and rw-register, and registers accept {', '.join(REGISTER_LEVELS)}"
+        )
     try:
         canonical(consistency)
     except ValueError as error:

@@ -27,6 +27,7 @@ from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.kv_client import KvClient
 from seatrial.harness.workloads.node_choice import NodeChoice, TouringClient
+from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.user_client import Client as UserClient
 from seatrial.harness.workloads.user_client import Session
 from seatrial.harness.workloads.user_workload import everywhere, integer, prepared, require_methods
@@ -49,8 +50,8 @@ class KvWorkload:
         prefix: The prefix of the workload's keys.
         reads: The fraction of operations that are reads, not counting the final reads.
         dialect: The API that the nodes serve. If None, it is detected during setup.
-        tours: Whether the last of several clients reads from each node in turn. Consistency levels that follow a
-            client's session rule this out.
+        tours: Whether the last of several clients reads from each node in turn. It then keeps reading from a node
+            that is cut off.
     """
 
     kind: type[UserClient] | None = None
@@ -73,9 +74,11 @@ class KvWorkload:
         if self.kind is not None:
             require_methods("kv", self.kind, ("read", "write"))
         self._compares = True
+        self._nodes: Sequence[int] = ()
         self._generator: RegisterGenerator | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        self._nodes = [endpoint.node for endpoint in self._places(endpoints)]
         if self.kind is not None:
             session = self._session(self.kind, endpoints, Rng(0))
             read = partial(session.prepare, "read", f"{self.prefix}first")
@@ -93,6 +96,8 @@ class KvWorkload:
             rng, prefix=self.prefix, active=self.active, per_key=self.per_key, reads=self.reads, sets_aside=True
         )
         self._generator.has_cas = self.kind is None or hasattr(self.kind, "cas")
+        if self.consistency in ("sessions", "sequential") and self._nodes:
+            return ReadingBack(self._generator, self._nodes, rng.child("reading back"))
         return self._generator
 
     def _session(self, kind: type[UserClient], endpoints: Sequence[Endpoint], rng: Rng) -> Session:
@@ -101,7 +106,7 @@ class KvWorkload:
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         places = self._places(endpoints)
         client = self._http_client(places, number, rng) if self.kind is None else self._session(self.kind, places, rng)
-        is_touring = self.tours and self.consistency == LINEARIZABLE and 0 < number == self.clients - 1
+        is_touring = self.tours and self.consistency != "eventual" and 0 < number == self.clients - 1
         return TouringClient(client, places) if is_touring else client
 
     def _places(self, endpoints: Sequence[Endpoint]) -> Sequence[Endpoint]:

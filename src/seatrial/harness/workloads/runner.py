@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from seatrial.env import RealClock, Rng
 from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Request, Workload
 from seatrial.harness.workloads.load import LoadShape, PaddingClient
+from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
@@ -74,7 +75,8 @@ async def run_workload(
         due = loop.time() + offset_s
         errors = 0
         while True:
-            await asyncio.sleep(max(due - loop.time(), _pause_s(errors)))
+            is_urgent = isinstance(generator, ReadingBack) and generator.is_urgent(number)
+            await asyncio.sleep(0 if is_urgent else max(due - loop.time(), _pause_s(errors)))
             if stop.is_set():
                 return
             now = loop.time()

@@ -66,6 +66,7 @@ class Client:
         node: The node to connect to.
         nodes: All nodes, for bootstrap lists.
         http: An httpx client.
+        session_state: A dict that the connections of one logical client share, for example for a session token.
         served_by: A method can set this to the id of the node that served its operation, which the history records.
     """
 
@@ -79,6 +80,7 @@ class Client:
     node: Node
     nodes: Sequence[Node]
     http: Any
+    session_state: dict[str, Any]
     served_by: int | None = None
 
     @classmethod
@@ -122,6 +124,7 @@ class Session:
     def __post_init__(self) -> None:
         self._choice = NodeChoice(self.endpoints, self.rng, self.start)
         self._open: dict[int, _Connection] = {}
+        self._state: dict[str, Any] = {}
 
     async def perform(self, request: Request) -> Completion:
         at = self._choice.pick(request.node)
@@ -188,6 +191,7 @@ class Session:
         if place not in self._open:
             client = self.kind()
             client.node, client.nodes = at, tuple(self.endpoints)
+            client.session_state = self._state
             client.http = self.open_http()
             if at.http_headers:
                 client.http.headers.update(at.http_headers)
