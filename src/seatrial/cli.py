@@ -17,7 +17,6 @@ import click
 
 from seatrial import __version__
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
-from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.settings import BadTrial, parse_duration, parse_options, words
 from seatrial.info_commands import catalogue, docs, examples, schema
 from seatrial.inputs.click_commands import Argument, Json, Option, command_of
@@ -27,7 +26,7 @@ from seatrial.server_commands import members, serve, sim
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
     "The system": "compose system_version system_binary option client consistency",
-    "Output": "dry_run out verbose json junit view",
+    "Output": "dry_run out verbose json junit view no_bundle allow_code",
     "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
     "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
@@ -40,6 +39,7 @@ AllowCode = Annotated[
         help="Allow loading the user-defined Python code, such as drivers and checkers, that the run used.",
     ),
 ]
+AllowBundle = Annotated[bool, Option("--allow-code", help="Allow replaying a bundle from another user or host.")]
 Compose = Annotated[Path | None, Option(help="A Compose file to run instead of --system. Its replicas are the nodes.")]
 SystemBinary = Annotated[
     Path | None, Option(help="Your own build of a named system: its program, or the directory of its jars.")
@@ -89,7 +89,7 @@ def command_line() -> click.Group:
         help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
         commands=[
             command_of(run, sections=RUN_SECTIONS),
-            *(command_of(function) for function in (explore, sim, up, view, check, report)),
+            *(command_of(function) for function in (explore, sim, up, view, debug, check, report)),
             command_of(catalogue, "list"),
             # The last two exist only for `--help`. The launcher handles them before this module is imported.
             *(command_of(function) for function in (doctor, zoo, docs, examples, schema, members, serve, proxy)),
@@ -210,6 +210,10 @@ def run(
     on: Annotated[str | None, Option(help="Distribute the runs over the workers of this Dask scheduler.")] = None,
     view: Annotated[bool, Option("--view", help="Serve a live view of the run for a browser.")] = False,
     junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
+    no_bundle: Annotated[
+        bool, Option("--no-bundle", help="With --env exact, neither pack a failure's programs nor replay packed ones.")
+    ] = False,
+    allow_code: AllowBundle = False,
     verbose: Verbose = False,
     json: Json = False,
 ) -> int:
@@ -225,6 +229,7 @@ def run(
         seatrial run --env sim --faults all --repeat 20
     """
     changes = parse_options(locals())
+    from seatrial.harness.trial.exact_stored import read_trial
     from seatrial.harness.trial.resolver import compose_system, resolve
     from seatrial.harness.trial.run_command import read_plan
 
@@ -234,9 +239,11 @@ def run(
     changes |= {} if compose is None else {"system": compose_system(compose, system or etcd_version)}
     changes |= {} if plan is None else {"plan": read_plan(plan)}
     changes |= {} if option is None else {"options": dict(map(_key_and_value, option))}
-    trial = resolve(changes, None if trial_file is None else Trial.read_fields(trial_file), system_binary)
+    changes |= {"bundle": False} if no_bundle else {}
+    stored = None if trial_file is None else read_trial(trial_file, changes, allow_code=allow_code)
+    trial = resolve(changes, stored, system_binary)
     if until is not None and not dry_run:
-        from seatrial.harness.trial.exact_replay import until_command
+        from seatrial.harness.trial.exact_debug import until_command
 
         return until_command(trial, parse_duration(until), out, others=(json, shrink, view, junit, repeat, budget, on))
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
@@ -481,6 +488,44 @@ def view(
         return view_command(RunDirectory(run_directory), listen, listen_token)
     except (ValueError, FileNotFoundError) as error:
         raise BadTrial(str(error)) from error
+
+
+def debug(
+    run_directory: Annotated[Path, Argument(help="The directory of a finished run with --env exact.")],
+    gdb_arguments: Annotated[list[str] | None, Argument(help="Arguments for gdb, after --.")] = None,
+    *,
+    node: Annotated[int | None, Option(help="The node to debug. Default: the one that served the operation.")] = None,
+    at: Annotated[
+        str | None, Option(help="A time such as 4.2s, or an operation's number. Default: the first anomaly.")
+    ] = None,
+    process: Annotated[str | None, Option(help="The node's process: its ID, or a part of its command.")] = None,
+    core: Annotated[bool, Option("--core", help="Write core files instead of starting gdb.")] = False,
+    messages: Annotated[
+        bool, Option("--messages", help="Only write the messages and system calls, up to --at or the end.")
+    ] = False,
+    out: Annotated[Path | None, Option(help="The directory for the files. Default: a new one under runs/.")] = None,
+    allow_code: AllowBundle = False,
+) -> int:
+    """Replay a run up to a moment, and open a node in gdb.
+
+    Example:
+
+    \b
+        seatrial debug runs/my-run --node 2 --at 4.2s
+    """
+    from seatrial.harness.trial.exact_debug import DebugOptions, debug_command
+
+    options = DebugOptions(
+        node=node,
+        at=at,
+        process=process,
+        core=core,
+        messages=messages,
+        out=out,
+        allow_code=allow_code,
+        gdb_arguments=gdb_arguments or (),
+    )
+    return debug_command(run_directory, options)
 
 
 def check(

@@ -9,6 +9,9 @@ harness.jsonl    the intervals in which the harness itself was stalled (real pro
 log-sizes.jsonl  the size of each node's log files over time, which puts log lines on the history's clock
 crashes.json     the processes that crashed, with the end of their logs; only if any did
 exact.json       the digests and inputs of an execution with `--env exact`, which a replay is compared with
+bundle/          the programs and files that such an execution used, unless it was VALID
+network-excerpt.log  its messages around the first anomaly
+paths.json       where the checkout was, if trial.toml names a path in it
 verdict.json     the run's verdict and each checker's verdict
 report.html      the report, as one self-contained page
 log.txt          the log of the client libraries, if they logged anything
@@ -55,6 +58,10 @@ class RunDirectory:
     @property
     def messages(self) -> Path:
         return self.root / "messages.jsonl"
+
+    @property
+    def network_excerpt(self) -> Path:
+        return self.root / "network-excerpt.log"
 
     @property
     def standstills(self) -> Path:

@@ -164,6 +164,10 @@ class Cluster(NodeGroup):
         """Return what the nodes have reported through an Antithesis SDK since the cluster started."""
         return ()
 
+    def omits_fault(self, number: int) -> bool:
+        """Return whether this run is a variation of a replay that leaves out the fault with this number."""
+        return False
+
     def still_serving(self, node: int) -> bool:
         """Return whether a foreign process, which faults cannot reach, is listening at the node's address."""
         return False

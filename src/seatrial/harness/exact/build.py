@@ -31,10 +31,14 @@ def source_digest() -> str:
     return short_digest(b"".join(path.name.encode() + b"\0" + path.read_bytes() for path in sorted(SOURCES.iterdir())))
 
 
-def built(flags: Sequence[str] = ("-O2",)) -> Path:
-    """Return the path of the engine, and compile it with `flags` unless it is cached. Raises CannotRunHere."""
+def require_platform() -> None:
     if (sys.platform, platform.machine()) != ("linux", "x86_64"):
         raise CannotRunHere(f"the engine requires Linux on x86-64, and this is {sys.platform} on {platform.machine()}")
+
+
+def built(flags: Sequence[str] = ("-O2",)) -> Path:
+    """Return the path of the engine, and compile it with `flags` unless it is cached. Raises CannotRunHere."""
+    require_platform()
     engine = cache_directory() / "exact" / f"engine-{source_digest()}-{short_digest(' '.join(flags).encode())[:4]}"
     if engine.exists():
         return engine
@@ -63,5 +67,9 @@ def _compile(scratch: Path, flags: Sequence[str]) -> Path:
     (scratch / "call_names.inc").write_text("".join(f'[{number}] = "{name}",\n' for name, number in calls))
     for name, more in LIBRARIES.items():
         run(*LIBRARY_FLAGS, *more, "-o", f"{name}.so", SOURCES / f"{name}.c")
+    # A static engine also runs on hosts with another C library, to which a bundle may take it.
+    has_static_library = Path(run("-print-file-name=libc.a").strip()).is_absolute()
+    if has_static_library and "-fsanitize" not in " ".join(flags):
+        flags = [*flags, "-static"]
     run(*flags, "-I.", "-o", "engine", *sorted(path for path in SOURCES.glob("*.c") if path.stem not in LIBRARIES))
     return scratch / "engine"

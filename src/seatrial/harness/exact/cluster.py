@@ -17,7 +17,7 @@ from seatrial.harness.cluster.links import Links
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.exact import preparation
 from seatrial.harness.exact.control import Request, control
-from seatrial.harness.exact.execution import PREPARED, WORK_DIRECTORY
+from seatrial.harness.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
 from seatrial.harness.exact.links import ExactLinks
 from seatrial.harness.exact.machines import ExactMachines
 from seatrial.harness.local.cluster import ProcessCluster
@@ -50,6 +50,10 @@ class ExactCluster(ProcessCluster):
     @property
     def client_proxies(self) -> Links | None:
         return self._carried.clients
+
+    def omits_fault(self, number: int) -> bool:
+        # The scheduler and the digest do not see `access`, so the past stays the recorded one.
+        return os.access(f"{OMITTED_FAULTS}/{number}", os.F_OK)
 
     def _namespace(self, node: int) -> Sequence[int]:
         """Called just before a process of the node is started. The engine's counterpart of a namespace is a number."""

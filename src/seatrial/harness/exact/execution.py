@@ -15,6 +15,7 @@ from seatrial.harness.exact.build import built
 WORK_DIRECTORY: Final = Path("/seatrial/run")
 ORDER: Final = "order.json"  # These two files are given to a harness in the work directory.
 PREPARED: Final = "prepared.json"
+OMITTED_FAULTS: Final = "/seatrial/omitted-faults"  # It may have a file for the number of each fault to omit.
 HOME: Final = "/seatrial/home"
 # The sandbox has its own, empty versions of these top-level directories.
 PRIVATE: Final = frozenset({"dev", "proc", "run", "seatrial", "sys", "tmp"})
@@ -27,17 +28,23 @@ class Settings:
 
     Attributes:
         shares: Paths below the `PRIVATE` directories that programs can read, like the rest of the host's files.
+        mounts: If set, programs see only these paths, each with the content of a path of the host.
+        more_mounts: Mounts in addition to those.
         files_in: A directory that is copied to `WORK_DIRECTORY`, where the command starts.
         files_out: The directory to which `WORK_DIRECTORY` is copied at the end, however the run ends.
         until_ns: The time at which the run is stopped.
         branch_ns: The time from which `branch_seed` changes all random choices.
-        trace: A file that receives one line for each system call from `trace_from_ns` on, timed from `trace_origin_ns`.
+        trace: A file that receives the nodes' system calls from `trace_from_ns` on, timed from `trace_origin_ns`.
+        capture: A file that receives the network's messages, each cut to `capture_bytes` (see `messages`).
+        inspector: The descriptor of a socket on which the engine takes requests at `until_ns` (see `inspector`).
         spin_s: The CPU time after which a thread that makes no system call ends the run.
     """
 
     seed: int
     environment: Mapping[str, str] = field(default_factory=dict)
     shares: Sequence[str] = ()
+    mounts: Mapping[str, Path] | None = None
+    more_mounts: Mapping[str, Path] = field(default_factory=dict)
     files_in: Path | None = None
     files_out: Path | None = None
     until_ns: int | None = None
@@ -46,6 +53,9 @@ class Settings:
     trace: Path | None = None
     trace_from_ns: int = 0
     trace_origin_ns: int = 0
+    capture: Path | None = None
+    capture_bytes: int = 1 << 16
+    inspector: int | None = None
     spin_s: int = 60
 
 
@@ -56,9 +66,10 @@ class Execution:
     Attributes:
         ending: "exited", "until", "interrupted" or "failed". In the last case, `failure` says why.
         status: The command's exit status, if it exited.
-        digest: A hash of all system calls and of all bytes written.
+        digest: A hash of all system calls with their arguments, all bytes written, and the final files.
         checkpoints: The digest so far, every 100 ms of virtual time in which a call was made.
         inputs: The host's files and directories that programs opened.
+        paths: Each use ("named", "listed" or "opened") of a path of the host, whether or not the path exists.
     """
 
     ending: str = "failed"
@@ -69,6 +80,7 @@ class Execution:
     digest: str = ""
     checkpoints: list[tuple[int, str]] = field(default_factory=list)
     inputs: list[str] = field(default_factory=list)
+    paths: list[tuple[str, str]] = field(default_factory=list)
 
 
 def execute(
@@ -83,7 +95,13 @@ def execute(
         report.touch()
         arguments = [str(engine or built()), f"--report={report}", *_options(settings), "--", *command]
         process = subprocess.Popen(
-            arguments, env=dict(settings.environment), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors
+            arguments,
+            env=dict(settings.environment),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=errors,
+            pass_fds=[settings.inspector] if settings.inspector else [],
+            start_new_session=True,  # Ctrl-C in a debugger must not reach the engine.
         )
         try:
             for line in process.stdout or ():
@@ -109,12 +127,20 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
+def host_mounts(shares: Sequence[str]) -> dict[str, Path]:
+    """Return the `mounts` of a run that sees this host's files."""
+    visible = [str(path) for path in sorted(Path("/").iterdir()) if path.name not in PRIVATE]
+    return {path: Path(path).resolve() for path in (*visible, *shares) if os.path.exists(path)}  # noqa: PTH110
+
+
 def _options(settings: Settings) -> list[str]:
     """Return the engine's options, which have the names of the settings."""
-    options = {name: value for name, value in vars(settings).items() if isinstance(value, int | Path)}
-    visible = [str(path) for path in sorted(Path("/").iterdir()) if path.name not in PRIVATE]
-    shares = [f"--share={path}" for path in (*visible, *settings.shares) if os.path.exists(path)]  # noqa: PTH110
-    return [*(f"--{name}={value}" for name, value in (options | {"seed": settings.seed % 2**64}).items()), *shares]
+    values = vars(settings) | {"seed": settings.seed % 2**64}
+    options = [f"--{name}={value}" for name, value in values.items() if isinstance(value, int | Path)]
+    mounts = host_mounts(settings.shares) if settings.mounts is None else settings.mounts
+    for path, source in {**mounts, **settings.more_mounts}.items():
+        options += [f"--share={path}", f"--source={source}"]
+    return options
 
 
 def _parse(lines: Iterable[str]) -> Execution:
@@ -123,6 +149,9 @@ def _parse(lines: Iterable[str]) -> Execution:
         kind, _, rest = line.partition(" ")
         if kind == "input":
             execution.inputs.append(rest)
+        elif kind == "path":
+            use, _, path = rest.partition(" ")
+            execution.paths.append((use, path))
         elif kind == "checkpoint":
             at, digest = rest.split()
             execution.checkpoints.append((int(at), digest))

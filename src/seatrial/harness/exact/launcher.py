@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
@@ -9,8 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.exact import preparation, surroundings
-from seatrial.harness.exact.build import built, short_digest
+from seatrial.harness.exact import packing, preparation, surroundings, trust
+from seatrial.harness.exact.build import built, require_platform, short_digest
+from seatrial.harness.exact.bundle import ENGINE, OBJECTS, Bundle, is_on_host
 from seatrial.harness.exact.execution import ORDER, PREPARED, Execution, Settings, execute
 from seatrial.harness.exact.recording import Launch, Recording, fingerprint
 
@@ -51,10 +53,23 @@ class Launcher:
             (given / PREPARED).write_text(launch.prepared, encoding="utf-8")
             environment = launch.environment | self._variables | dict(settings.environment)
             settings = replace(settings, environment=environment, shares=launch.shares, files_in=given)
-            execution = execute([launch.python, "-P", *arguments], settings, output=output)
+            execution = self._start(arguments, settings, output)
         if execution.ending == "interrupted":
             raise KeyboardInterrupt
         return execution
+
+    def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
+        return execute(self._command(arguments), settings, output=output)
+
+    def _command(self, arguments: Sequence[str]) -> list[str]:
+        return [self._launch.python, "-P", *arguments]
+
+    def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
+        """Write the bundle of an execution into a run directory. Raises OSError or ValueError."""
+        command = self._command(arguments)
+        bundle = packing.pack(run, execution, command=command, shares=self._launch.shares, variables=[*self._variables])
+        trust.mark_as_own(bundle, self._launch)
+        return bundle
 
     def divergence(self, execution: Execution, before_ns: int | None = None) -> str:
         """Describe how the execution, or its part before a time, differs from the recorded one, or return ""."""
@@ -80,3 +95,34 @@ class Launcher:
         inherited = {name: value for name, value in launch.environment.items() if name not in surroundings.FIXED}
         paths = {"the path of Python": launch.python, "the paths of your files": short_digest(launch.order.encode())}
         return paths | fingerprint(execution.inputs, inherited | self._variables)
+
+
+class BundleLauncher(Launcher):
+    """Repeats a recorded launch with the engine and the files of its bundle. Raises CannotRunHere or ValueError."""
+
+    recorded: Recording
+
+    def __init__(self, driver: Driver, recorded: Recording, bundle: Bundle) -> None:
+        require_platform()
+        bundle.require_matching_cpu()
+        preparation.restore(driver, recorded.launch.prepared)
+        self.recorded = recorded
+        self._launch = recorded.launch
+        self._variables = {name: os.environ[name] for name in bundle.manifest.variables if name in os.environ}
+        self._bundle = bundle
+        self._mounts = bundle.mounts()
+
+    def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
+        settings = replace(settings, mounts=self._mounts)
+        return execute(self._bundle.manifest.command, settings, output=output, engine=self._bundle.file(ENGINE))
+
+    def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
+        return Bundle.write(run, self._bundle.manifest, self._bundle.directory / OBJECTS)
+
+    def _inputs(self, execution: Execution) -> dict[str, str]:
+        """Return the recorded inputs, except for those that come from this host."""
+        missing = [entry.path for entry in self._bundle.withheld if not is_on_host(entry)]
+        missing += [f"${name}" for name in self._bundle.manifest.variables]
+        of_host = dict.fromkeys(missing, "missing") | fingerprint((), self._variables)
+        del of_host["the engine"]
+        return self.recorded.inputs | of_host

@@ -303,7 +303,7 @@ class _Nemesis:
         while not self._stop.is_set():
             targets: tuple[int, ...] = ()
             try:
-                reason = fault.unavailable(self._cluster)
+                reason = "omitted" if self._cluster.omits_fault(number) else fault.unavailable(self._cluster)
                 if reason is not None:
                     raise Never(reason)
                 targets = await self._aim(turn, rng, deadline_ns)

@@ -140,6 +140,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "first_anomaly_ns": next((anomaly.time_ns for _, anomaly in records.summary.anomalies), None),
         "listed_max": LISTED_MAX,
         "messages": _messages(records, faults),
+        "network_excerpt": _network_excerpt(records.run) if records.run else "",
         "checkers": ordered_checkers(summary),
         "tails": records.tails,
         "files": _files(records.run) if records.run else [],
@@ -256,6 +257,10 @@ def _messages(records: RunRecords, faults: Sequence[FaultRow]) -> list[tuple[Fau
         if drawn is not None:
             shown.append((fault, drawn | {"began": WIDTH * MESSAGES_BEFORE_NS / MESSAGES_NS}))
     return shown
+
+
+def _network_excerpt(run: RunDirectory) -> str:
+    return run.network_excerpt.read_text(errors="replace") if run.holds(run.network_excerpt) else ""
 
 
 def _files(run: RunDirectory) -> list[tuple[str, int]]:

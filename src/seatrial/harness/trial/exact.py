@@ -7,7 +7,7 @@ verdict says so and is never VALID.
 from __future__ import annotations
 
 import os
-import tomllib
+import tempfile
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -20,15 +20,19 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.exact.build import short_digest
+from seatrial.harness.exact import messages
+from seatrial.harness.exact.bundle import Bundle
 from seatrial.harness.exact.execution import WORK_DIRECTORY, Execution, Settings
-from seatrial.harness.exact.launcher import Launcher
+from seatrial.harness.exact.launcher import BundleLauncher, Launcher
 from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.console import Console
+from seatrial.harness.report.html import render
+from seatrial.harness.report.summary import load_summary
 from seatrial.harness.rundir import RunDirectory, writing
 from seatrial.harness.trial import exact_inside
 from seatrial.harness.trial.crash_watch import load_crashes
 from seatrial.harness.trial.exact_inside import MARK, OUTCOME, Message, Order, Outcome
+from seatrial.harness.trial.exact_stored import has_bundled_system, has_recorded_settings, identity_of
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.phases import Collected, CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
@@ -41,12 +45,7 @@ from seatrial.inputs.plugins import file_of, local_imports
 SPARE_S: Final = 1800
 SPARE_DURATIONS: Final = 5
 OUTPUT_LINES_KEPT: Final = 10
-
-
-def identity_of(trial: Path) -> str:
-    """Return a digest of the settings in a trial file. A default that was stored as 9 is read back as 9.0."""
-    settings = tomllib.loads(trial.read_text(), parse_float=lambda x: int(x[:-2]) if x.endswith(".0") else float(x))
-    return short_digest(repr(settings).encode())
+ARGUMENTS: Final = ("-c", f"import {exact_inside.__name__} as inside; inside.main()")
 
 
 class ExactRun:
@@ -55,35 +54,52 @@ class ExactRun:
     def __init__(self, prepared: Prepared, run: RunDirectory, console: Console, *, must_replay: bool = False) -> None:
         trial = prepared.trial
         source = None if trial.recording is None else Path(trial.recording)
-        self.trial, self.run, self._console = msgspec.structs.replace(trial, recording=None), run, console
+        self.trial = msgspec.structs.replace(trial, recording=None)
+        self.run = run
+        self.recorded: Recording | None = None
+        self.bundle: Bundle | None = None
+        self._console = console
         self._prepared = replace(prepared, trial=self.trial)
         self._driver = prepared.driver
         self._output: list[str] = []
         try:
             recorded = source and Recording.load(source)
             self._started = begin(self._prepared, run)
-            self._identity = identity_of(run.trial)
-            self.recorded = recorded if recorded and recorded.subject == self._identity else None
-            if must_replay and not self.recorded:
+            if source and recorded and has_recorded_settings(run.trial, source.with_name(run.trial.name), recorded):
+                self.recorded = recorded
+                self.bundle = self._usable_bundle(source.parent, recorded)
+            elif must_replay:
                 raise BadTrial("the settings differ from the recorded ones, so the run cannot be replayed")
-            if recorded and not self.recorded:
+            elif recorded:
                 console.notice("the settings differ from the recorded ones, so this is a new run and not a replay")
-            order = self._choose_order()
-            self.launcher = Launcher(
-                self._driver,
-                msgspec.json.encode(order).decode(),
-                modules=[exact_inside.__name__],
-                texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
-                recorded=self.recorded,
-            )
+            self.launcher = self._create_launcher()
         except CannotRunHere as error:
             raise CouldNotRun(f"--env exact: {error}") from error
         except ValueError as error:
             raise BadTrial(str(error)) from error
 
+    def _usable_bundle(self, directory: Path, recorded: Recording) -> Bundle | None:
+        bundle = None if self.trial.bundle is False else Bundle.of_run(directory)
+        if bundle and not has_bundled_system(self.trial.system, bundle, recorded):
+            self._console.notice(f"{self.trial.system} has changed, so the bundle is not used")
+            return None
+        return bundle
+
+    def _create_launcher(self) -> Launcher:
+        if self.recorded and self.bundle:
+            return BundleLauncher(self._driver, self.recorded, self.bundle)
+        order = self._choose_order()
+        return Launcher(
+            self._driver,
+            msgspec.json.encode(order).decode(),
+            modules=[exact_inside.__name__],
+            texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
+            recorded=self.recorded,
+        )
+
     def _choose_order(self) -> Order:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
-        trial = self.trial.renamed(_absolute)
+        trial = msgspec.structs.replace(self.trial, bundle=None).renamed(_absolute)
         if self.recorded is not None:
             stored = msgspec.json.decode(self.recorded.launch.order, type=Order)
             is_there = stored.directory == str(WORK_DIRECTORY) or Path(stored.directory).is_dir()
@@ -96,8 +112,7 @@ class ExactRun:
         """Run the trial, with these changes to the engine's settings. Raises CouldNotRun if the engine fails."""
         until_ns = int((SPARE_S + SPARE_DURATIONS * self.trial.duration_s) * 1e9)
         settings = Settings(seed=self.trial.seed, files_out=self.run.root, until_ns=until_ns)
-        arguments = ["-c", f"import {exact_inside.__name__} as inside; inside.main()"]
-        execution = self.launcher.execute(arguments, replace(settings, **changes), self._show)
+        execution = self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
         if execution.ending == "failed":
             raise CouldNotRun(f"--env exact: {execution.failure}")
         return execution
@@ -126,7 +141,7 @@ class ExactRun:
     def conclude(self, execution: Execution) -> dict[str, Json]:
         """Store the recording, check the run, and return the JSON object of verdict.json."""
         outcome = self._outcome(execution)
-        recording = self.launcher.record(execution, subject=self._identity, origin_ns=outcome.origin_ns)
+        recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=outcome.origin_ns)
         with writing(self.run.root / RECORDING):
             recording.save(self.run.root / RECORDING)
         more = []
@@ -152,11 +167,40 @@ class ExactRun:
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
         return conclude(self._prepared, self.run, collected, tested, self._started, more=more)
 
+    def pack(self, execution: Execution) -> None:
+        """Store the bundle. If that fails, the verdict stands."""
+        try:
+            bundle = self.launcher.pack(ARGUMENTS, execution, self.run.root)
+        except (OSError, ValueError) as error:
+            self._console.notice(f"no bundle was stored, so this run replays only on this host: {error}")
+            return
+        if self.bundle is None:
+            self._console.notice(bundle.summary())
+
 
 def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[str, Json]:
     """Run or replay the trial, and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
     exact = ExactRun(prepared, run, console)
-    return exact.conclude(exact.execute())
+    if exact.bundle is not None:
+        console.notice("replaying the programs in the bundle; --no-bundle runs this host's instead")
+    with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as capture:
+        execution = exact.execute(capture=Path(capture.name), capture_bytes=messages.EXCERPT_BYTES)
+        verdict = exact.conclude(execution)
+        _report_messages(run, Path(capture.name))
+    if verdict["validity"] != "VALID" and prepared.trial.bundle is not False:
+        exact.pack(execution)
+    return verdict
+
+
+def _report_messages(run: RunDirectory, capture: Path) -> None:
+    """Add the messages around the first anomaly to the report."""
+    time_ns = next((anomaly.time_ns for _, anomaly in load_summary(run.verdict).anomalies), None)
+    if time_ns is None:
+        return
+    captured = messages.read_capture(capture, Recording.load(run.root / RECORDING).origin_ns)
+    with writing(run.network_excerpt):
+        messages.write_text(messages.around(captured, time_ns), run.network_excerpt)
+        render(run)
 
 
 def _absolute(name: str) -> str:

@@ -1,4 +1,4 @@
-"""Uses of a recorded execution: stopping at a chosen time, and finding when a failure became inevitable."""
+"""Varies the future of a recorded execution, to find the decisive fault and when its failure became inevitable."""
 
 from __future__ import annotations
 
@@ -6,63 +6,32 @@ import json
 import shlex
 import shutil
 import sys
+import tempfile
+from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, TextIO
 
-from seatrial.exit_status import print_error
+from seatrial.harness.exact.execution import OMITTED_FAULTS
 from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.console import Console
 from seatrial.harness.report.html import render
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.exact import ExactRun
-from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
+from seatrial.harness.trial.model import RECORDING, Trial
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.run_command import fresh_directory
 from seatrial.harness.trial.verdict import write
-from seatrial.history import OpType
-from seatrial.inputs.terminal import printable
+from seatrial.history import FaultEvent, OpType
+from seatrial.inputs.terminal import printable_line
 
-CALLS_BEFORE_NS: Final = 10**9  # `--until` keeps the system calls of this last stretch.
 FUTURES: Final = 3  # A failure counts as inevitable if it occurs in this many other futures.
 RESOLUTION_NS: Final = 100_000_000
+RETRIES_MAX: Final = 256  # The nemesis numbers its retries after the faults of the plan.
 
 
-def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Sequence[object]) -> int:
-    """Replay a recorded run up to a time of its history, keep its files and return the exit status.
-
-    `others` holds the values of the options that do not apply. Raises BadTrial.
-    """
-    if any(others):
-        raise BadTrial("--until stops one replay and gives no verdict; only --out can be added")
-    if trial.environment != "exact" or trial.recording is None:
-        raise BadTrial("--until needs the trial.toml of a finished run with --env exact")
-    run = RunDirectory(out if out is not None else fresh_directory(trial))
-    if run.history.exists():
-        raise BadTrial(f"{run.root} already holds a run; give another --out")
-    console = Console(sys.stderr)
-    try:
-        exact = ExactRun(Prepared.of(trial), run, console, must_replay=True)
-        assert exact.recorded is not None
-        origin_ns, end_ns, calls = exact.recorded.origin_ns, exact.recorded.elapsed_ns, run.root / "calls.log"
-        if (until_ns := origin_ns + round(until_s * 1e9)) >= end_ns:
-            raise BadTrial(f"--until {until_s:g}s: the run ended at {(end_ns - origin_ns) / 1e9:.3f} s")
-        from_ns = max(origin_ns, until_ns - CALLS_BEFORE_NS)
-        execution = exact.execute(until_ns=until_ns, trace=calls, trace_from_ns=from_ns, trace_origin_ns=origin_ns)
-    except CouldNotRun as error:
-        return print_error(f"could not run: {error}")
-    finally:
-        console.close()
-    if reason := exact.launcher.divergence(execution):
-        return print_error(reason)
-    print(f"stopped at {until_s:g} s of the recorded execution")
-    print(f"files   {shlex.quote(str(run.node(1).parent))}\ncalls   {shlex.quote(str(calls))}")
-    return 0
-
-
-def inevitable_interval(fails: Callable[[int, int], bool], end_ns: int) -> tuple[int, int] | None:
-    """Return a time from which some future passes and a later one from which all fail, or None if all fail from 0.
+def inevitable_interval(fails: Callable[[int, int], bool], end_ns: int, start_ns: int = 0) -> tuple[int, int] | None:
+    """Return a time from which some future passes and a later one from which all fail, or None if all always do.
 
     `fails(at_ns, future)` runs the recorded past up to a time, and then the future with that number.
     """
@@ -70,40 +39,109 @@ def inevitable_interval(fails: Callable[[int, int], bool], end_ns: int) -> tuple
     def is_inevitable(at_ns: int) -> bool:
         return all(fails(at_ns, future) for future in range(FUTURES))
 
-    avoidable, inevitable = 0, end_ns
-    if is_inevitable(avoidable):
+    if is_inevitable(start_ns):
         return None
+    avoidable, inevitable = start_ns, end_ns
     while inevitable - avoidable > RESOLUTION_NS:
         middle = (avoidable + inevitable) // 2
         avoidable, inevitable = (avoidable, middle) if is_inevitable(middle) else (middle, inevitable)
     return avoidable, inevitable
 
 
-def report_inevitable(run: RunDirectory, recurs: Callable[[Mapping[str, Any]], bool], out: TextIO) -> None:
-    """Print and store the interval in which a run's failure became inevitable. `recurs` recognizes it in a verdict."""
-    trial = Trial.load(run.trial)
-    recorded, place = Recording.load(run.root / RECORDING), RunDirectory(run.root / "shrinking")
+class _Variations:
+    """Runs variations of a recorded execution. `recurs` recognizes its failure in a verdict."""
 
-    def fails(at_ns: int, future: int) -> bool:
-        try:
-            exact = ExactRun(Prepared.of(trial), place, Console(sys.stderr, quiet=True), must_replay=True)
-            execution = exact.execute(branch_ns=recorded.origin_ns + at_ns, branch_seed=future)
-            if reason := exact.launcher.divergence(execution, before_ns=recorded.origin_ns + at_ns):
-                raise CouldNotRun(reason)
-            failed = recurs(exact.conclude(execution))
-        finally:
-            shutil.rmtree(place.root, ignore_errors=True)
+    def __init__(self, run: RunDirectory, recurs: Callable[[Mapping[str, Any]], bool]) -> None:
+        self._trial = Trial.load(run.trial)
+        self._place = RunDirectory(run.root / "shrinking")
+        self._recurs = recurs
+        recorded = Recording.load(run.root / RECORDING)
+        self._origin_ns = recorded.origin_ns
+        self.end_ns = recorded.elapsed_ns - recorded.origin_ns
+        self.faults = [event for event in run.load_faults() if event.type == "inject"]
+        self._skips = [event for event in run.load_faults() if event.type == "skip"]
+
+    def fails_with_first(self, count: int) -> bool:
+        """Keep the recorded schedule, and only this many faults."""
+        failed = self._fails(self.faults[:count], self.faults[count].time_ns)
+        print(f"the first {count} of {len(self.faults)} faults: {'fails' if failed else 'passes'}", file=sys.stderr)
+        return failed
+
+    def fails_in_future(self, at_ns: int, future: int) -> bool:
+        """Continue from a time with another schedule, and begin no further fault."""
+        begun = [fault for fault in self.faults if fault.time_ns < at_ns]
+        failed = self._fails(begun, at_ns, branch_ns=self._origin_ns + at_ns, branch_seed=future)
         print(f"future {future + 1} from {at_ns / 1e9:.2f} s: {'fails' if failed else 'passes'}", file=sys.stderr)
         return failed
 
+    def _fails(self, kept: Sequence[FaultEvent], same_until_ns: int, **settings: int) -> bool:
+        prepared = Prepared.of(self._trial)
+        omitted = set(range(len(prepared.plan.faults) + RETRIES_MAX)) - {fault.id for fault in kept}
+        try:
+            exact = ExactRun(prepared, self._place, _Silent(sys.stderr, quiet=True), must_replay=True)
+            with tempfile.TemporaryDirectory() as scratch:
+                for number in omitted - self._skipped_before(same_until_ns):
+                    Path(scratch, str(number)).touch()
+                execution = exact.execute(more_mounts={OMITTED_FAULTS: Path(scratch)}, **settings)
+            # A fault is omitted when it is due, which may be well before it would have begun.
+            omissions = [event.time_ns for event in self._place.load_faults() if event.reason == "omitted"]
+            before_ns = self._origin_ns + min([same_until_ns, *omissions])
+            if reason := exact.launcher.divergence(execution, before_ns):
+                raise CouldNotRun(reason)
+            return self._recurs(exact.conclude(execution))
+        finally:
+            shutil.rmtree(self._place.root, ignore_errors=True)
+
+    def _skipped_before(self, time_ns: int) -> set[int]:
+        """The attempts to inject these faults belong to the past."""
+        return {event.id for event in self._skips if event.time_ns < time_ns}
+
+
+class _Silent(Console):
+    """A variation is no replay, and the user need not be told so."""
+
+    def notice(self, text: str) -> None:
+        pass
+
+
+def decisive_count(fails_with_first: Callable[[int], bool], count: int) -> int:
+    """Return an N for which a run fails with its first N faults but not with one fewer, or 0 if it needs none."""
+    return bisect_left(range(count), True, key=fails_with_first)
+
+
+def report_inevitable(run: RunDirectory, recurs: Callable[[Mapping[str, Any]], bool], out: TextIO) -> None:
+    """Print the decisive fault of a run, and print and store the interval in which its failure became inevitable.
+
+    `recurs` recognizes the failure in a verdict.
+    """
+    variations = _Variations(run, recurs)
     try:
-        interval = inevitable_interval(fails, recorded.elapsed_ns - recorded.origin_ns)
+        start_ns = _report_decisive(variations, out)
+        interval = inevitable_interval(variations.fails_in_future, variations.end_ns, start_ns)
     except CouldNotRun as error:
-        print(f"inevitable  not determined: {printable(str(error))}", file=out)
+        print(f"inevitable  not determined: {printable_line(str(error))}", file=out)
         return
-    if interval is None:
-        print(f"inevitable  from the start: {FUTURES} of {FUTURES} other schedules fail too", file=out)
+    if interval is not None:
+        _report_interval(run, interval, out)
         return
+    start = f"{start_ns / 1e9:.2f} s or earlier" if start_ns else "the start"
+    print(f"inevitable  from {start}: {FUTURES} of {FUTURES} other schedules fail too", file=out)
+
+
+def _report_decisive(variations: _Variations, out: TextIO) -> int:
+    """Print the decisive fault, and return its time."""
+    count = decisive_count(variations.fails_with_first, len(variations.faults))
+    if not count:
+        print("decisive    no fault: the run fails without any", file=out)
+        return 0
+    fault = variations.faults[count - 1]
+    what = printable_line(f"{fault.fault} at {fault.time_ns / 1e9:.3f} s ({fault.description})")
+    print(f"decisive    fault {count} of {len(variations.faults)}, {what}", file=out)
+    print("            the run passes if the faults stop before it, and fails if they stop after it", file=out)
+    return fault.time_ns
+
+
+def _report_interval(run: RunDirectory, interval: tuple[int, int], out: TextIO) -> None:
     start, end = interval
     write(run, json.loads(run.verdict.read_bytes()) | {"inevitable_ns": interval})
     render(run)
@@ -115,5 +153,5 @@ def report_inevitable(run: RunDirectory, recurs: Callable[[Mapping[str, Any]], b
         if op.type is not OpType.INVOKE
     ]
     for time_ns, text in sorted(event for event in events if start <= event[0] <= end):
-        print(f"  {time_ns / 1e9:8.3f} s  {printable(text)}", file=out)
+        print(f"  {time_ns / 1e9:8.3f} s  {printable_line(text)}", file=out)
     print(f"            seatrial run {shlex.quote(str(run.trial))} --until {end / 1e9:.3f}s", file=out)

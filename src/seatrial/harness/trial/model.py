@@ -16,6 +16,7 @@ from typing import Any, Literal, Self
 import msgspec
 
 from seatrial.harness.node import NODES_MAX
+from seatrial.harness.trial.checkout import relocation, store_places
 from seatrial.harness.trial.settings import SETTINGS, parse_fields
 from seatrial.harness.trial.settings import BadTrial as BadTrial
 from seatrial.harness.trial.settings import option_text as option_text
@@ -87,6 +88,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
     generated: Generated | None = None  # written by a run: its plan, which a replay uses
     recording: str | None = None  # the execution that a run with `--env exact` must repeat
+    bundle: bool | None = None  # False: a run with `--env exact` neither stores a bundle nor replays from one
 
     def __post_init__(self) -> None:
         most = 9 if self.environment == "sim" else NODES_MAX
@@ -167,7 +169,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             file = file_of(name)
             return name.replace(str(file), str(directory / file), 1) if file and (directory / file).is_file() else name
 
-        return trial.renamed(found)
+        relocated = relocation(directory)
+        options = {key: relocated(value) for key, value in trial.options.items()}
+        return msgspec.structs.replace(trial, options=options).renamed(relocated).renamed(found)
 
     def renamed(self, name: Callable[[str], str]) -> Self:
         """Return a copy of the trial with the function `name` applied to each name that may refer to a user's file.
@@ -217,6 +221,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             return name.replace(str(file), file.name if same else str(file.resolve()), 1)
 
         self.renamed(kept).save(directory / "trial.toml")
+        store_places(directory)
 
     def save(self, path: Path) -> None:
         fields = {k: v for k, v in msgspec.to_builtins(self).items() if v is not None and k != "recording"}

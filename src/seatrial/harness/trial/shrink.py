@@ -163,7 +163,9 @@ class _Runs:
         shutil.rmtree(self._place.root, ignore_errors=True)
         begun = None
         try:
-            verdict = run_in_environment(Prepared.of(trial), self._place, Console(sys.stderr, quiet=True), quiet=True)
+            verdict = run_in_environment(
+                Prepared.of(replace(trial, bundle=False)), self._place, Console(sys.stderr, quiet=True), quiet=True
+            )
             if found_in(verdict) & self._wanted:
                 begun = len(_as_it_went(trial.plan, self._place))
             outcome = str(verdict["validity"]) if begun is None else "fails"

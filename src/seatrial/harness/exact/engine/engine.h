@@ -122,13 +122,16 @@ typedef long Handler(Thread *t);
 
 /* main.c */
 typedef struct {
-    u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds;
-    const char *report, *trace, *import, *export;
-    char **shares, **command;
+    u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, capture_bytes, inspector;
+    const char *report, *trace, *capture, *import, *export;
+    char **shares, **sources, **command;
     size_t share_count;
 } Options;
 extern Options options;
 extern volatile sig_atomic_t stop_requested;
+
+/* inspector.c */
+void reach_stop(void);
 
 /* containers.c */
 typedef struct {
@@ -283,11 +286,13 @@ Handler call_kill, call_tgkill, call_pidfd_send_signal, call_pause, call_sigtime
 
 /* processes.c and machine.c */
 Handler call_clone, call_execve, call_exit, call_wait, call_set_tid_address, call_prctl;
-Handler call_times, call_getrusage, call_getcpu, call_sched_getaffinity, call_sysinfo, call_statfs, call_getpriority;
+Handler call_times, call_getrusage, call_getcpu, call_sched_getaffinity, call_sysinfo, call_statfs, call_getpriority,
+    call_uname;
 
 /* instructions.c */
 void allow_own_cpuid(bool allowed);
-bool emulate_instruction(Thread *t);
+typedef enum { NOT_EMULATED, READ_CPUID, READ_COUNTER } Emulated;
+Emulated emulate_instruction(Thread *t);
 
 /* transfer.c */
 long wait_on_socket(Thread *t, int fd, bool writing);

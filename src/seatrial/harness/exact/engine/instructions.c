@@ -6,6 +6,7 @@
 
 #define BIT(number) (1u << (number))
 #define APIC_ID_BITS 0xff000000u
+#define AVX512_BITS 0xdc230000u /* F, DQ, IFMA, PF, ER, CD, BW and VL */
 
 static const unsigned char CPUID[] = {0x0f, 0xa2}, RDTSC[] = {0x0f, 0x31}, RDTSCP[] = {0x0f, 0x01, 0xf9};
 
@@ -26,6 +27,7 @@ static void answer_cpuid(struct user_regs_struct *regs) {
         ecx &= ~BIT(30); /* rdrand */
     } else if (leaf == 7 && subleaf == 0) {
         ebx &= ~(BIT(4) | BIT(11) | BIT(18)); /* hardware transactions (HLE and RTM), and rdseed */
+        ebx &= ~AVX512_BITS;
         ecx &= ~(BIT(5) | BIT(22));           /* timed waits (WAITPKG), and rdpid */
     } else if (leaf == 0xb || leaf == 0x1f || leaf == 0x80000026) {
         edx = 0; /* These leaves describe the topology, and repeat the APIC ID. */
@@ -39,34 +41,38 @@ static void answer_cpuid(struct user_regs_struct *regs) {
 }
 
 static void answer_rdtsc(const Thread *t, struct user_regs_struct *regs) {
+    charge_clock_read(shared); /* Time must pass in a loop that only executes this instruction. */
     u64 cycles = time_of(t->process->node, CLOCK_MONOTONIC);
     regs->rax = (uint32_t)cycles;
     regs->rdx = cycles >> 32;
 }
 
-/* If the next instruction is `code`, move past it and return true. */
-static bool skip(const Thread *t, struct user_regs_struct *regs, const unsigned char *code, size_t size) {
+static bool is_next(const Thread *t, u64 address, const unsigned char *code, size_t size) {
     unsigned char next[sizeof RDTSCP];
-    if (!peek(t, regs->rip, next, size) || memcmp(next, code, size)) return false;
-    regs->rip += size;
-    charge_clock_read(shared); /* Time must pass in a loop that only executes this instruction. */
-    return true;
+    return peek(t, address, next, size) && !memcmp(next, code, size);
 }
 
-/* Execute the instruction at which the thread has raised SIGSEGV. Return false if the signal has another cause. */
-bool emulate_instruction(Thread *t) {
+/* Execute the instruction at which the thread has raised SIGSEGV, unless the signal has another cause.
+ *
+ * cpuid takes no time, because only some hosts can trap it. */
+Emulated emulate_instruction(Thread *t) {
     struct user_regs_struct regs;
-    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs)) return false;
-    if (skip(t, &regs, RDTSC, sizeof RDTSC)) {
+    Emulated emulated = READ_COUNTER;
+    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs)) return NOT_EMULATED;
+    if (is_next(t, regs.rip, RDTSC, sizeof RDTSC)) {
         answer_rdtsc(t, &regs);
-    } else if (skip(t, &regs, RDTSCP, sizeof RDTSCP)) {
+        regs.rip += sizeof RDTSC;
+    } else if (is_next(t, regs.rip, RDTSCP, sizeof RDTSCP)) {
         answer_rdtsc(t, &regs);
         regs.rcx = 0;
-    } else if (skip(t, &regs, CPUID, sizeof CPUID)) {
+        regs.rip += sizeof RDTSCP;
+    } else if (is_next(t, regs.rip, CPUID, sizeof CPUID)) {
         answer_cpuid(&regs);
+        regs.rip += sizeof CPUID;
+        emulated = READ_CPUID;
     } else {
-        return false;
+        return NOT_EMULATED;
     }
     ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
-    return true;
+    return emulated;
 }

@@ -1,8 +1,7 @@
 /* Starts the first program, and prepares each new program image. */
-#include "engine.h"
+#include "portable.h"
 
 #include <asm/prctl.h>
-#include <elf.h>
 #include <linux/audit.h>
 #include <linux/filter.h>
 #include <linux/seccomp.h>
@@ -14,21 +13,28 @@
 #define CODE_SEGMENT_64 0x33
 #define SYSCALL_INSTRUCTION 0x050f
 #define OPEN_FILES 4096
+#define THREADS 4096
 #define STACK_BYTES (8 << 20)
 #define LOAD(field) BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field))
 #define IF_EQUAL(value, skip, otherwise) BPF_JUMP(BPF_JMP | BPF_JEQ, value, skip, otherwise)
 #define RETURN(action) BPF_STMT(BPF_RET, action)
 #define ALLOW(name) IF_EQUAL(SYS_##name, 0, 1), RETURN(SECCOMP_RET_ALLOW)
+#define LOAD_HIGH_HALF(field) BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field) + 4)
+#define ALLOW_IF_SMALL(name, size)                                                                                     \
+    IF_EQUAL(SYS_##name, 0, 6), LOAD_HIGH_HALF(size), IF_EQUAL(0, 0, 3), LOAD(size),                                   \
+        BPF_JUMP(BPF_JMP | BPF_JGT, LARGE_MAPPING - PAGE_SIZE, 1, 0), RETURN(SECCOMP_RET_ALLOW),                       \
+        RETURN(SECCOMP_RET_TRACE)
 
 /* The allowed calls never block, wake nobody and have reproducible results, so they run without a stop. */
 /* clang-format off */
 static struct sock_filter filter[] = {
     LOAD(arch), IF_EQUAL(AUDIT_ARCH_X86_64, 1, 0), RETURN(SECCOMP_RET_ERRNO | ENOSYS),
     LOAD(nr),
-    ALLOW(mmap), ALLOW(munmap), ALLOW(mprotect), ALLOW(mremap), ALLOW(madvise), ALLOW(brk),
+    ALLOW_IF_SMALL(mmap, args[1]), ALLOW_IF_SMALL(mremap, args[2]),
+    ALLOW(munmap), ALLOW(mprotect), ALLOW(madvise), ALLOW(brk),
     ALLOW(rt_sigprocmask), ALLOW(rt_sigaction), ALLOW(rt_sigreturn), ALLOW(sigaltstack),
     ALLOW(getpid), ALLOW(gettid), ALLOW(getppid), ALLOW(getuid), ALLOW(geteuid), ALLOW(getgid), ALLOW(getegid),
-    ALLOW(lseek), ALLOW(pread64), ALLOW(getcwd), ALLOW(access), ALLOW(set_robust_list), ALLOW(arch_prctl),
+    ALLOW(lseek), ALLOW(pread64), ALLOW(getcwd), ALLOW(set_robust_list), ALLOW(arch_prctl),
     IF_EQUAL(SYS_fcntl, 0, 4),
     LOAD(args[1]), IF_EQUAL(F_SETLKW, 2, 0), IF_EQUAL(F_OFD_SETLKW, 1, 0), RETURN(SECCOMP_RET_ALLOW),
     RETURN(SECCOMP_RET_TRACE),
@@ -50,16 +56,31 @@ static bool reset_process(void) {
            set_limit(RLIMIT_STACK, STACK_BYTES) && set_limit(RLIMIT_CORE, 0) && personality(ADDR_NO_RANDOMIZE) >= 0;
 }
 
-/* Where cpuid cannot be disabled, programs see that the CPU has random numbers. Keep the usual libraries from them. */
-static bool avoid_rdrand(void) {
-    return !setenv("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000", 1) && !setenv("LD_PRELOAD", PRELOAD_FILE, 1) &&
-           !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0);
+/* Linux derives these limits from the host's memory. Few programs read them, so a lower one is tolerated. */
+static void fix_other_limits(void) {
+    set_limit(RLIMIT_NPROC, THREADS);
+    set_limit(RLIMIT_SIGPENDING, THREADS);
+    set_limit(RLIMIT_MEMLOCK, 64 << 10);
+}
+
+/* Most hosts cannot trap cpuid, so the usual libraries are told to ignore what differs between CPUs: random numbers,
+ * AVX-512 and transactions. With MOVBE, glibc's loader would search more directories on Intel than on AMD. */
+static bool hide_cpu_features(void) {
+    static const char *const variables[][2] = {
+        {"OPENSSL_ia32cap", "~0x4000000000000000:~0xdc270000"},
+        {"GLIBC_TUNABLES", "glibc.cpu.hwcaps=-AVX512F,-AVX512CD,-AVX512BW,-AVX512DQ,-AVX512VL,-RTM,-MOVBE"},
+        {"LD_PRELOAD", PRELOAD_FILE},
+    };
+    for (size_t i = 0; i < LENGTH(variables); i++)
+        if (setenv(variables[i][0], variables[i][1], 1)) return false;
+    return !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0);
 }
 
 static _Noreturn void become_program(int gate) {
     char go;
     struct sock_fprog program = {LENGTH(filter), filter};
-    if (read(gate, &go, 1) == 1 && reset_process() && avoid_rdrand() &&
+    fix_other_limits();
+    if (read(gate, &go, 1) == 1 && reset_process() && hide_cpu_features() &&
         !prctl(PR_SET_TSC, PR_TSC_SIGSEGV) && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
         syscall(SYS_execve, options.command[0], options.command, environ);
@@ -80,6 +101,7 @@ void launch(void) {
     Thread *t = add_thread(pid, NULL, 0);
     MUST(write(gate[1], "", 1) == 1 && !close(gate[0]) && !close(gate[1]));
     MUST(next_stop(t, false) >> 8 == PTRACE_EVENT_SECCOMP);
+    note_program(options.command[0]);
     long result = native(t);
     if (result) fail("cannot execute %s: %s", options.command[0], strerror(-result));
     complete_call(t, 0);
@@ -96,8 +118,10 @@ static long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u6
     regs.r8 = e;
     regs.r9 = f;
     ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
-    for (int stops = 0; stops < 2 && !t->dead; stops += next_stop(t, false) == SYSCALL_STOP)
+    for (int stops = 0; stops < 2 && !t->dead;) {
         ptrace(PTRACE_SYSCALL, t->tid, 0, 0);
+        if (next_stop(t, false) == SYSCALL_STOP) stops++;
+    }
     return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
 }
 
@@ -111,47 +135,45 @@ static void map_vdso(Thread *t) {
     inject(t, SYS_close, fd, 0, 0, 0, 0, 0);
 }
 
+/* The size of the kernel's own vDSO depends on its version, and would shift all later mappings. */
+static void unmap_kernel_vdso(Thread *t) {
+    FILE *maps = open_of_process(t->tid, "maps");
+    for (Mapping each; next_mapping(maps, &each);) {
+        if (strncmp(each.name, "[vvar", 5) && strcmp(each.name, "[vdso]")) continue;
+        inject(t, SYS_munmap, each.start, each.end - each.start, 0, 0, 0, 0);
+    }
+    fclose(maps);
+}
+
 /* Set up what exec has reset, with calls in place of the program's first instruction. */
 static void inject_setup(Thread *t) {
     u64 mask = swap_signal_mask(t, ~0ul);
     long code = ptrace(PTRACE_PEEKTEXT, t->tid, t->regs.rip, 0);
     MUST(!ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, SYSCALL_INSTRUCTION));
+    unmap_kernel_vdso(t);
     map_vdso(t);
     inject(t, SYS_arch_prctl, ARCH_SET_CPUID, 0, 0, 0, 0, 0); /* This fails unless the CPU has the flag cpuid_fault. */
     ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, code);
     swap_signal_mask(t, mask);
 }
 
-/* The new stack holds the number of arguments, the arguments, the environment and then the auxiliary vector. */
-static void rewrite_auxiliary_vector(Thread *t) {
-    u64 at = t->regs.rsp, word, entry[2], random[2];
-    MUST(peek(t, at, &word, sizeof word));
-    at += (word + 2) * sizeof word;
-    while (peek(t, at, &word, sizeof word) && word) at += sizeof word;
-    for (at += sizeof word; peek(t, at, entry, sizeof entry) && entry[0] != AT_NULL; at += sizeof entry) {
-        if (entry[0] == AT_SYSINFO_EHDR) MUST(poke(t, at + sizeof word, &(u64){VDSO_ADDRESS}, sizeof word));
-        if (entry[0] != AT_RANDOM) continue;
-        fill_random(random, sizeof random);
-        MUST(poke(t, entry[1], random, sizeof random));
-    }
-}
-
 /* The kernel has mapped the program and its loader without a call to open. */
 static void note_mapped_inputs(const Thread *t) {
-    char maps[4 * PATH_BYTES], *rest;
-    struct stat status;
-    MUST(read_proc(t->tid, "maps", maps, sizeof maps));
-    for (char *line = strtok_r(maps, "\n", &rest); line; line = strtok_r(NULL, "\n", &rest)) {
-        const char *path = strchr(line, '/');
-        if (path && !stat(path, &status)) note_input(path, &status);
+    FILE *maps = open_of_process(t->tid, "maps");
+    for (Mapping each; next_mapping(maps, &each);) {
+        struct stat status;
+        if (*each.name != '/' || stat(each.name, &status)) continue;
+        note_input(each.name, &status);
+        note_path("opened", each.name);
     }
+    fclose(maps);
 }
 
 void prepare_image(Thread *t) {
     if (t->regs.cs != CODE_SEGMENT_64) fail("%s is a 32-bit program, which the engine cannot run", program_name(t));
     note_mapped_inputs(t);
     inject_setup(t);
-    rewrite_auxiliary_vector(t);
+    rewrite_stack(t);
     drop_timers(t->process, true);
     t->clear_tid = 0;
     EACH_THREAD(other) {

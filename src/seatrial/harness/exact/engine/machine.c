@@ -1,10 +1,12 @@
 /* The calls that would reveal the host's size or load. They describe the same idle machine everywhere. */
 #include "engine.h"
 
+#include <linux/magic.h>
 #include <sys/resource.h>
 #include <sys/statfs.h>
 #include <sys/sysinfo.h>
 #include <sys/times.h>
+#include <sys/utsname.h>
 
 #define DISK_BLOCKS (1ul << 24)
 #define DEFAULT_PRIORITY 20
@@ -44,10 +46,16 @@ long call_sysinfo(Thread *t) {
     return give(t, t->call.args[0], &info, sizeof info);
 }
 
+long call_uname(Thread *t) {
+    static const struct utsname name = {"Linux", "localhost", "6.1.0", "#1", "x86_64", "(none)"};
+    return poke(t, t->call.args[0], &name, sizeof name) ? 0 : -EFAULT;
+}
+
 long call_statfs(Thread *t) {
     struct statfs space;
     long result = native(t);
     if (result || !peek(t, t->call.args[1], &space, sizeof space)) return result;
+    if (space.f_type != PROC_SUPER_MAGIC) space.f_type = TMPFS_MAGIC; /* As /proc/mounts says. */
     space.f_bsize = space.f_frsize = PAGE_SIZE;
     space.f_blocks = space.f_bfree = space.f_bavail = space.f_files = space.f_ffree = DISK_BLOCKS;
     memset(&space.f_fsid, 0, sizeof space.f_fsid);

@@ -23,6 +23,18 @@ static u64 number(const char *text) {
     return value;
 }
 
+static void add_share(char *path) {
+    options.shares[options.share_count] = path;
+    options.sources[options.share_count] = path;
+    options.share_count++;
+}
+
+/* Take the previous share from another path of the host. */
+static void set_source(char *path) {
+    if (!options.share_count) usage();
+    options.sources[options.share_count - 1] = path;
+}
+
 static void parse(int argc, char **argv) {
     static const struct option known[] = {
         {"seed", 1, NULL, 's'},
@@ -37,9 +49,14 @@ static void parse(int argc, char **argv) {
         {"files_in", 1, NULL, 'i'},
         {"files_out", 1, NULL, 'e'},
         {"share", 1, NULL, 'h'},
+        {"source", 1, NULL, 'H'},
+        {"capture", 1, NULL, 'c'},
+        {"capture_bytes", 1, NULL, 'C'},
+        {"inspector", 1, NULL, 'I'},
         {NULL, 0, NULL, 0},
     };
     options.shares = resize(NULL, argc, sizeof *options.shares);
+    options.sources = resize(NULL, argc, sizeof *options.sources);
     for (int option; (option = getopt_long(argc, argv, "+", known, NULL)) != -1;) {
         switch (option) {
         case 's': options.seed = number(optarg); break;
@@ -53,7 +70,11 @@ static void parse(int argc, char **argv) {
         case 'r': options.report = optarg; break;
         case 'i': options.import = optarg; break;
         case 'e': options.export = optarg; break;
-        case 'h': options.shares[options.share_count++] = optarg; break;
+        case 'h': add_share(optarg); break;
+        case 'H': set_source(optarg); break;
+        case 'c': options.capture = optarg; break;
+        case 'C': options.capture_bytes = number(optarg); break;
+        case 'I': options.inspector = number(optarg); break;
         default: usage();
         }
     }

@@ -1,19 +1,18 @@
-/* The digest of the execution, the optional trace, and the report that execution.py reads.
+/* The digest of the execution, and the report that execution.py reads, which has one record on each line.
  *
- * The digest covers the time, thread, number and result of each call, and every byte written. What a program reads was
- * either written during the run, or is an input. The report has one record on each line.
+ * The digest covers the time, thread, number, arguments and result of each call, every byte written, and the final
+ * files. What a program reads was either written during the run, or is an input.
  */
-#include "engine.h"
+#include "inspection.h"
+#include "portable.h"
 
 #include <stdarg.h>
 
 #define CHECKPOINT_NS (100 * MILLISECOND)
 #define BEGINNING_NS (10 * SECOND)
-#define SHOWN_BYTES 96
 
-static FILE *report_file, *trace_file;
+static FILE *report_file;
 static u64 hash, calls, next_checkpoint;
-static char shown[SHOWN_BYTES + 1]; /* The start of what the current call wrote, for the trace. */
 
 void open_report(void) {
     report_file = fopen(options.report, "we");
@@ -21,8 +20,8 @@ void open_report(void) {
         perror(options.report);
         exit(ENGINE_FAILED);
     }
-    if (options.trace && !(trace_file = fopen(options.trace, "we")))
-        fail("cannot write %s: %s", options.trace, strerror(errno));
+    open_call_log();
+    open_capture();
 }
 
 void report(const char *format, ...) {
@@ -48,11 +47,7 @@ void digest(const void *data, size_t size) {
 
 void digest_written(const void *data, size_t size) {
     digest(data, size);
-    if (!trace_file) return;
-    const char *text = data;
-    size = MIN(size, SHOWN_BYTES);
-    for (size_t i = 0; i < size; i++) shown[i] = text[i] >= ' ' && text[i] <= '~' ? text[i] : '.';
-    shown[size] = 0;
+    log_written(data, size);
 }
 
 /* Forget how the harness has started, which depends on where and how it is installed. */
@@ -61,14 +56,6 @@ void begin_recording(void) {
     hash = calls = 0;
     seed_streams(~options.seed);
     report("begin");
-}
-
-static void trace_call(const Thread *t, const Call *call, long result) {
-    u64 time = NOW - options.trace_origin;
-    fprintf(trace_file, "%lu.%06lu node %d thread %d %s(%#lx, %#lx, %#lx)", time / SECOND, time % SECOND / MICROSECOND,
-            t->process->node, t->tid, call_name(call->number), call->args[0], call->args[1], call->args[2]);
-    if (result != NO_RESULT) fprintf(trace_file, " = %ld", result);
-    fprintf(trace_file, "%s%s\n", *shown ? " " : "", shown);
 }
 
 void record_call(const Thread *t, const Call *call, long result) {
@@ -80,19 +67,21 @@ void record_call(const Thread *t, const Call *call, long result) {
     u64 event[] = {NOW, t->tid, call->number, call->number == SYS_getdents64 ? MIN(result, 1) : result};
     digest(event, sizeof event);
     calls++;
-    if (trace_file && NOW >= options.trace_from) trace_call(t, call, result);
-    *shown = 0;
+    log_call(t, call, result);
 }
 
 /* End the run. `how` is "exited", "until", "interrupted" or "failed". */
 _Noreturn void finish(const char *how, int status) {
     signal(SIGALRM, SIG_IGN);
+    if (!strcmp(how, "exited")) digest_final_files();
     if (!export_files()) {
         report("failure cannot copy the run's files to %s: %s", options.export, strerror(errno));
         how = "failed";
     }
     report("end %s %d %lu %lu %016lx", how, status, shared ? NOW : 0, calls, hash);
-    bool written = !fclose(report_file) && !(trace_file && fclose(trace_file));
+    bool written = !fclose(report_file);
+    written &= close_call_log();
+    written &= close_capture();
     _exit(written && strcmp(how, "failed") ? 0 : ENGINE_FAILED);
 }
 

@@ -133,7 +133,7 @@ static void populate_root(void) {
 static void build_root(void) {
     require(!syscall(SYS_mount, NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL), "make mounts private");
     int *trees = resize(NULL, options.share_count, sizeof *trees);
-    for (size_t i = 0; i < options.share_count; i++) trees[i] = detach(options.shares[i]);
+    for (size_t i = 0; i < options.share_count; i++) trees[i] = detach(options.sources[i]);
     require(!syscall(SYS_mount, "tmpfs", "/tmp", "tmpfs", 0, "mode=755") && !chdir("/tmp"), "mount a tmpfs");
     populate_root();
     for (size_t i = 0; i < options.share_count; i++) attach(trees[i], options.shares[i]);

@@ -100,7 +100,7 @@ static Thread *pick(pid_t last, u64 *next) {
 
 static void handle_events(void) {
     if (stop_requested) finish("interrupted", 0);
-    if (NOW >= options.until) finish("until", 0);
+    if (NOW >= options.until) reach_stop();
     if (NOW >= options.branch_at) { /* The same past continues with another future. */
         seed_streams(draw(SCHEDULE, NEVER) + options.branch_seed);
         options.branch_at = NEVER;

@@ -4,7 +4,7 @@
  * another thread, and the number of rounds does not matter. It is then parked in the least state of its cycle, which
  * does not depend on when the timer fired. Any other thread continues until it reaches the limit on CPU time.
  */
-#include "engine.h"
+#include "debugger.h"
 
 #include <sys/time.h>
 
@@ -73,7 +73,7 @@ static int find_cycle(Thread *t, u64 limit) {
     bool cyclic = false;
     for (u64 steps = 0; steps < (cyclic ? 2 * limit : limit); steps++) {
         read_state(t, &state);
-        if (reveals_stepping(t, state.regs.rip)) break;
+        if (reveals_stepping(t, state.regs.rip) || is_armed_at(state.regs.rip)) break;
         if (steps <= SETTLING_STEPS) {
             first = least = state;
         } else {
@@ -84,7 +84,7 @@ static int find_cycle(Thread *t, u64 limit) {
         }
         ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
         int stop = next_stop(t, false);
-        if (stop != SIGTRAP) return stop;
+        if (stop != SIGTRAP || triggered_watchpoint(t)) return stop;
     }
     return 0;
 }
@@ -103,12 +103,18 @@ static int step_through(Thread *t, u64 limit) {
  * Most such threads only compute, and stepping is slow. So the probes become rarer, and longer, as `ticks` grows. */
 int probe(Thread *t, u64 *ticks) {
     for (;;) {
-        check_progress(t, ++*ticks);
+        *ticks += 1;
+        check_progress(t, *ticks);
         if (!(*ticks & (*ticks - 1))) break;
         int stop = next_stop(t, true);
         if (stop != OVERDUE) return stop;
     }
     ptrace(PTRACE_INTERRUPT, t->tid, 0, 0);
     int stop = next_stop(t, false);
-    return stop >> 8 == PTRACE_EVENT_STOP ? step_through(t, MIN(*ticks * STEPS_PER_TICK, STEPS_MAX)) : stop;
+    if (stop >> 8 != PTRACE_EVENT_STOP) return stop;
+    if (awaits_debugger(t)) {
+        ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
+        return next_stop(t, false);
+    }
+    return step_through(t, MIN(*ticks * STEPS_PER_TICK, STEPS_MAX));
 }

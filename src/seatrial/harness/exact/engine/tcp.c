@@ -2,7 +2,7 @@
  *
  * As with a proxy, a connection over a link that is cut opens at once, and its data waits until the link is restored.
  */
-#include "network.h"
+#include "inspection.h"
 
 #include <sys/epoll.h>
 
@@ -15,7 +15,7 @@ typedef enum { DATA, FINISH, RESET } Kind;
 typedef struct Segment {
     struct Segment *next;
     Kind kind;
-    u64 due;
+    u64 due, message;
     size_t size, delivered;
     bool was_held;
     char data[];
@@ -57,6 +57,8 @@ static void enqueue(End *end, Kind kind, const char *data, size_t size) {
     Segment *segment = allocate(sizeof *segment + size);
     *segment = (Segment){.kind = kind, .due = arrival_time(link_from(end), size), .size = size};
     memcpy(segment->data, data, size);
+    static const char *const kinds[] = {[DATA] = "data", [FINISH] = "close", [RESET] = "reset"};
+    segment->message = log_segment(kinds[kind], end->socket, end->other->socket, data, size);
     if (end->first) end->last->next = segment;
     else end->first = segment;
     end->last = segment;
@@ -68,6 +70,7 @@ static void enqueue(End *end, Kind kind, const char *data, size_t size) {
 
 static void dequeue(End *end) {
     Segment *segment = end->first;
+    log_fate(segment->message, segment->delivered == segment->size);
     end->first = segment->next;
     end->queued -= segment->size;
     free(segment);
@@ -129,6 +132,7 @@ long open_connection(Socket *client, int fd, Address target) {
     server->connected = client->connected = true;
     while (last->next_pending) last = last->next_pending;
     last->next_pending = server;
+    log_connection(client, server);
 
     if (senders < 0) MUST((senders = epoll_create1(0)) >= 0);
     Connection *connection = allocate(sizeof *connection);

@@ -2,7 +2,9 @@
  *
  * A request fails only if its thread has just been killed. The next wait reports that, so results are not checked here.
  */
-#include "engine.h"
+#include "debugger.h"
+#include "inspection.h"
+#include "portable.h"
 
 #define SYSCALL_BYTES 2
 #define SPIN_SLEEP_NS (5 * MILLISECOND)
@@ -41,9 +43,11 @@ int next_stop(Thread *t, bool may_be_overdue) {
             MUST(errno == EINTR || awaited > 0);
             awaited = -1;
             if (stop_requested) finish("interrupted", 0);
-            if (++ticks > 1 && may_be_overdue) return OVERDUE;
+            ticks++;
+            if (ticks > 1 && may_be_overdue) return OVERDUE;
             if (t->in_call) check_progress(t, ticks);
         } else if (!WIFSTOPPED(status)) {
+            show_exit(tid, status);
             note_exit(tid, status);
         } else if (tid == t->tid) {
             return status >> 8;
@@ -80,7 +84,8 @@ void rewind_call(Thread *t) {
 
 /* Return the signal to deliver when the thread continues from this stop. */
 static int signal_to_deliver(Thread *t, int stop) {
-    if (event_of(stop) || (stop == SIGSEGV && emulate_instruction(t))) return 0;
+    if (!stop || event_of(stop)) return 0;
+    show_signal(t, stop);
     siginfo_t info;
     if (stop == SIGCHLD && !ptrace(PTRACE_GETSIGINFO, t->tid, 0, &info)) {
         hide_cpu_times(&info);
@@ -96,27 +101,53 @@ static void begin_call(Thread *t) {
     t->in_call = true;
 }
 
+/* Run the thread's own code, and return its next stop. A thread at a call is `in_call` afterwards. */
+static int run_to_stop(Thread *t, int signal, u64 *ticks) {
+    continue_thread(t, signal);
+    int stop = next_stop(t, true);
+    if (stop == OVERDUE) stop = probe(t, ticks);
+    if (is_debuggers_stop(t, stop)) return 0;
+    if (event_of(stop) != PTRACE_EVENT_SECCOMP) return stop;
+    begin_call(t);
+    if (*ticks) rewind_call(t); /* A probe's interrupt that came too late would otherwise disturb the call. */
+    return stop;
+}
+
+/* The scheduler and the digest do not see these calls. They stop only so that a run can be replayed elsewhere. */
+static bool is_quiet(long number) {
+    return number == SYS_access || number == SYS_mmap || number == SYS_mremap;
+}
+
+static void run_quietly(Thread *t) {
+    struct user_regs_struct regs = t->regs;
+    if (t->call.number != SYS_access) place_mapping(t, &regs);
+    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    long result = native(t);
+    complete_call(t, result);
+    t->in_call = false;
+}
+
 /* Run the thread's own code until it makes a call, exits, or is found to spin. */
 void resume(Thread *t) {
-    bool probed = false;
     u64 ticks = 0;
     t->signalled = false;
-    for (int number = 0;;) {
-        ptrace(PTRACE_CONT, t->tid, 0, number);
-        int stop = next_stop(t, true);
-        if (stop == OVERDUE) {
-            probed = true;
-            stop = probe(t, &ticks);
-        }
+    for (int signal = 0; !t->dead;) {
+        int stop = run_to_stop(t, signal, &ticks);
         if (stop == SPINNING) t->stalled_until = NOW + SPIN_SLEEP_NS;
         if (stop == SPINNING || stop == EXITED) return;
-        if (event_of(stop) == PTRACE_EVENT_SECCOMP) break;
-        number = signal_to_deliver(t, stop);
-        bool emulated = stop == SIGSEGV && !number;
-        if (emulated && --shared->budget < 0) return; /* A loop that polls the counter must let others run. */
+        if (t->in_call) note_paths_of_call(t);
+        if (t->in_call && is_quiet(t->call.number)) run_quietly(t);
+        if (t->in_call) {
+            digest_arguments(t);
+            log_call_entry(t);
+            return;
+        }
+        Emulated emulated = stop == SIGSEGV ? emulate_instruction(t) : NOT_EMULATED;
+        signal = emulated ? 0 : signal_to_deliver(t, stop);
+        if (emulated != READ_COUNTER) continue;
+        shared->budget--;
+        if (shared->budget < 0) return; /* A loop that polls the counter must let others run. */
     }
-    begin_call(t);
-    if (probed) rewind_call(t); /* An interrupt that came too late would otherwise disturb the call. */
 }
 
 void complete_call(Thread *t, long result) {
@@ -153,6 +184,7 @@ long native(Thread *t) {
     }
     if (!replaced) return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
     ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
+    show_exit(t->tid, 0); /* gdb knows only the previous program. */
     prepare_image(t);
     return 0;
 }

@@ -1,5 +1,5 @@
 /* UDP. In the receiver's Unix socket, each datagram starts with the address of its sender. */
-#include "network.h"
+#include "inspection.h"
 
 #define PAYLOAD_MAX 65507
 #define FULL_RETRY_NS MILLISECOND
@@ -8,7 +8,7 @@
 typedef struct Datagram {
     struct Datagram *next;
     const Socket *receiver;
-    u64 due, retries;
+    u64 due, retries, message;
     size_t size;
     char data[];
 } Datagram;
@@ -26,15 +26,18 @@ long send_datagram(Socket *socket, int fd, Address target, const void *data, siz
         if (socket->connected) socket->error = ECONNREFUSED;
         return size;
     }
+    Address source = {socket->own.ip ?: source_ip(socket->node, target), socket->own.port};
+    u64 message = log_sent("udp", (Party){socket->node, source}, (Party){receiver->node, target}, data, size);
     Link *link = link_between(socket->node, receiver->node);
     if (link->settings[LINK_HELD] || link->settings[LINK_RESETS]) {
         link->counters[PACKETS_LOST]++;
+        log_fate(message, false);
         return size;
     }
-    Address source = {socket->own.ip ?: source_ip(socket->node, target), socket->own.port};
     if (receiver->connected && (receiver->peer.ip != source.ip || receiver->peer.port != source.port)) return size;
     Datagram *datagram = allocate(sizeof *datagram + sizeof source + size), **place = &under_way;
     *datagram = (Datagram){.receiver = receiver, .due = arrival_time(link, size), .size = sizeof source + size};
+    datagram->message = message;
     memcpy(datagram->data, &source, sizeof source);
     memcpy(datagram->data + sizeof source, data, size);
     while (*place) place = &(*place)->next;
@@ -56,7 +59,9 @@ static bool deliver(Datagram *datagram) {
     struct sockaddr_un name = name_of(datagram->receiver);
     int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK, 0);
     MUST(fd >= 0);
-    bool is_full = sendto(fd, datagram->data, datagram->size, 0, (void *)&name, sizeof name) < 0 && errno == EAGAIN;
+    ssize_t sent = sendto(fd, datagram->data, datagram->size, 0, (void *)&name, sizeof name);
+    bool is_full = sent < 0 && errno == EAGAIN;
+    if (!is_full) log_fate(datagram->message, sent >= 0);
     close(fd);
     io_happened = true;
     datagram->due = NOW + FULL_RETRY_NS;

@@ -1,0 +1,111 @@
+/* Runs the threads of the debugged process, and decides which of their stops gdb sees. */
+#include "debugger.h"
+
+#define INSTRUCTION_POINTER offsetof(struct user_regs_struct, rip)
+
+static pid_t debugged;
+static Resumption wanted;
+static u64 step_start; /* Where the stepped thread was, or 0 if it was in a system call. */
+static u64 step_end;   /* The breakpoint that ends the running thread's step, or 0. */
+static bool is_single_step;
+
+static u64 position_of(const Thread *t) {
+    return ptrace(PTRACE_PEEKUSER, t->tid, INSTRUCTION_POINTER, 0);
+}
+
+static void obey(Resumption resumption) {
+    wanted = resumption;
+    if (wanted.detached) debugged = 0;
+    const Thread *stepped = find_thread(wanted.stepped);
+    step_start = stepped && !stepped->in_call ? position_of(stepped) : 0;
+}
+
+static void stop_for_gdb(const Thread *t, int signal, const char *reason) {
+    Resumption resumption = report_stop(t, signal, reason);
+    obey(resumption);
+}
+
+void attach_debugger(const Thread *leader, int connection) {
+    debugged = leader->process->pid;
+    open_memory(debugged);
+    Resumption resumption = greet_gdb(leader, connection);
+    obey(resumption);
+}
+
+static bool is_observed(const Thread *t) {
+    if (t->process->pid != debugged) return false;
+    return wanted.only == t->tid || !find_thread(wanted.only);
+}
+
+/* The instructions syscall and pushf would show the trap flag to the program, so a breakpoint ends their step. */
+static u64 breakpoint_for_step(const Thread *t) {
+    struct user_regs_struct regs;
+    unsigned char code[2] = {0};
+    ptrace(PTRACE_GETREGS, t->tid, 0, &regs);
+    read_memory(regs.rip, code, sizeof code);
+    if (code[0] == 0x9c) return regs.rip + 1;
+    bool is_call = code[0] == 0x0f && code[1] == 0x05;
+    return is_call && regs.rax != SYS_rt_sigreturn ? regs.rip + 2 : 0;
+}
+
+/* Let any thread run its own code. `is_debuggers_stop` must see its next stop. */
+void continue_thread(const Thread *t, int signal) {
+    if (debugged && gdb_interrupts()) stop_for_gdb(find_thread(wanted.only) ?: find_thread(debugged), SIGINT, "");
+    /* The engine has completed a call or an instruction for the thread. */
+    if (t->tid == wanted.stepped && position_of(t) != step_start) stop_for_gdb(t, SIGTRAP, "");
+    bool steps = t->tid == wanted.stepped;
+    step_end = steps ? breakpoint_for_step(t) : 0;
+    is_single_step = steps && !step_end;
+    if (is_observed(t)) arm(t, step_end);
+    ptrace(is_single_step ? PTRACE_SINGLESTEP : PTRACE_CONT, t->tid, 0, signal);
+}
+
+static bool handle_trap(const Thread *t) {
+    siginfo_t info = {0};
+    ptrace(PTRACE_GETSIGINFO, t->tid, 0, &info);
+    u64 position = position_of(t), watched = triggered_watchpoint(t);
+    bool is_breakpoint = info.si_code == SI_KERNEL && is_armed_at(position - 1);
+    bool is_programs_own = info.si_code == SI_KERNEL || info.si_code <= SI_USER;
+    disarm(t);
+    if (is_breakpoint) {
+        ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, position - 1);
+        stop_for_gdb(t, SIGTRAP, position - 1 == step_end ? "" : "swbreak:;");
+        return true;
+    }
+    if (watched) {
+        char reason[32];
+        snprintf(reason, sizeof reason, "watch:%lx;", watched);
+        stop_for_gdb(t, SIGTRAP, reason);
+        return true;
+    }
+    if (!is_single_step || is_programs_own) return false;
+    bool only_left_kernel = info.si_code == TRAP_BRKPT && position == step_start;
+    if (!only_left_kernel) stop_for_gdb(t, SIGTRAP, "");
+    return true;
+}
+
+/* Return whether debugging has caused this stop. If so, gdb has seen it and the thread is to continue. */
+bool is_debuggers_stop(const Thread *t, int stop) {
+    if (stop == SIGTRAP && is_observed(t)) return handle_trap(t);
+    disarm(t);
+    return false;
+}
+
+/* Return whether an interrupt has overtaken a trap that is meant for gdb. */
+bool awaits_debugger(const Thread *t) {
+    return is_observed(t) && (is_single_step || pending_signals(t, false) & SIGNAL_BIT(SIGTRAP));
+}
+
+/* Stop before a signal that means a crash is delivered. */
+void show_signal(const Thread *t, int signal) {
+    u64 crashes = SIGNAL_BIT(SIGSEGV) | SIGNAL_BIT(SIGBUS) | SIGNAL_BIT(SIGFPE) | SIGNAL_BIT(SIGILL) |
+                  SIGNAL_BIT(SIGABRT);
+    if (crashes & SIGNAL_BIT(signal) && is_observed(t)) stop_for_gdb(t, signal, "");
+}
+
+/* End the session if this is the debugged process. The run continues. */
+void show_exit(pid_t pid, int status) {
+    if (pid != debugged) return;
+    report_exit(status);
+    obey((Resumption){.detached = true});
+}

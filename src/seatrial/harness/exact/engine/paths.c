@@ -1,0 +1,103 @@
+/* Reports how a run uses each of the host's paths, so that bundle.py can pack them. */
+#include "portable.h"
+
+#include <elf.h>
+
+#define LINKS_MAX 40
+#define INTERPRETERS_MAX 5
+
+static u64 hash_of(const char *text) {
+    u64 hash = 0xcbf29ce484222325; /* FNV-1a */
+    for (; *text; text++) hash = (hash ^ (unsigned char)*text) * 0x100000001b3;
+    return hash;
+}
+
+static void report_once(const char *use, const char *start, const char *rest) {
+    static Map reported;
+    char line[3 * PATH_BYTES];
+    snprintf(line, sizeof line, "%s %s%s", use, start, rest);
+    u64 hash = hash_of(line);
+    if (strchr(line, '\n') || map_get(&reported, 0, hash)) return;
+    map_put(&reported, 0, hash, &reported);
+    report("path %s", line);
+}
+
+/* Replace a link at the start of a path by its target. */
+static bool expand_link(const char *link, const char *rest, char *expanded) {
+    char target[PATH_BYTES] = {0};
+    if (readlink(link, target, sizeof target - 1) <= 0) return false;
+    int parent_size = *target == '/' ? 0 : strrchr(link, '/') + 1 - link;
+    return snprintf(expanded, PATH_BYTES, "%.*s%s%s", parent_size, link, target, rest) < PATH_BYTES;
+}
+
+/* Follow a path through the run's own directories and links, and report it from where it reaches the host's files. */
+static void follow(const char *use, const char *path, int links) {
+    char start[PATH_BYTES], resolved[PATH_BYTES];
+    for (const char *rest = path; *rest;) {
+        struct stat status;
+        rest = strchrnul(rest + 1, '/');
+        snprintf(start, sizeof start, "%.*s", (int)(rest - path), path);
+        if (lstat(start, &status) || status.st_dev == proc_device) return;
+        if (status.st_dev != private_device) {
+            if (realpath(start, resolved)) report_once(use, resolved, rest);
+            return;
+        }
+        if (S_ISLNK(status.st_mode)) {
+            if (links < LINKS_MAX && expand_link(start, rest, resolved)) follow(use, resolved, links + 1);
+            return;
+        }
+    }
+}
+
+/* `use` is "named", "listed" or "opened". */
+void note_path(const char *use, const char *path) {
+    if (*path == '/') follow(use, path, 0);
+}
+
+/* Read the path on a script's first line, or that of a program's loader. */
+static bool read_interpreter(int file, char *path) {
+    union {
+        char text[256];
+        Elf64_Ehdr elf;
+    } start = {0};
+    if (read(file, &start, sizeof start - 1) <= 0) return false;
+    if (memcmp(start.text, ELFMAG, SELFMAG)) return sscanf(start.text, "#!%255s", path) == 1;
+    for (int i = 0; i < start.elf.e_phnum; i++) {
+        Elf64_Phdr segment;
+        if (pread(file, &segment, sizeof segment, start.elf.e_phoff + i * sizeof segment) != sizeof segment) break;
+        if (segment.p_type == PT_INTERP) return pread(file, path, PATH_BYTES - 1, segment.p_offset) > 0;
+    }
+    return false;
+}
+
+/* The kernel opens a program's interpreters without a system call. */
+void note_program(const char *path) {
+    char interpreter[PATH_BYTES] = {0};
+    for (int depth = 0; path && depth <= INTERPRETERS_MAX; depth++) {
+        struct stat status;
+        note_path("opened", path);
+        if (stat(path, &status) || !S_ISREG(status.st_mode)) return;
+        int file = open(path, O_RDONLY);
+        if (file < 0) return;
+        path = read_interpreter(file, interpreter) ? interpreter : NULL;
+        close(file);
+    }
+}
+
+static void note_argument(long number, const char *path) {
+    if (number == SYS_execve || number == SYS_execveat) note_program(path);
+    else note_path(number == SYS_open || number == SYS_openat ? "opened" : "named", path);
+}
+
+void note_paths_of_call(const Thread *t) {
+    const Call *call = &t->call;
+    char path[PATH_BYTES];
+    if (call->number == SYS_getdents64 && descriptor_path(t, call->args[0], path)) note_path("listed", path);
+    const char *signature = signature_of(call);
+    int directory = AT_FDCWD;
+    for (int i = 0; signature[i]; i++) {
+        if (signature[i] == 'd') directory = call->args[i];
+        if (signature[i] != 'p') continue;
+        if (resolve_path(t, directory, call->args[i], path)) note_argument(call->number, path);
+    }
+}
