@@ -131,7 +131,7 @@ def read_object(path: Path, size: int) -> bytearray:
 
 
 def lookup(path: str, root: str = "") -> Iterator[str]:
-    """Yield each directory, link and file that the kernel visits to look up a path, and then "" if that fails."""
+    """Yield each directory, link and file that the kernel visits to look up a path, and last its result or ""."""
     directory = ""
     links = 0
     names = path.split("/")
@@ -154,6 +154,7 @@ def lookup(path: str, root: str = "") -> Iterator[str]:
         names[:0] = target.split("/")
         if target.startswith("/"):
             directory = ""
+    yield "" if names else directory
 
 
 def link_or_copy(source: Path, target: Path) -> None:
@@ -225,7 +226,7 @@ class Bundle:
     def file(self, path: str) -> Path | None:
         """Return the unpacked file that the run found at a path, if its content is in the bundle."""
         root = self.unpacked()
-        found = ["", *lookup(path, str(root))][-1]
+        found = list(lookup(path, str(root)))[-1]
         is_stored = any(entry.path == found and entry.is_stored for entry in self.manifest.entries)
         return root / found[1:] if is_stored else None
 

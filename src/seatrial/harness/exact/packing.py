@@ -96,7 +96,7 @@ class _Needs:
         steps = list(lookup(path))
         for step in filter(self._is_visible, steps):
             self._raise(step, Need.ATTRIBUTES)
-        if not steps or not self._is_visible(steps[-1]):
+        if not self._is_visible(steps[-1]):
             return
         if use == "opened":
             self._raise(steps[-1], Need.CONTENT)

@@ -1,0 +1,54 @@
+/* A node with several threads, a child process, a spin lock and a signal handler, for the debugger's tests. */
+#include <pthread.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/time.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include <x86intrin.h>
+
+enum { SYS_CONTROL = 1000, SET_NEXT_NODE = 2, WORKERS = 3, ROUNDS = 20 };
+static long total = 1000;
+static volatile int ticks, finished;
+
+static void add(long amount, double weight) {
+    total += amount;
+    dprintf(1, "%ld %g %d %llu\n", total, weight, ticks, __rdtsc());
+}
+
+static void tick(int number) {
+    ticks += number;
+}
+
+static void *work(void *amount) {
+    for (int round = 0; round < ROUNDS; round++) {
+        usleep(100000);
+        add((long)amount, 0.5);
+        free(malloc(64 << 20));
+    }
+    finished++;
+    return NULL;
+}
+
+int main(int argc, char **argv) {
+    syscall(SYS_CONTROL, SET_NEXT_NODE, 1);
+    if (fork()) return wait(NULL) < 0;
+    if (argc > 2) return execv(argv[2], argv + 2); /* "exec PROGRAM" runs another program as the node. */
+    pthread_t workers[WORKERS];
+    for (long i = 0; i < WORKERS; i++) pthread_create(&workers[i], NULL, work, (void *)(i + 1));
+    usleep(500000);
+    signal(SIGALRM, tick);
+    setitimer(ITIMER_REAL, &(struct itimerval){{0, 30000}, {0, 30000}}, NULL);
+    if (!fork()) {
+        add(0, 0);
+        _exit(7);
+    }
+    int status;
+    wait(&status);
+    dprintf(1, "child %d\n", status);
+    pthread_join(workers[0], NULL);
+    while (finished < WORKERS) continue;
+    if (argc > 1) *(volatile char *)NULL = *argv[1];
+    return 3;
+}
