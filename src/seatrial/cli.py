@@ -32,6 +32,10 @@ RUN_SECTIONS = {
     "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
 }
 
+App = Annotated[
+    list[str] | None,
+    Option(help="A shell command that runs your application, named app, app2 and so on as a target; repeatable."),
+]
 AllowCode = Annotated[
     bool,
     Option(
@@ -317,10 +321,24 @@ def explore(
             "disk-error and corruption. Default: all, which omits corruption."
         ),
     ] = None,
-    setup: Annotated[str | None, Option(help="A shell command that prepares the directory for COMMAND.")] = None,
+    setup: Annotated[
+        str | None, Option(help="A shell command that prepares the directory for COMMAND, or the database for --app.")
+    ] = None,
     check: Annotated[
         str | None, Option(help="A shell command that exits with 0 if COMMAND left an acceptable directory.")
     ] = None,
+    app: App = None,
+    request: Annotated[
+        str | None,
+        Option(help="Fail each commit of this HTTP request instead: 'METHOD URL [BODY]', where {n} is its number."),
+    ] = None,
+    header: Annotated[list[str] | None, Option(help="'NAME: VALUE' for the request; repeatable.")] = None,
+    acknowledged: Annotated[list[int] | None, Option(help="A status besides 2xx that means success.")] = None,
+    retries: Annotated[int | None, Option(help="Repeats of a request whose outcome is unknown. Default: 5.")] = None,
+    results: Annotated[str | None, Option(help="A query that returns the request's number for each effect.")] = None,
+    pending: Annotated[str | None, Option(help="A query that counts the application's unfinished jobs.")] = None,
+    settle: Annotated[str | None, Option(help="How long to wait for a late effect. Default: 10s.")] = None,
+    ignore: Annotated[list[str] | None, Option(help="Skip the commits that contain this text; repeatable.")] = None,
     seed: Annotated[int | None, Option(help="The seed of the workload. Default: 0.")] = None,
     budget: Annotated[str, Option(help="Stop starting new experiments after this much time, e.g. 30m.")] = "10m",
     jobs: Annotated[int | None, Option(help="Concurrent experiments. Default: one per core, up to 8.")] = None,
@@ -339,7 +357,7 @@ def explore(
 ) -> int:
     """Crash a node at every distinct file operation.
 
-    Each operation is also made to fail once.
+    Each operation is also made to fail once. With --request, each commit of an application fails instead.
 
     Example:
 
@@ -360,6 +378,14 @@ def explore(
         "seed": seed,
     }
     given = {name: value for name, value in fields.items() if value is not None}
+    of_request: dict[str, Any] = {"app": app, "request": request, "header": header, "acknowledged": acknowledged}
+    of_request |= {"retries": retries, "results": results, "pending": pending, "ignore": ignore}
+    of_request["settle_s"] = None if settle is None else parse_duration(settle)
+    if of_request := {name: value for name, value in of_request.items() if value is not None}:
+        if any(value is not None for value in (command, check, workload, client, operations, jobs, on, replay, resume)):
+            raise BadTrial("--request and its options exclude those for crash points, such as --workload and --check")
+        of_request |= {"setup": setup, "faults": words(faults or "all"), "budget_s": parse_duration(budget)}
+        return _explore_request(given | of_request, out=out, as_json=json, junit_file=junit)
     if replay is not None:
         if given or (faults, jobs, on, out, resume, command, setup, check) != (None,) * 8:
             raise BadTrial("--replay takes its settings from the finding; add only --allow-code, --json or --junit")
@@ -373,6 +399,15 @@ def explore(
         return commands.resume_command(resume, limits, allow_code=allow_code, json=json, junit_file=junit)
     subject = commands.subject_of(given, command, setup, check)
     return commands.explore_command(subject, limits, out=out, json=json, junit_file=junit)
+
+
+def _explore_request(options: dict[str, Any], **output: Any) -> int:
+    from seatrial.scenario.request_command import RequestOptions, explore_request_command
+
+    try:
+        return explore_request_command(RequestOptions(**options), **output)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
 
 
 def up(
@@ -396,6 +431,7 @@ def up(
         str | None, Option(help="Comma-separated names from `seatrial list faults`, to inject until the end.")
     ] = None,
     seed: Annotated[int | None, Option(help="The seed of those faults. Default: a new seed, which is printed.")] = None,
+    app: App = None,
     topic: Annotated[
         list[str] | None, Option(help="A topic to create, as NAME or NAME:PARTITIONS; repeatable.")
     ] = None,
@@ -451,6 +487,7 @@ def up(
         seed=seed,
         json=json,
         command=command or (),
+        applications=app or (),
     )
     try:
         return up_command(asked)

@@ -240,8 +240,9 @@ def workloads_page() -> Iterator[str]:
 
 
 OF_SQL = {
-    **dict.fromkeys(("request-error", "drop-response"), "system `own`, or a SQL database"),
-    "drop-request": "a SQL database",
+    "request-error": "system `own`, or a SQL database",
+    "drop-response": "system `own`, a SQL database or Redis",
+    **dict.fromkeys(("drop-request", "delay-request"), "a SQL database or Redis"),
 }
 
 

@@ -12,12 +12,13 @@ psycopg, pymysql = pytest.importorskip("psycopg"), pytest.importorskip("pymysql"
 pytestmark = [pytest.mark.slow, pytest.mark.external]
 ERRORS = (psycopg.Error, pymysql.Error)
 INSERT = "INSERT INTO t VALUES (%s)"
+SERIALIZABLE = "-c default_transaction_isolation=serializable"
 NUMBERS = count(1_000_000)
 
 
-def connect(cluster):
+def connect(cluster, options=""):
     if cluster.system == "postgres":
-        return psycopg.connect(cluster.url, autocommit=True, prepare_threshold=0)
+        return psycopg.connect(cluster.url, autocommit=True, prepare_threshold=0, options=options)
     url = urlsplit(cluster.url)
     return pymysql.connect(host=url.hostname, port=url.port, user=url.username, database=url.path[1:], autocommit=True)
 
@@ -61,7 +62,7 @@ class Commits:
         with closing(connect(cluster)) as observer:
             run(observer, "CREATE TABLE IF NOT EXISTS t (id bigint)")
             for how in self.ways:
-                db, hit, spared = connect(cluster), next(NUMBERS), next(NUMBERS)
+                db, hit, spared = connect(cluster, SERIALIZABLE), next(NUMBERS), next(NUMBERS)
                 write(db, how, next(NUMBERS))  # The connection and its prepared statements predate the fault.
                 with cluster.inject(fault, "all", **({"error": error} if error else {})) as injection:
                     run(db, "SELECT 1")
@@ -74,7 +75,9 @@ class Commits:
                     write(db if error else observer, how, spared)
                 found = [row[0] for row in run(observer, "SELECT id FROM t WHERE id >= %s ORDER BY id", hit)]
                 assert found[:-1] == [hit] * is_applied + [spared], how
-                assert (injection.bit, injection.evidence) == (True, {"requests_affected": 1})
+                assert (injection.bit, injection.evidence["requests_affected"]) == (True, 1)
+                (name,) = injection.evidence["transactions"]
+                assert name.startswith("COPY t" if how == "copy" else "INSERT INTO t VALUES (?)")
                 db.close()
 
     @pytest.mark.parametrize("is_idempotent", [False, True])
@@ -93,7 +96,9 @@ class Commits:
         with cluster.inject("drop-response", "all", count=1), cluster.feed(pay, count=10):
             pass
         if is_idempotent:
-            assert cluster.check_application(results=f"SELECT id FROM {table}").stats["acknowledged"] == 10
+            assert (
+                cluster.check_application(results=f"SELECT id FROM {table}", settle_s=0.5).stats["acknowledged"] == 10
+            )
         else:
             with pytest.raises(CheckFailed, match=r"request \d+, sent at .* was applied 2 times"):
                 cluster.check_application(results=f"SELECT id FROM {table}")

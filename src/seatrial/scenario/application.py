@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,16 +23,24 @@ from seatrial.checkers.kafka.application import (
     stood_still,
 )
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.history import Json
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.wording import plural
+from seatrial.scenario.application_conditions import Coverage, faults_since, ineffective_faults, unless_untested
+from seatrial.scenario.application_process import Application, default_name
 from seatrial.scenario.application_shape import Shape, as_id, as_value, extract, extractor
 from seatrial.scenario.commit_watcher import CommitWatch
 from seatrial.scenario.errors import NotSupported
+from seatrial.scenario.faults import FaultLog
 from seatrial.scenario.feed import Feed, producing, takes_requests
 from seatrial.scenario.journal import Journal
-from seatrial.scenario.request_feed import RequestFeed
+from seatrial.scenario.request_bench import Bench
+from seatrial.scenario.request_exploration import Exploration
+from seatrial.scenario.request_feed import RequestFeed, open_http
+from seatrial.scenario.request_findings import Way
 from seatrial.scenario.request_verdict import check_requests
 from seatrial.scenario.run_records import Records
 from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
@@ -48,19 +57,84 @@ class Applications:
     write no such file.
     """
 
-    def __init__(self, cluster: Cluster, records: Records, journal: Path | None) -> None:
+    def __init__(self, cluster: Cluster, records: Records, journal: Path | None, faults: FaultLog) -> None:
         self.watch = CommitWatch()
         self.requests = RequestFeed(records.now_ns)
-        self._cluster, self._records, self._journal = cluster, records, journal
+        self.coverage = Coverage(cluster.database_proxies)
+        self.programs: dict[str, Application] = {}  # by name
+        self._cluster = cluster
+        self._records = records
+        self._journal = journal
+        self._faults = faults
+        self._began_ns = 0  # when the current test first fed a topic
+        self._is_checked = True  # After a check, the next feed starts a new test.
         self._feeds: dict[asyncio.Task[None], bool] = {}  # whether each sends requests
+
+    @asynccontextmanager
+    async def running(
+        self, command: str | Sequence[str], name: str | None, port: int | None, variables: Mapping[str, str]
+    ) -> AsyncIterator[Application]:
+        """Run a program of the application during the block."""
+        if not isinstance(self._cluster, ProcessCluster):
+            raise NotSupported("an application's process requires real processes; use the environment local")
+        if name is None:
+            name = default_name(len(self.programs) + 1 if default_name(1) in self.programs else 1)
+        if name in self.programs or name in list(Target):
+            raise ValueError(f"{name!r} is already the name of a target; give the application another `name`")
+        directory = self._cluster.run.root / "applications"
+        program = Application(name, command, port=port, variables=variables, directory=directory, faults=self._faults)
+        self.programs[name] = program
+        try:
+            async with program.running():
+                yield program
+        finally:
+            del self.programs[name]
+
+    async def explore(
+        self,
+        feed: Feed,
+        shape: Shape,
+        ways: Sequence[Way],
+        budget_s: float,
+        progress: Callable[[str], None] = lambda line: None,
+    ) -> Verdict:
+        """Fail each commit of one request in each way. Raises ValueError, ClusterError."""
+        if not self._cluster.database_proxies:
+            raise NotSupported("exploring a request requires PostgreSQL, MySQL or Redis")
+        if not takes_requests(feed.topic):
+            raise ValueError(f"the request must be a URL or a function, not {feed.topic!r}")
+        if not callable(shape.results) and not isinstance(shape.results, str):
+            raise ValueError("`results` must be a query or a function")
+        await self.finish()
+        last_number = max(self.requests.sent, default=0)
+        self.requests.sent = {}
+        self.requests.is_checked = True
+        async with open_http(feed) as http:
+            bench = Bench(
+                cluster=self._cluster,
+                programs=[*self.programs.values()],
+                faults=self._faults,
+                requests=self.requests,
+                http=http,
+                feed=feed,
+                shape=shape,
+                last_number=last_number,
+            )
+            return await Exploration(bench, ways, self._records.faults, budget_s=budget_s, progress=progress).run()
 
     async def feed(self, servers: str, feed: Feed) -> asyncio.Task[None]:
         """Start sending in the background. Raises ValueError, or ClusterError if the target is not ready."""
         if not (of_requests := takes_requests(feed.topic)):
             self.begin(servers)
+            if self._is_checked:
+                self._began_ns = self._records.now_ns()
+                self._is_checked = False
         elif any(requests and not task.done() for task, requests in self._feeds.items()):
             raise ValueError("requests are still being sent; one application can have only one feed at a time")
-        task = asyncio.create_task(await (self.requests.sending(feed) if of_requests else producing(servers, feed)))
+        sending = await (self.requests.sending(feed) if of_requests else producing(servers, feed))
+        if of_requests and not self.requests.sent:
+            await self.coverage.begin()
+        task = asyncio.create_task(sending)
         self._feeds[task] = of_requests
         return task
 
@@ -86,8 +160,8 @@ class Applications:
     async def verdict(self, servers: str, shape: Shape, kinds: Sequence[str] = ()) -> Verdict:
         """Wait for an application to process its input, and then check its outputs and offset commits.
 
-        The wait also ends after `shape.settle_s` seconds without progress. A verdict on requests requires that the
-        faults in `kinds` took effect.
+        The wait also ends after `shape.settle_s` seconds without progress. VALID requires that the faults in `kinds`,
+        and all others that were injected, took effect.
 
         Raises:
             ValueError: A topic or the group does not exist, or a record has no id.
@@ -95,7 +169,7 @@ class Applications:
         """
         if shape.of_requests:
             await self.finish()
-            return await check_requests(self._cluster, self.requests, self._records.faults, shape, kinds)
+            return await check_requests(self._cluster, self.requests, self._records.faults, shape, kinds, self.coverage)
         _require_kafka(servers)
         journal = None if self._journal is None else Journal(self._journal, shape.group, shape.inputs + shape.outputs)
         observer = _Observer(servers, shape, journal, self.watch)
@@ -122,9 +196,17 @@ class Applications:
         await self.watch.end()
         if shape.group is not None and not seen.committed:
             await _require_group(servers, shape.group)
-        faults = self._faults_since(min(observer.append_times_ms(observer.sources), default=0))
+        first_input_ms = min(observer.append_times_ms(observer.sources), default=0)
+        verdict = unless_untested(verdict, self._ineffective_faults(kinds, first_input_ms))
+        self._is_checked = True
+        faults = self._faults_since(first_input_ms)
         stalls: dict[str, Json] = dict(stood_still(observer.append_times_ms(observer.sinks), faults))
         return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
+
+    def _ineffective_faults(self, kinds: Sequence[str], first_input_ms: int) -> str:
+        since_ns = self._records.recorder.since_begin_ns(1000 * first_input_ms) if first_input_ms else self._began_ns
+        faults = faults_since(self._records.faults, since_ns)
+        return ineffective_faults(faults, kinds, self._records.now_ns(), "while the application was working")
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:
         """Return (start time in ms, description) for each fault that had not been healed by `first_input_ms`.

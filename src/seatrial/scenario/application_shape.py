@@ -36,6 +36,8 @@ class Shape:
     final_value: str | Identify = "value"
     exactly_once: bool = False
     settle_s: float = 10.0
+    pending: str | Callable[[], Any] | None = None
+    ignore: Collection[str] = ()
     of_requests: bool = False  # whether the inputs are the requests of a feed
 
     @classmethod
@@ -50,6 +52,10 @@ class Shape:
                 raise ValueError("`output`, `group`, `expect` and `final` require input topics")
             if self.results is None or isinstance(self.results, Mapping):
                 raise ValueError("`results` must be a SQL query, a function or a list, with each effect's request")
+            if isinstance(self.ignore, str) or not all(self.ignore):
+                raise ValueError("`ignore` takes a list of parts of statements, none of which is empty")
+        elif self.pending is not None or self.ignore:
+            raise ValueError("`pending` and `ignore` apply only to requests")
         elif not self.inputs:
             raise ValueError("name at least one input topic")
         if bool(self.outputs) == (self.results is not None):

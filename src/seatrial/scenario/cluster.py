@@ -19,8 +19,10 @@ from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
+from seatrial.harness.faults.base import Fault, Injection
 from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault, build_fault
+from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads import registry
@@ -33,15 +35,17 @@ from seatrial.history import FaultEvent, MessageSeen
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.wording import plural
 from seatrial.scenario.application import Applications, wait_for_commits
+from seatrial.scenario.application_process import Application
 from seatrial.scenario.application_shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.scenario.checking import demand_valid, judge
 from seatrial.scenario.environment import EnvironmentOps
 from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.feed import Feed, Part
+from seatrial.scenario.feed import EXPLORING_RETRIES, Feed, Part
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
 from seatrial.scenario.recording_cluster import RecordedCluster
+from seatrial.scenario.request_findings import ways_named
 from seatrial.scenario.run_records import HistoryHandle
 from seatrial.scenario.topic_reader import records_in
 from seatrial.scenario.traffic import Traffic
@@ -78,7 +82,7 @@ class ScenarioCluster(RecordedCluster):
         self.history = HistoryHandle(self.records)
         self.kv = KeyValue(self, self.rng.child("kv"))
         self.members = Members(self)
-        self.applications = Applications(inner, self.records, journal)
+        self.applications = Applications(inner, self.records, journal, self._faults)
         self.commits = self.applications.watch
         self.variables: Mapping[str, str] = {}
         self._logs: dict[str, Log] = {}
@@ -218,6 +222,8 @@ class ScenarioCluster(RecordedCluster):
         first: int = 1,
         method: str = "POST",
         rejected: Collection[int] | None = None,
+        retries: int = 0,
+        acknowledged: Collection[int] = (),
     ) -> AsyncIterator[None]:
         """Send numbered records or requests in the background. Leaving the block waits for all responses.
 
@@ -233,8 +239,10 @@ class ScenarioCluster(RecordedCluster):
             first: The number of the first record. It keeps ids unique across several feeds.
             method: The HTTP method. `value` is the body, and `{n}` in the URL is the request's number.
             rejected: The HTTP statuses that promise that a request had no effect. The default is 4xx, except 408.
+            retries: How often to repeat a request whose outcome is unknown, which tests idempotency keys.
+            acknowledged: The HTTP statuses besides 2xx that mean success, such as 303.
         """
-        feed = Feed(topic, count, rate, value, key, keys, headers or {}, first, method, rejected)
+        feed = Feed(topic, count, rate, value, key, keys, headers or {}, first, method, rejected, retries, acknowledged)
         sending = await self.applications.feed(self.bootstrap_servers, feed)
         try:
             yield
@@ -288,12 +296,14 @@ class ScenarioCluster(RecordedCluster):
         final_value: str | Identify = "value",
         exactly_once: bool | None = None,
         settle_s: float = TIMEOUT_S,
+        pending: str | Callable[[], Any] | None = None,
+        ignore: Collection[str] = (),
     ) -> Verdict:
         """Check the effects of the requests of `feed`, or the outputs of a Kafka application. Heal the cluster first.
 
         Args:
             source: The input topics. Omit it to check requests, for which only the last arguments apply: `results`,
-                `exactly_once` and `settle_s`.
+                `exactly_once`, `settle_s`, `pending` and `ignore`.
             output: The output topics. By default, each input must have an output in any one of them.
             group: The application's consumer group. The check waits until it has committed the whole input.
             id: The part of a record that matches an output to its input: `value`, `key`, `header:NAME`, `json:FIELD`,
@@ -309,6 +319,9 @@ class ScenarioCluster(RecordedCluster):
             final_value: The part of an output to compare with the value in `final`.
             exactly_once: Whether a second output of one input is an anomaly. The default is True only for requests.
             settle_s: How long to wait without a new output or commit before giving up.
+            pending: A query or a function that counts unfinished jobs. At 0 the wait ends, and otherwise the verdict
+                is UNKNOWN.
+            ignore: Parts of statements whose transactions the faults need not hit, such as a table's name.
 
         Returns:
             The verdict. Its `stats["not_checked"]` lists the checks that could not be made.
@@ -331,8 +344,80 @@ class ScenarioCluster(RecordedCluster):
             final_key=final_key,
             final_value=final_value,
             settle_s=settle_s,
+            pending=pending,
+            ignore=ignore,
         )
         verdict = await self.applications.verdict(self.bootstrap_servers, shape)
+        self.records.verdicts += [verdict]
+        demand_valid([verdict])
+        return verdict
+
+    def application(
+        self,
+        command: str | Sequence[str],
+        *,
+        name: str | None = None,
+        port: int | None = None,
+        env: Mapping[str, str] | None = None,
+    ) -> AbstractAsyncContextManager[Application]:
+        """Run a program with `variables` in its environment during a block, and restart it whenever it exits.
+
+        Args:
+            command: A shell command, or a list of arguments.
+            name: Its name as the target of `inject("kill", name)` and `inject("pause", name)`, and that of its log
+                directory below `applications/`. The default is app, then app2 and so on.
+            port: A port to wait for after each start. It is also passed as PORT.
+            env: Further environment variables.
+
+        Raises:
+            ClusterError: The program does not listen on `port`.
+        """
+        return self.applications.running(command, name, port, {**self.variables, **(env or {})})
+
+    def inject(
+        self,
+        fault: Fault | str,
+        at: Target | str | int | Collection[int] | Application = Target.ONE,
+        **settings: Any,
+    ) -> AbstractAsyncContextManager[Injection]:
+        name = at if isinstance(at, str) else getattr(at, "name", "")
+        if program := self.applications.programs.get(name):
+            return program.inject(build_fault(fault, settings).name if isinstance(fault, str) else fault.name)
+        return super().inject(fault, name if isinstance(at, Application) else at, **settings)
+
+    async def explore_request(
+        self,
+        request: str | Callable[[int], Any],
+        *,
+        results: str | Callable[[], Any],
+        pending: str | Callable[[], Any] | None = None,
+        ignore: Collection[str] = (),
+        settle_s: float = TIMEOUT_S,
+        faults: Sequence[str] = (),
+        budget_s: float = 600,
+        **sending: Any,
+    ) -> Verdict:
+        """Fail each commit of one request in each way, as `seatrial explore --request` does.
+
+        Args:
+            request: A URL or a function, as for `feed`.
+            results: As for `check_application`, like `pending`, `ignore` and `settle_s`.
+            faults: The faults to use, such as "drop-response" or "kill-after". The default is all.
+            budget_s: The time after which no further experiment starts.
+            sending: The arguments `method`, `value`, `headers`, `acknowledged`, `rejected` and `retries` of `feed`.
+                `retries` defaults to 5.
+
+        Returns:
+            The verdict. Its `stats["notes"]` lists other differences from a request without faults.
+
+        Raises:
+            CheckFailed: The verdict is INVALID or UNKNOWN.
+            ClusterError: The request does not work without faults.
+        """
+        __tracebackhide__ = True
+        feed = Feed(request, **{"retries": EXPLORING_RETRIES, **sending})
+        shape = Shape.of(None, None, None, results=results, pending=pending, ignore=ignore, settle_s=settle_s)
+        verdict = await self.applications.explore(feed, shape, ways_named(faults), budget_s)
         self.records.verdicts += [verdict]
         demand_valid([verdict])
         return verdict

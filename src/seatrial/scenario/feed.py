@@ -21,6 +21,8 @@ STARTS_TIMEOUT_S = 20.0
 CLIENT_ID = "seatrial-feed"
 RATE_MAX = 100_000
 REQUESTS_MAX = 10_000_000
+RETRIES_MAX = 100
+EXPLORING_RETRIES = 5
 
 Part: TypeAlias = str | bytes | Callable[[int], str | bytes | None] | None  # a key, a value or a header's value
 
@@ -49,12 +51,15 @@ class Feed(msgspec.Struct):
     first: int = 1
     method: str = "POST"
     rejected: Collection[int] | None = None
+    retries: int = 0
+    acknowledged: Collection[int] = ()
 
     def records(self) -> Iterator[Record]:
         """Return the numbered records. A request's key is its URL. Raises ValueError for invalid arguments."""
         count, value, key, keys = self.count, self.value, self.key, self.keys
         if not 0 < self.rate <= RATE_MAX:
             raise ValueError(f"rate must be more than 0 and at most {RATE_MAX} per second, not {self.rate}")
+        self._check_outcomes()
         if takes_requests(self.topic):
             if key is not None or keys is not None:
                 raise ValueError("`key` and `keys` apply only to a Kafka topic")
@@ -85,6 +90,15 @@ class Feed(msgspec.Struct):
 
         # Build the first record now, so that an error in a user's function is raised at once.
         return chain([record(self.first)], map(record, range(self.first + 1, self.first + count)))
+
+    def _check_outcomes(self) -> None:
+        if not 0 <= self.retries <= RETRIES_MAX:
+            raise ValueError(f"`retries` must be between 0 and {RETRIES_MAX}, not {self.retries}")
+        if (self.retries or self.acknowledged) and not takes_requests(self.topic):
+            raise ValueError("`retries` and `acknowledged` apply only to requests")
+        for status in self.acknowledged:
+            if status not in range(200, 600) or status in (self.rejected or ()):
+                raise ValueError(f"`acknowledged` must list HTTP statuses that are not `rejected`, not {status!r}")
 
     def _filled(self, part: Part, number: int) -> bytes | None:
         if isinstance(part, str):

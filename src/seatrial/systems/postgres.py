@@ -25,8 +25,13 @@ GUARANTEES = {  # The consistency level that PostgreSQL documents for each isola
 }
 LOGIN = "user=postgres dbname=postgres sslmode=disable gssencmode=disable connect_timeout=2"
 URLS = {
-    "DATABASE_URL": "postgresql://postgres@{primary}/postgres?sslmode=disable",
+    "DATABASE_URL": "postgresql://postgres@{primary}/postgres",
     "JDBC_DATABASE_URL": "jdbc:postgresql://{primary}/postgres?user=postgres",
+    "PGHOST": "{primary_host}",
+    "PGPORT": "{primary_port}",
+    "PGUSER": "postgres",
+    "PGDATABASE": "postgres",
+    "PGSSLMODE": "disable",
 }
 SETTINGS = {
     "unix_socket_directories": "",

@@ -5,12 +5,14 @@ seatrial run --system redis --faults kill
 
 import asyncio
 import hashlib
+import shlex
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from redis.asyncio import Redis as Connection
 from redis.asyncio import Sentinel
+from redis.exceptions import ResponseError
 
 from seatrial.api import Address, Client, Driver, Node, Service, Status
 from seatrial.systems.documented import FAILOVERS, lost_in
@@ -108,7 +110,7 @@ class Redis(Driver):
     program = "redis-server"
     version_command = (program, "--version")
     ports = {"peer": 6379, "sentinel": 26379}
-    service = Service("peer", {"REDIS_URL": "redis://{primary}"})
+    service = Service("peer", {"REDIS_URL": "redis://{primary}"}, "redis")
     failover_time = 2
     links = "per_destination"
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
@@ -169,6 +171,21 @@ class Redis(Driver):
                 await sentinel.sentinel_monitor("main", first.peers[1].host, first.peers[1].port, len(nodes) // 2 + 1)
                 await sentinel.sentinel_set("main", "down-after-milliseconds", self.option("down_after_ms"))
                 await sentinel.sentinel_set("main", "failover-timeout", 2000)
+
+    async def select(self, node: Node, sql: str) -> Sequence[Sequence[Any]]:
+        """Run a command that only reads, such as `LRANGE payments 0 -1`."""
+        words = shlex.split(sql)
+        async with connected(node.address("peer")) as redis:
+            redis.response_callbacks.clear()
+            try:
+                (description,) = await redis.execute_command("COMMAND", "INFO", "".join(words[:1]))
+                if description is None or "readonly" not in description[2]:
+                    raise ValueError(f"the query failed: {sql!r} is not a read-only command of Redis")
+                reply = await redis.execute_command(*words)
+            except ResponseError as error:
+                raise ValueError(f"the query failed: {error}") from error
+        values = reply if isinstance(reply, list | set) else [reply]
+        return [(value,) for value in values if value is not None]
 
     async def maintain(self, operation: str, node: Node) -> None:
         async with connected(node.address("peer")) as redis:

@@ -1,12 +1,13 @@
-"""The readers of the PostgreSQL and MySQL protocols, on byte streams and without a server."""
+"""The readers of the database protocols, on byte streams and without a server."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 
 from seatrial.harness.proxy import mysql, postgres
 from seatrial.harness.proxy.connection import PROTOCOLS
-from seatrial.harness.proxy.sql_session import kinds_of
+from seatrial.harness.proxy.sql_text import Transaction, statements_of
 from seatrial.harness.proxy.toxic import toxic_from_json
 
 
@@ -32,15 +33,18 @@ MY_EXECUTE = my(0, b"\x17\7\0\0\0" + bytes(5))
 def replay(protocol, exchanges, toxic="drop_response", piece=1):
     """Return the bytes that reached the server and the client, whether the connection was closed, and the counters."""
     to_server, to_client, closed = bytearray(), bytearray(), []
-    session = PROTOCOLS[protocol](to_server.extend, to_client.extend, closed.append)
-    session.toxics = [toxic_from_json({"type": toxic})]
+    wire = SimpleNamespace(
+        send_to_server=to_server.extend, send_to_client=to_client.extend, close=closed.append, count_commit=[].append
+    )
+    session = PROTOCOLS[protocol](wire)
+    toxic = toxic_from_json({"type": toxic})
+    session.configure([toxic], counts_commits=False)
     for exchange in exchanges:
         for data, receive in zip(exchange, (session.from_client, session.from_server), strict=True):
             for start in range(0, len(data), piece):
                 receive(data[start : start + piece])
-    session.ended(by_client=True)
-    session.ended(by_client=False)
-    return bytes(to_server), bytes(to_client), bool(closed), session.toxics[0].counters
+    session.server_ended()
+    return bytes(to_server), bytes(to_client), bool(closed), toxic.counters
 
 
 def joined(exchanges):
@@ -51,10 +55,6 @@ def joined(exchanges):
 @pytest.mark.parametrize(
     ("protocol", "before", "request_", "response", "is_commit"),
     [
-        ("postgres", PG_LOGIN, PG_INSERT, pg(b"1") + pg(b"2") + pg(b"C", b"INSERT 0 1\0") + pg(b"Z", b"I"), True),
-        ("postgres", PG_LOGIN, PG_INSERT, pg(b"1") + pg(b"2") + pg(b"C", b"INSERT 0 0\0") + pg(b"Z", b"I"), False),
-        ("postgres", PG_LOGIN, PG_INSERT, pg(b"C", b"INSERT 0 1\0") + pg(b"E", b"C23505\0\0") + pg(b"Z", b"I"), False),
-        ("postgres", PG_LOGIN, pg(b"Q", b"begin; select 1; commit\0"), pg(b"C", b"COMMIT\0") + pg(b"Z", b"I"), False),
         ("mysql", [*MY_LOGIN, MY_PREPARE], MY_EXECUTE, my(1, MY_OK), True),
         ("mysql", [*MY_LOGIN, MY_PREPARE], MY_EXECUTE, my(1, b"\xff\x26\x04#23000"), False),
         ("mysql", MY_LOGIN, my(0, b"\3select 'commit'"), my(1, b"\1") + my(2, b"\3def"), False),
@@ -64,6 +64,41 @@ def test_only_the_response_to_an_applied_write_is_dropped(protocol, before, requ
     *passed, closed, counters = replay(protocol, [*before, (request_, response)], piece=piece)
     assert tuple(passed) == joined([*before, (request_, b"" if is_commit else response)])
     assert closed == is_commit == counters.requests_affected
+
+
+@pytest.mark.parametrize("piece", [1, 1000])
+@pytest.mark.parametrize(
+    ("has_id", "error", "is_commit"), [(True, b"", True), (False, b"", False), (True, pg(b"E", b"C23505\0\0"), False)]
+)
+def test_postgres_says_whether_a_transaction_wrote(has_id, error, is_commit, piece):
+    executed = pg(b"1") + pg(b"2") + pg(b"C", b"INSERT 0 1\0")
+    row = pg(b"D", b"\0\1\0\0\0\x0cserializable") * has_id
+    asked = pg(b"3") + pg(b"1") + pg(b"2") + row + pg(b"C", b"SELECT\0") + pg(b"3") * 2
+    end = error + pg(b"Z", b"I")
+    _, seen, closed, counters = replay("postgres", [*PG_LOGIN, (PG_INSERT, executed + asked + end)], piece=piece)
+    assert seen == joined(PG_LOGIN)[1] + (b"" if is_commit else executed + end)
+    assert closed == is_commit == counters.requests_affected
+
+
+@pytest.mark.parametrize("piece", [1, 1000])
+def test_published_messages_and_nested_replies_of_redis_pass_in_order(piece):
+    event = b"*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n"
+    exchanges = [
+        (b"HELLO 3\r\n", b"%1\r\n+a\r\n*2\r\n$2\r\n\r\n\r\n_\r\n"),
+        (b"SUBSCRIBE a\r\nBLPOP q 1\r\n", event + b">1\r\n+b\r\n*-1\r\n"),
+    ]
+    *passed, closed, _ = replay("redis", [*exchanges, (b"BLPOP q 1\r\n", b"*1\r\n+job\r\n")], piece=piece)
+    assert (passed[1], closed) == (joined(exchanges)[1], True)
+
+
+def test_each_transaction_is_hit_and_its_retry_is_spared():
+    def hits(names, **attributes):
+        toxic = toxic_from_json({"type": "drop_response", **attributes})
+        return "".join(name.upper() if toxic.claims(name) else name for name in names)
+
+    assert hits("aabbaabbab", count=2, each=1) == "AaBbAaBbab"
+    assert hits("aabb", count=3) == "AABb"
+    assert hits("ababab", transaction="b", skip=1) == "abaBab"
 
 
 @pytest.mark.parametrize(
@@ -96,12 +131,27 @@ def test_malformed_messages_pass_unchanged(protocol, login):
     ("reader", "sql", "kinds"),
     [
         (postgres, b"/* commit; */ -- x\n Insert into t values ('a;commit')", ("write",)),
-        (postgres, b"select $x$; delete$x$, E'\\'; delete'; COMMIT", ("commit",)),
+        (postgres, b"select $x$; delete$x$, E'\\'; delete'; COMMIT", ("read", "commit")),
         (postgres, b"with a as (update t set x = 1 returning x) select * from a", ("write",)),
-        (postgres, b"with a as (select 1) select * from a for update", ()),
-        (postgres, b"rollback to savepoint a; copy t from stdin; copy t to stdout", ("write",)),
+        (postgres, b"with a as (select 1) select * from a for update", ("indirect",)),
+        (postgres, b"rollback to savepoint a; copy t from stdin; copy t to stdout", ("savepoint", "write", "read")),
         (mysql, b"# a\nSTART TRANSACTION; replace t set a = 'x\\';commit'; rollback", ("begin", "write", "rollback")),
     ],
 )
 def test_statements_are_classified_without_their_strings_and_comments(reader, sql, kinds):
-    assert kinds_of(sql, reader._QUOTED) == kinds
+    assert tuple(statement.kind.name.lower() for statement in statements_of(sql, reader.DIALECT)) == kinds
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        b"INSERT INTO t2 VALUES ($1, $2)",
+        b"BEGIN; SELECT a FROM b; SAVEPOINT s_17; INSERT INTO t2\n VALUES (-1.5, 'it''s'::text), (NULL, true); END",
+        b"INSERT INTO t2 VALUES (1) /* trace 17 */; INSERT INTO t2 VALUES (2); SELECT lastval()",
+    ],
+)
+def test_a_name_does_not_depend_on_values_reads_or_repetitions(sql):
+    transaction = Transaction()
+    for statement in statements_of(sql, postgres.DIALECT):
+        transaction.add(statement)
+    assert transaction.name == "INSERT INTO t2 VALUES (?)"

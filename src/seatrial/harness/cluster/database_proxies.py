@@ -51,9 +51,10 @@ class CommitToxic:
     connections_unreadable: int = 0
 
     async def refresh(self) -> None:
-        counters = [of_proxy["toxics"].get(self.name, {}) for of_proxy in await _counters(self.proxies)]
-        self.hits = _total(one.get("transactions", {}) for one in counters)
-        self.connections_unreadable = sum(one.get("connections_unreadable", 0) for one in counters)
+        counters = await _counters(self.proxies)
+        self.hits = _total(one["transactions_hit"].get(self.name, {}) for one in counters)
+        totals = _total(one["toxics"].get(self.name, {}) for one in counters)
+        self.connections_unreadable = totals["connections_unreadable"]
 
     async def remove(self) -> None:
         await _all(map(self._remove_from, self.proxies))

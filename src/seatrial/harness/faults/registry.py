@@ -49,6 +49,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         single_requests.RequestError,
         single_requests.DropResponse,
         single_requests.DropRequest,
+        single_requests.DelayRequest,
         single_requests.DelayResponse,
         single_requests.Rebalance,
         single_requests.FenceProducer,

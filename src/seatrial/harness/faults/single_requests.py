@@ -1,7 +1,7 @@
 """Faults of single requests: errors, lost or late responses, rebalances and fencing.
 
-The built-in server applies them to Kafka requests itself (`server.kafka.request_faults`). For PostgreSQL and MySQL, the
-proxies apply them to commits. The evidence is the number of affected requests, never an unreadable connection.
+The built-in server applies them to Kafka requests itself (`server.kafka.request_faults`). For PostgreSQL, MySQL and
+Redis, the proxies apply them to commits. The evidence is the affected requests, never an unreadable connection.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ import msgspec
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.links import CLIENTS
+from seatrial.harness.cluster.database_proxies import commit_toxic
 from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.proxy import database_session as toxics
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.wording import plural
 
@@ -55,28 +55,50 @@ _DRAWN: Final = (
 # Without a response, a client cannot know whether a request of these APIs was applied.
 _WRITES: Final = "Produce,OffsetCommit,EndTxn"
 Count = Annotated[int, msgspec.Meta(ge=1)]
-SQL_ERRORS: Final = ("serialization-failure", "deadlock", "read-only")  # in the order of the toxic's attribute `error`
+SQL_ERRORS: Final = {
+    "conflict": toxics.CONFLICT,
+    "serialization-failure": toxics.SERIALIZATION,
+    "deadlock": toxics.DEADLOCK,
+    "read-only": toxics.READ_ONLY,
+}
+TRANSACTIONS: Final = "transactions"  # the entry of the evidence that has the number of hits by the transaction's name
 
 
-def speaks_sql(driver: Driver) -> bool:
-    """Return whether the proxies can read the requests of the system's clients."""
-    return driver.service is not None and bool(driver.service.protocol)
+def speaks_sql(cluster: Cluster) -> bool:
+    """Return whether the proxies can read the SQL of the system's clients."""
+    return any(proxy.speaks_sql for proxy in cluster.database_proxies)
+
+
+def _has_commits(cluster: Cluster) -> bool:
+    service = cluster.driver.service
+    return bool(cluster.database_proxies or (service and service.protocol))
+
+
+def _why_no_commits(name: str, cluster: Cluster) -> str | None:
+    if cluster.database_proxies:
+        return None
+    if _has_commits(cluster):
+        return cluster.unsupported_reason("clients")
+    return f"{name} requires a system that speaks the protocol of PostgreSQL, MySQL or Redis"
 
 
 async def _on_commits(
-    cluster: Cluster, nodes: tuple[int, ...], toxic: str, attributes: Mapping[str, int], action: str
+    cluster: Cluster, nodes: tuple[int, ...], kind: str, attributes: Mapping[str, int], action: str
 ) -> AsyncGenerator[Effect, None]:
-    """Apply a toxic to the SQL requests that the nodes receive. `action` describes it."""
-    effect = Effect(description=f"{action} on {node_names(nodes)}")
-    async with cluster.links.applied(toxic, attributes, [(CLIENTS, node) for node in nodes]) as fault:
+    """Apply a toxic to each distinct transaction that the nodes receive. `action` describes it."""
+    effect = Effect(description=f"{action} of each transaction on {node_names(nodes)}")
+    proxies = [proxy for proxy in cluster.database_proxies if proxy.node in (None, *nodes)]
+    async with commit_toxic(proxies, kind, {**attributes, "each": 1}) as toxic:
         yield effect
-    effect.counted["requests_affected"] = fault.evidence.get("requests_affected", 0)
-    if unreadable := fault.evidence.get("connections_unreadable"):
+    effect.counted["requests_affected"] = toxic.hits.total()
+    effect.details = {TRANSACTIONS: dict(toxic.hits)}
+    if unreadable := toxic.connections_unreadable:
         note = f"{plural(unreadable, 'connection')} could not be read; disable TLS and compression in the client"
-        effect.details = {"connections_unreadable": unreadable, "note": note}
-        effect.bit = None if effect.counted["requests_affected"] else False
-    elif not effect.counted["requests_affected"]:
-        effect.details = {"note": "no client committed a write through the target's client address"}
+        effect.details |= {"connections_unreadable": unreadable, "note": note}
+        effect.bit = None if toxic.hits else False
+    elif not toxic.hits:
+        level = " at an isolation level that has this error" if attributes.get("error") == toxics.SERIALIZATION else ""
+        effect.details["note"] = f"no client committed a write through the target's client address{level}"
 
 
 class _OnRequests(Fault):
@@ -86,8 +108,8 @@ class _OnRequests(Fault):
     duration_range_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)
 
 
-class DropRequest(_OnRequests):
-    """Disconnect instead of forwarding the next `count` SQL commits to each target."""
+class _OnCommits(_OnRequests):
+    """The base class of faults that apply only to the commits of a database."""
 
     needs: ClassVar[str] = "clients"
     count: Count = 1
@@ -97,13 +119,25 @@ class DropRequest(_OnRequests):
         return {"count": rng.integer(1, 3)}
 
     def unavailable(self, cluster: Cluster) -> str | None:
-        if not speaks_sql(cluster.driver):
-            return f"{self.name} requires a system that speaks the protocol of PostgreSQL or MySQL"
-        return super().unavailable(cluster)
+        return _why_no_commits(self.name, cluster)
+
+
+class DropRequest(_OnCommits):
+    """Disconnect instead of forwarding `count` commits of each distinct transaction to each target."""
 
     def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         action = f"drop {plural(self.count, 'commit')}"
-        return _on_commits(cluster, nodes, "drop_request", {"count": self.count}, action)
+        return _on_commits(cluster, nodes, toxics.DROP_REQUEST, {"count": self.count}, action)
+
+
+class DelayRequest(_OnCommits):
+    """Disconnect the client at `count` commits of each distinct transaction, and deliver them after its retry."""
+
+    delay_ms: Delay = 1000
+
+    def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        attributes = {"count": self.count, "delay": round(self.delay_ms)}
+        return _on_commits(cluster, nodes, toxics.DELAY_REQUEST, attributes, f"delay {plural(self.count, 'commit')}")
 
 
 class _RequestFault(_OnRequests):
@@ -123,8 +157,8 @@ class _RequestFault(_OnRequests):
         raise NotImplementedError
 
     def unavailable(self, cluster: Cluster) -> str | None:
-        if self.on_sql and speaks_sql(cluster.driver):
-            return cluster.unsupported_reason("clients")
+        if self.on_sql and _has_commits(cluster):
+            return _why_no_commits(self.name, cluster)
         if not cluster.driver.test_hooks:
             sql = ", or a SQL database" if self.on_sql else ""
             return f"{self.name} requires the built-in server (--system own) with the option test_hooks=true{sql}"
@@ -165,7 +199,8 @@ class RequestError(_OfApi):
     `error` is the name of a Kafka error. If `api` lists several APIs, `error` may list one name for each, separated by
     commas. The default is a transient error that Apache Kafka itself returns for the API. The error is sent as given,
     although Kafka never sends KAFKA_STORAGE_ERROR to Fetch v4 or v5, or NOT_ENOUGH_REPLICAS for `acks=1`. On a SQL
-    database, `error` is serialization-failure (the default), deadlock or read-only.
+    database, `error` is deadlock, serialization-failure, read-only or conflict (the default), which is a serialization
+    failure where PostgreSQL can return one, and else a deadlock. `count` applies to each distinct write.
     """
 
     on_sql: ClassVar[bool] = True
@@ -183,17 +218,21 @@ class RequestError(_OfApi):
             raise ValueError(f"'error' must be one error name, or one for each API in {self.api}, not {self.error!r}")
 
     def unavailable(self, cluster: Cluster) -> str | None:
-        if speaks_sql(cluster.driver) and "," not in self.error and self.error not in ("", *SQL_ERRORS):
+        if cluster.database_proxies and not speaks_sql(cluster):
+            return f"{self.name} does not apply to Redis; use drop-request or drop-response"
+        if speaks_sql(cluster) and "," not in self.error and self.error not in ("", *SQL_ERRORS):
             return unknown_name_message("SQL error", self.error, SQL_ERRORS)
         return super().unavailable(cluster)
 
     def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        if not speaks_sql(cluster.driver):
+        if not speaks_sql(cluster):
             return super().inject(cluster, nodes, rng)
         # A generated fault lists one Kafka error for each of several APIs.
-        error = rng.choice(SQL_ERRORS) if "," in self.error else self.error or SQL_ERRORS[0]
-        attributes = {"count": self.count, "error": SQL_ERRORS.index(error)}
-        return _on_commits(cluster, nodes, "request_error", attributes, f"{error} for {plural(self.count, 'write')}")
+        error = rng.choice(("conflict", "deadlock", "read-only")) if "," in self.error else self.error or "conflict"
+        attributes = {"count": self.count, "error": SQL_ERRORS[error]}
+        return _on_commits(
+            cluster, nodes, toxics.REQUEST_ERROR, attributes, f"{error} for {plural(self.count, 'write')}"
+        )
 
     def rules(self) -> list[dict[str, Any]]:
         errors = cycle(error.strip() for error in self.error.split(","))
@@ -208,15 +247,15 @@ class RequestError(_OfApi):
 
 
 class DropResponse(_OfApi):
-    """Apply the next `count` Kafka requests of an API, or SQL commits, on each target, and disconnect the client."""
+    """Apply `count` Kafka requests of an API, or commits of each distinct transaction, and disconnect the client."""
 
     on_sql: ClassVar[bool] = True
 
     def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        if not speaks_sql(cluster.driver):
+        if not cluster.database_proxies:
             return super().inject(cluster, nodes, rng)
         action = f"drop the response to {plural(self.count, 'commit')}"
-        return _on_commits(cluster, nodes, "drop_response", {"count": self.count}, action)
+        return _on_commits(cluster, nodes, toxics.DROP_RESPONSE, {"count": self.count}, action)
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:

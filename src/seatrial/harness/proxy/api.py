@@ -12,6 +12,7 @@ Extensions:
     POST /proxies/{proxy}/toxics               `caller` restricts the toxic to that caller's connections; extra
                                                types: hold, clog, stall, corrupt, half_open
     POST /proxies/{proxy}/reset_connections    RST live connections; body {} or {"caller": "n1"}; returns {"reset": N}
+    PUT|DELETE /proxies/{proxy}/watch_commits  start or stop counting a database's commits in `counters`
     GET|PUT /callers                           {"n1": [pid, ...] or pid, ...}: each caller's processes; replaces all
     GET|PUT /segments?since=N                  when bytes arrived and left, for the proxies listed by PUT
     GET /events?since=N&limit=M                the event log as JSON Lines, after sequence number N
@@ -143,6 +144,8 @@ class Api:
                 get(name).refuse()
             case "POST", [name, "accept"]:
                 get(name).accept()
+            case "PUT" | "DELETE", [name, "watch_commits"]:
+                get(name).watch_commits(is_on=request.method == "PUT")
             case "GET", [name, "toxics"]:
                 return answer(200, get(name).as_json()["toxics"])
             case "POST", [name, "toxics"]:

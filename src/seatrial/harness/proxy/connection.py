@@ -13,15 +13,17 @@ import asyncio
 import os
 import socket
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from seatrial.harness.proxy.addresses import Address
+from seatrial.harness.proxy.counters import count_name
+from seatrial.harness.proxy.database_session import DatabaseSession
 from seatrial.harness.proxy.link import Link
 from seatrial.harness.proxy.mysql import MysqlSession
 from seatrial.harness.proxy.postgres import PostgresSession
-from seatrial.harness.proxy.sql_session import SqlSession
+from seatrial.harness.proxy.redis import RedisSession
 from seatrial.harness.proxy.stages import End
 from seatrial.harness.proxy.toxic import Toxic
 from seatrial.harness.proxy.traffic_log import FollowedLink
@@ -32,7 +34,11 @@ if TYPE_CHECKING:
 CONNECT_TIMEOUT_SECONDS = 30.0
 WRITE_BUFFER_BYTES = 512 * 1024
 LINGER_ZERO = struct.pack("ii", 1, 0)
-PROTOCOLS: Mapping[str, type[SqlSession]] = {"postgres": PostgresSession, "mysql": MysqlSession}
+PROTOCOLS: Mapping[str, type[DatabaseSession]] = {
+    "postgres": PostgresSession,
+    "mysql": MysqlSession,
+    "redis": RedisSession,
+}
 
 
 class Endpoint(asyncio.Protocol):
@@ -112,11 +118,9 @@ class Connection:
         self.downstream = self._link("downstream")
         self.client = Endpoint(self, self.upstream, self.downstream)
         self.server = Endpoint(self, self.downstream, self.upstream)
-        self._session: SqlSession | None = None
+        self._session: DatabaseSession | None = None
         if proxy.protocol:
-            self._session = PROTOCOLS[proxy.protocol](
-                self.upstream.from_source, self.downstream.from_source, self.close
-            )
+            self._session = PROTOCOLS[proxy.protocol](self)
             self.client.data_received = self._session.from_client  # type: ignore[method-assign]
             self.server.data_received = self._session.from_server  # type: ignore[method-assign]
 
@@ -153,7 +157,7 @@ class Connection:
         """
         acting = [t for t in toxics if t.acts_on(rng=self.proxy.rng, connection=self.number, caller=self.caller)]
         if self._session is not None:
-            self._session.toxics = acting
+            self._session.configure(acting, counts_commits=self.proxy.counts_commits)
         for link in (self.upstream, self.downstream):
             if self.over:
                 return
@@ -179,9 +183,37 @@ class Connection:
             self.proxy.counters.connections_abandoned += 1
             self.abort("client gave up before the hold ended")
             return
-        if self._session is not None:
-            self._session.ended(by_client=endpoint is self.client)
-        endpoint.outgoing.source_end(how)
+        if self._session is None:
+            endpoint.outgoing.source_end(how)
+        elif endpoint is self.client:
+            self._session.client_ended(partial(self._end_source, self.upstream, how))
+        else:
+            self._session.server_ended()
+            self._end_source(self.downstream, how)
+
+    def _end_source(self, link: Link, how: End) -> None:
+        is_repeated = link.source_ended and how is End.FIN
+        if not self.over and not is_repeated:
+            link.source_end(how)
+
+    # The next five methods and `close` are the session's `Wire`.
+
+    def send_to_server(self, data: bytes) -> None:
+        if not self.over and not self.upstream.source_ended:
+            self.upstream.from_source(data)
+
+    def send_to_client(self, data: bytes) -> None:
+        if not self.over and not self.downstream.source_ended:
+            self.downstream.from_source(data)
+
+    def disconnect_client(self) -> None:
+        self._end_source(self.downstream, End.FIN)
+
+    def call_later(self, delay_s: float, function: Callable[[], None]) -> None:
+        self._loop.call_later(delay_s, function)
+
+    def count_commit(self, name: str) -> None:
+        count_name(self.proxy.counters.commits, name)
 
     def lost(self, endpoint: Endpoint, *, reset: bool) -> None:
         if self.over:

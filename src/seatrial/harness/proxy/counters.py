@@ -10,6 +10,16 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+NAMES_MAX = 1000
+FURTHER_NAMES = f"(transactions beyond the first {NAMES_MAX} distinct ones)"
+
+
+def count_name(counts: dict[str, int], name: str) -> None:
+    """Count a transaction in a table of bounded size."""
+    if name not in counts and len(counts) >= NAMES_MAX:
+        name = FURTHER_NAMES
+    counts[name] = counts.get(name, 0) + 1
+
 
 @dataclass(slots=True)
 class StreamCounters:
@@ -43,6 +53,7 @@ class ToxicCounters:
     bits_flipped: int = 0
     ends_held: int = 0
     bytes_kept_now: int = 0
+    transactions: dict[str, int] = field(default_factory=dict)  # the affected requests, by the transaction's name
 
 
 @dataclass(slots=True)
@@ -59,9 +70,15 @@ class ProxyCounters:
     downstream: StreamCounters = field(default_factory=StreamCounters)
     callers: Counter[str] = field(default_factory=Counter)
     toxics: dict[str, ToxicCounters] = field(default_factory=dict)
+    commits: dict[str, int] = field(default_factory=dict)  # the watched commits that wrote, by name
 
     def stream(self, name: str) -> StreamCounters:
         return self.upstream if name == "upstream" else self.downstream
 
     def as_json(self) -> dict[str, Any]:
-        return {**asdict(self), "callers": {name: n for name, n in sorted(self.callers.items()) if n}}
+        counters = asdict(self)
+        counters["callers"] = {name: n for name, n in sorted(self.callers.items()) if n}
+        # The names are listed separately, so that each of a toxic's counters is a number.
+        hits = {name: toxic.pop("transactions") for name, toxic in counters["toxics"].items()}
+        counters["transactions_hit"] = {name: counts for name, counts in hits.items() if counts}
+        return counters

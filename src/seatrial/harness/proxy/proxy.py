@@ -48,6 +48,7 @@ class Proxy:
 
     def __post_init__(self) -> None:
         self.enabled = False
+        self.counts_commits = False
         self.counters = ProxyCounters()
         self.toxics: list[Toxic] = []
         self._connections: dict[int, Connection] = {}
@@ -180,6 +181,11 @@ class Proxy:
             self.add_toxic(wanted)
         elif there.as_json() != wanted.as_json():
             self.update_toxic(there, {"attributes": wanted.attributes, "toxicity": wanted.toxicity})
+
+    def watch_commits(self, *, is_on: bool) -> None:
+        """Start or stop counting commits while no toxic waits for one."""
+        self.counts_commits = is_on
+        self._sync()
 
     def reset_connections(self, caller: str | None) -> int:
         """Reset the live connections of one caller or of all, and return their number."""

@@ -7,16 +7,17 @@ attribute is rejected, whereas Toxiproxy ignores it and reports success.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from seatrial.env import Rng
 from seatrial.harness.proxy import toxics_delay, toxics_destructive
-from seatrial.harness.proxy.counters import ToxicCounters
+from seatrial.harness.proxy.counters import ToxicCounters, count_name
+from seatrial.harness.proxy.database_session import DELAY_REQUEST, DROP_REQUEST, DROP_RESPONSE, REQUEST_ERROR
 from seatrial.harness.proxy.errors import ApiError, bad_request_body
 from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_field
-from seatrial.harness.proxy.sql_session import DROP_REQUEST, DROP_RESPONSE, REQUEST_ERROR
 from seatrial.harness.proxy.stages import Stage
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -25,13 +26,15 @@ if TYPE_CHECKING:
 
 STREAMS = ("upstream", "downstream")
 FIELDS = ("name", "type", "stream", "toxicity", "attributes", "caller")
+# The attributes that select the commits which a toxic hits. `Toxic.claims` explains them.
+_OF_COMMITS = {"count": 1, "each": 0, "skip": 0, "transaction": ""}
 
 
 class ToxicType(NamedTuple):
     """A toxic's stage class and its attribute defaults. An integer default allows only integers."""
 
     stage: type[Stage]
-    defaults: Mapping[str, int | float]
+    defaults: Mapping[str, Any]
 
 
 TYPES: Mapping[str, ToxicType] = {
@@ -48,10 +51,11 @@ TYPES: Mapping[str, ToxicType] = {
     "stall": ToxicType(toxics_delay.Stall, {"probability": 0.0, "duration": 200}),
     "corrupt": ToxicType(toxics_destructive.Corrupt, {"bytes": 0}),
     "half_open": ToxicType(toxics_destructive.HalfOpen, {}),
-    # A connection's `SqlSession` applies these, because they need both of its directions.
-    DROP_RESPONSE: ToxicType(Stage, {"count": 1}),
-    DROP_REQUEST: ToxicType(Stage, {"count": 1}),
-    REQUEST_ERROR: ToxicType(Stage, {"count": 1, "error": 0}),
+    # A connection's `DatabaseSession` applies these, because they need both of its directions.
+    DROP_RESPONSE: ToxicType(Stage, {**_OF_COMMITS, "delay": 0}),
+    DROP_REQUEST: ToxicType(Stage, {**_OF_COMMITS, "delay": 0}),
+    DELAY_REQUEST: ToxicType(Stage, {**_OF_COMMITS, "delay": 1000}),
+    REQUEST_ERROR: ToxicType(Stage, {**_OF_COMMITS, "error": 0}),
 }
 
 
@@ -67,10 +71,10 @@ class Toxic:
     type_name: str
     stream: str
     toxicity: float
-    attributes: dict[str, int | float]
+    attributes: dict[str, Any]
     caller: str | None
     ordinal: int = 0
-    strikes: int = 0  # the number of SQL requests that it has affected
+    offers: Counter[str] = field(default_factory=Counter)  # the commits that it could have hit, by name if `each`
     counters: ToxicCounters = field(default_factory=ToxicCounters)
 
     def acts_on(self, *, rng: Rng, connection: int, caller: str | None) -> bool:
@@ -83,6 +87,37 @@ class Toxic:
             return False
         # Skip the random number for the usual toxicity of 1, because it costs a few microseconds.
         return self.toxicity >= 1 or self._rng(rng, connection).child("toxicity").random() < self.toxicity
+
+    def waits_for(self, transaction: str) -> bool:
+        """Return whether the toxic has yet to hit the transaction of this name."""
+        if self.attributes["transaction"] not in ("", transaction):
+            return False
+        turns = self._turns()
+        return bool(turns) and self.offers[self._key(transaction)] <= turns[-1]
+
+    def claims(self, transaction: str) -> bool:
+        """Offer the toxic a commit, and return whether it hits it.
+
+        It lets `skip` commits pass and then hits `count`. With `each`, it does that for each name, and spares the
+        commit that follows a hit, which is usually the retry. `transaction` restricts it to one name.
+        """
+        if not self.waits_for(transaction):
+            return False
+        key = self._key(transaction)
+        self.offers[key] += 1
+        if self.offers[key] - 1 not in self._turns():
+            return False
+        self.counters.requests_affected += 1
+        count_name(self.counters.transactions, transaction)
+        return True
+
+    def _key(self, transaction: str) -> str:
+        return transaction if self.attributes["each"] else ""
+
+    def _turns(self) -> range:
+        step = 2 if self.attributes["each"] else 1
+        first = self.attributes["skip"]
+        return range(first, first + step * self.attributes["count"], step)
 
     def stage(self, *, rng: Rng, connection: int, host: Link) -> Stage:
         return TYPES[self.type_name].stage(self, host, self._rng(rng, connection))
@@ -154,18 +189,16 @@ def read_toxicity(fields: Mapping[str, Any], default: float) -> float:
     return value
 
 
-def read_attributes(
-    type_name: str, fields: Mapping[str, Any], current: Mapping[str, int | float]
-) -> dict[str, int | float]:
+def read_attributes(type_name: str, fields: Mapping[str, Any], current: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy of the attributes `current`, updated with the values in the toxic's JSON `fields`."""
     attributes, defaults = dict(current), TYPES[type_name].defaults
     given = {key: value for key, value in fields.items() if key in defaults}
     given |= fields_of(fields.get("attributes"), defaults, f"attributes of {type_name}")
     for key, value in given.items():
         default = defaults[key]
-        wanted = (int, float) if isinstance(default, float) else (int,)
+        wanted = (int, float) if isinstance(default, float) else (type(default),)
         if isinstance(value, bool) or not isinstance(value, wanted):
-            kind = "a number" if isinstance(default, float) else "an integer"
+            kind = {float: "a number", int: "an integer", str: "a string"}[type(default)]
             raise bad_request_body(f"attributes.{key} of {type_name} must be {kind}, not {describe(value)}")
         attributes[key] = value
     return attributes

@@ -36,7 +36,6 @@ from starlette.routing import Route
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.single_requests import speaks_sql
 from seatrial.harness.report.spacetime import draw_messages
 from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
 from seatrial.harness.view.http import PAGE, refusal, refused
@@ -91,6 +90,8 @@ class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     final_value: str = "value"
     exactly_once: bool | None = None
     settle_s: float = 10.0
+    pending: str | None = None
+    ignore: list[str] = []
 
 
 class DrainRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -231,7 +232,7 @@ class ControlApi:
                 "system": self._cluster.system,
                 "variables": self._cluster.variables,
                 "actions": [name for name in ACTIONS if by_name(name)().unavailable(self._cluster) is None],
-                "is_sql": speaks_sql(self._cluster.driver),
+                "is_sql": bool(self._cluster.database_proxies),
                 "now_ns": now_ns,
                 "nodes": nodes,
                 "faults": [*requested, *(one for one in recorded if one["description"] not in described)],
@@ -290,12 +291,12 @@ class ControlApi:
     async def verdict(self, request: Request) -> Response:
         """Handle `POST /verdict`. It first waits until everything that `POST /records` requested has been sent."""
         shape = Shape.of(**msgspec.structs.asdict(parse_struct_json(await request.body(), VerdictRequest)))
-        if isinstance(shape.results, str):
+        if isinstance(shape.results, str) or shape.pending:
             _require_local(request, "a SQL query")
         applications = self._cluster.applications
         if applications.requests.endless_since_ns is None:
             await applications.finish()
-        async with self._without_planned_faults() as kinds:
+        async with self._without_planned_faults(shape) as kinds:
             await applications.finish()
             found = await applications.verdict(self._cluster.bootstrap_servers, shape, kinds)
         names = {"input": ", ".join(shape.inputs) or "requests", "output": ", ".join(shape.outputs) or "results"}
@@ -313,13 +314,13 @@ class ControlApi:
         return JSONResponse(described)
 
     @contextlib.asynccontextmanager
-    async def _without_planned_faults(self) -> AsyncIterator[Sequence[str]]:
+    async def _without_planned_faults(self, shape: Shape) -> AsyncIterator[Sequence[str]]:
         """Wait until the application has met the faults of `--faults`, and suspend them. Yield their kinds."""
         if self.planned is None:
             yield ()
             return
         if (since_ns := self._cluster.applications.requests.endless_since_ns) is not None:
-            await self.planned.until_each_took_effect(since_ns)
+            await self.planned.until_each_took_effect(since_ns, shape.ignore)
         try:
             await self.planned.stop()
             yield self.planned.kinds

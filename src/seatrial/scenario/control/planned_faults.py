@@ -1,4 +1,4 @@
-"""Injects generated fault plans, one after another, for `seatrial up --faults`.
+"""Injects generated fault plans, one after another, for `seatrial up --faults`, and faults of the application.
 
 Invariant: after `stop`, no planned fault is active, and each one's evidence is recorded.
 """
@@ -6,6 +6,9 @@ Invariant: after `stop`, no planned fault is active, and each one's evidence is 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Collection, Sequence
+from contextlib import suppress
+from itertools import cycle
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,53 +23,91 @@ from seatrial.harness.trial.verdict import fault_counts
 from seatrial.scenario import ScenarioCluster
 
 POLL_S: Final = 0.1
+CALM_MS: Final = (1000, 3000)  # between two faults of the application
+DOWN_MS: Final = (200, 2000)
+START_TIMEOUT_S: Final = 60.0
 
 
 class PlannedFaults:
-    """The generated faults of one cluster. Each plan after the first has the next seed."""
+    """The generated faults of one cluster. Each plan after the first has the next seed.
 
-    def __init__(self, cluster: ScenarioCluster, trial: Trial) -> None:
+    `trial` has the faults of the nodes, and `of_programs` has pairs of a fault and the name of an application.
+    """
+
+    def __init__(
+        self, cluster: ScenarioCluster, trial: Trial | None, of_programs: Sequence[tuple[str, str]] = ()
+    ) -> None:
         """Raises ValueError if the cluster does not support one of the trial's faults."""
-        self._cluster, self._trial = cluster, trial
+        self._cluster = cluster
+        self._trial = trial
+        self._of_programs = of_programs
+        self._rng = cluster.rng.child("faults of applications")
         self._stop = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
         self._is_over = False
         self.error = ""  # why the faults ended early
-        self._choices = parse_kinds(",".join(trial.faults))
-        self.kinds = [*dict.fromkeys(by_name(choice.kind).name for choice in self._choices)]
-        for planned in plan_for(trial, cluster.driver).faults:
+        self._choices = parse_kinds(",".join(trial.faults if trial else ()))
+        of_nodes = [(by_name(choice.kind).name, "") for choice in self._choices]
+        self._wanted = [*of_nodes, *of_programs]
+        self.kinds = [*dict.fromkeys(kind for kind, _ in self._wanted)]
+        for planned in plan_for(trial, cluster.driver).faults if trial else ():
             if reason := planned.build().unavailable(cluster):
                 raise ValueError(f"--faults {planned.kind}: {reason}")
 
     def start(self) -> None:
-        if self._task is None and not self.error and not self._is_over:
-            self._stop = asyncio.Event()
-            self._task = asyncio.create_task(self._run(self._stop))
+        if self._tasks or self.error or self._is_over:
+            return
+        self._stop = asyncio.Event()
+        loops = (self._hit_nodes(self._stop), self._hit_programs(self._stop))
+        self._tasks = [asyncio.create_task(self._reporting_errors(loop)) for loop in loops]
 
-    async def _run(self, stop: asyncio.Event) -> None:
+    async def _reporting_errors(self, loop: Awaitable[None]) -> None:
         try:
-            while not stop.is_set():
-                trial, self._trial = self._trial, replace(self._trial, seed=self._trial.seed + 1)
-                spares = spare_faults(self._choices, trial.seed, self._cluster.driver.tells_leader)
-                await self._cluster.run_plan(plan_for(trial, self._cluster.driver), stop, spares)
-                await asyncio.sleep(POLL_S)
+            await loop
         except (ClusterError, TimeoutError) as error:
             self.error = f"the faults could not be injected or healed: {error}"
+
+    async def _hit_nodes(self, stop: asyncio.Event) -> None:
+        while (trial := self._trial) and not stop.is_set():
+            self._trial = replace(trial, seed=trial.seed + 1)
+            spares = spare_faults(self._choices, trial.seed, self._cluster.driver.tells_leader)
+            await self._cluster.run_plan(plan_for(trial, self._cluster.driver), stop, spares)
+            await asyncio.sleep(POLL_S)
+
+    async def _hit_programs(self, stop: asyncio.Event) -> None:
+        for fault, name in cycle(self._of_programs):
+            await self._until_serving(stop)
+            if await _is_set_within(stop, self._rng.integer(*CALM_MS) / 1000):
+                return
+            async with self._cluster.inject(fault, name):
+                await _is_set_within(stop, self._rng.integer(*DOWN_MS) / 1000)
+
+    async def _until_serving(self, stop: asyncio.Event) -> None:
+        """Wait for a new acknowledgement while a feed is open, so that a slow program has time to start."""
+        requests = self._cluster.applications.requests
+        now_ns = self._cluster.records.now_ns
+        began_ns = now_ns()
+        while requests.is_open and requests.acknowledged_ns < began_ns:
+            if await _is_set_within(stop, POLL_S) or now_ns() > began_ns + START_TIMEOUT_S * 1e9:
+                return
 
     async def stop(self, *, for_good: bool = False) -> None:
         """Heal the active faults, and inject no more until `start`, or ever."""
         self._is_over |= for_good
-        if self._task is not None:
-            self._stop.set()
-            await asyncio.shield(self._task)
-            self._task = None
+        self._stop.set()
+        await asyncio.shield(asyncio.gather(*self._tasks))
+        self._tasks = []
 
-    async def until_each_took_effect(self, since_ns: int) -> None:
-        """Wait until each kind of fault has taken effect after `since_ns`, or for the duration of two plans."""
+    async def until_each_took_effect(self, since_ns: int, ignore: Collection[str] = ()) -> None:
+        """Wait until each fault has taken effect after `since_ns` and hit each transaction, for at most two plans."""
         records = self._cluster.records
-        while not self.error and records.now_ns() < since_ns + 2e9 * self._trial.duration_s:
+        plans_s = 2 * self._trial.duration_s if self._trial else 0
+        deadline_ns = since_ns + 1e9 * max(plans_s, START_TIMEOUT_S * len(self._of_programs))
+        while not self.error and records.now_ns() < deadline_ns:
             later = {event.id for event in records.faults if event.type == "inject" and event.time_ns >= since_ns}
-            if {event.fault for event in records.faults if event.id in later and event.bit}.issuperset(self.kinds):
+            effective = [event for event in records.faults if event.id in later and event.bit]
+            done = {(event.fault, str((event.evidence or {}).get("application", ""))) for event in effective}
+            if done.issuperset(self._wanted) and not await self._cluster.applications.coverage.gap(effective, ignore):
                 return
             await asyncio.sleep(POLL_S)
 
@@ -78,3 +119,9 @@ class PlannedFaults:
         lines = [f"faults that took effect: {counts}"]
         lines += [missing_effect(kind, events, if_absent=" before the end") for kind in self.kinds]
         return [line for line in (*lines, self.error) if line]
+
+
+async def _is_set_within(event: asyncio.Event, timeout_s: float) -> bool:
+    with suppress(TimeoutError):
+        await asyncio.wait_for(event.wait(), timeout_s)
+    return event.is_set()

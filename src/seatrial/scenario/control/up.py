@@ -8,12 +8,13 @@ from __future__ import annotations
 import asyncio
 import json as json_library
 import os
+import secrets
 import signal
 import socket
 import sys
 from asyncio.subprocess import Process
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,7 @@ from seatrial.harness.workloads.kafka.security import for_librdkafka
 from seatrial.inputs import cancellation
 from seatrial.inputs.terminal import printable
 from seatrial.scenario import ScenarioCluster, local
+from seatrial.scenario.application_process import FAULTS, default_name
 from seatrial.scenario.control.api import ControlApi, describe
 from seatrial.scenario.control.planned_faults import PlannedFaults
 from seatrial.scenario.errors import CheckFailed
@@ -56,6 +58,7 @@ class UpOptions:
         control: The address of the control API.
         faults: The kinds of faults to inject while the cluster runs, in plans that are generated from `seed`.
         command: A command to run against the cluster.
+        applications: The shell commands of the application's programs, which run as long as the cluster.
     """
 
     system: str = "own"
@@ -74,6 +77,7 @@ class UpOptions:
     seed: int | None = None
     json: bool = False
     command: Sequence[str] = ()
+    applications: Sequence[str] = ()
 
 
 def up_command(options: UpOptions) -> int:
@@ -111,7 +115,9 @@ async def _up(options: UpOptions) -> int:
 
 async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
     """Run until `stopped` is set, the command ends or a node exits by itself. Return the exit status."""
-    trial = _trial(options)
+    of_nodes, of_programs = _split_faults(options)
+    seed = secrets.randbits(32) if options.seed is None else options.seed
+    trial = _trial(replace(options, faults=of_nodes, seed=seed))
     listening = listen(options.control, options.token, "--control")
     async with local(
         system=options.system,
@@ -123,7 +129,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
         # Disk images are excluded, because their files would be invisible in --directory and lost with this process.
         needs=needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None]),
         well_known=True,
-        seed=trial.seed if trial else 0,
+        seed=seed if options.faults else 0,
     ) as cluster:
         if cluster.driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)
@@ -136,14 +142,17 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
                 timeout=TOPIC_TIMEOUT_S,
             )
         control = ControlApi(cluster, options.token, options.user_faults)
-        planned = control.planned = PlannedFaults(cluster, trial) if trial else None
+        planned = control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         rates = asyncio.create_task(control.keep_rates())
-        async with served(control.app, listening):
+        async with served(control.app, listening), AsyncExitStack() as stack:
+            for text in options.applications:
+                await stack.enter_async_context(cluster.application(text))
             if options.json or not options.command:
                 print(_format_addresses(options, cluster, listening), flush=True)
             command = await _start_command(options, cluster, listening)
-            if planned and trial:
-                print(f"faults={','.join(trial.faults)}  --seed {trial.seed}", file=sys.stderr, flush=True)
+            if planned:
+                names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
+                print(f"faults={','.join(names)}  --seed {seed}", file=sys.stderr, flush=True)
                 planned.start()
             while not (stopped.is_set() or cluster.crashes() or (command and command.returncode is not None)):
                 await asyncio.sleep(WATCH_INTERVAL_S)
@@ -155,12 +164,36 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
                 await planned.stop(for_good=True)
                 print(printable("\n".join(planned.describe())), file=sys.stderr, flush=True)
             await control.faults.end_all()
+            _print_exits(cluster)
         if not crashes:
             with suppress(DeadlineExceeded):  # Closing the cluster kills the slow nodes.
                 await cluster.terminate_all()
     for crash in crashes:
         print_error(crash)
     return UNKNOWN if crashes else status
+
+
+def _split_faults(options: UpOptions) -> tuple[list[str], list[tuple[str, str]]]:
+    """Return the faults of the nodes, and those of applications with their targets. Raises ValueError."""
+    names = [default_name(position + 1) for position in range(len(options.applications))]
+    of_nodes = []
+    of_programs = []
+    for word in options.faults:
+        fault, _, target = word.partition(":")
+        if target not in names:
+            of_nodes.append(word)
+        elif fault in FAULTS:
+            of_programs.append((fault, target))
+        else:
+            raise ValueError(f"--faults {word}: an application is a target only of {' and '.join(FAULTS)}")
+    return of_nodes, of_programs
+
+
+def _print_exits(cluster: ScenarioCluster) -> None:
+    """Print the last crash of each application, because its log may be removed with the cluster."""
+    for program in cluster.applications.programs.values():
+        if program.exits:
+            print(printable(f"exit {len(program.exits)} of {program.exits[-1]}"), file=sys.stderr, flush=True)
 
 
 def _trial(options: UpOptions) -> Trial | None:
@@ -174,7 +207,7 @@ def _trial(options: UpOptions) -> Trial | None:
         ("environment", "local"),
     }
     fields = {**request, **dict(given), "faults": tuple(options.faults)}
-    trial = resolve(fields | ({} if options.seed is None else {"seed": options.seed}))
+    trial = resolve({**fields, "seed": options.seed})
     Prepared.of(trial, with_workloads=False)  # Report an invalid fault before the cluster starts.
     return trial if trial.faults else None
 

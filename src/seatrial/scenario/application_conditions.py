@@ -1,0 +1,97 @@
+"""The conditions for VALID that concern the faults of an application test, on Kafka or on a database.
+
+Invariant: VALID requires that each kind of fault took effect, and that each fault of single commits hit every
+transaction that wrote.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from typing import Final
+
+from seatrial.checkers.base import Validity, Verdict
+from seatrial.harness.cluster.database_proxies import DatabaseProxy, commit_counts, watch_commits
+from seatrial.harness.faults.single_requests import TRANSACTIONS, RequestError
+from seatrial.harness.proxy.counters import FURTHER_NAMES
+from seatrial.harness.proxy.sql_text import SEPARATOR
+from seatrial.harness.trial.fault_effects import missing_effect
+from seatrial.history import FaultEvent
+from seatrial.inputs.screen import clipped
+
+NAMES_SHOWN_MAX: Final = 3
+NAME_COLUMNS: Final = 160
+
+
+def faults_since(faults: Sequence[FaultEvent], since_ns: int) -> list[FaultEvent]:
+    """Return the events of the faults that had not been healed by that time."""
+    over = {event.id for event in faults if event.type == "heal" and event.time_ns < since_ns}
+    return [event for event in faults if event.id not in over and event.type != "skip"]
+
+
+def ineffective_faults(faults: Sequence[FaultEvent], kinds: Sequence[str], until_ns: int, when: str) -> str:
+    """Describe the first kind that had no effect before `until_ns`, of those that were requested or injected."""
+    in_time = [event for event in faults if event.type != "inject" or event.time_ns <= until_ns]
+    for kind in dict.fromkeys([*kinds, *(event.fault for event in faults)]):
+        if problem := missing_effect(kind, in_time, if_absent=f" {when}", counts_active_outages=True):
+            return problem
+    return ""
+
+
+def unless_untested(verdict: Verdict, problem: str) -> Verdict:
+    """Turn VALID into UNKNOWN if there is a problem."""
+    if problem and verdict.validity is Validity.VALID:
+        return replace(verdict, validity=Validity.UNKNOWN, reason=problem)
+    return verdict
+
+
+def is_ignored(name: str, ignore: Collection[str]) -> bool:
+    return any(text.lower() in name.lower() for text in ignore)
+
+
+def quoted(*names: str) -> str:
+    """Format the names of transactions for a message."""
+    shown = ", ".join(f"`{clipped(name, NAME_COLUMNS)}`" for name in names[:NAMES_SHOWN_MAX])
+    return shown + (f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else "")
+
+
+class Coverage:
+    """The transactions that an application has committed since its first request."""
+
+    def __init__(self, proxies: Sequence[DatabaseProxy]) -> None:
+        self._proxies = proxies
+        self._earlier = Counter[str]()
+
+    async def begin(self) -> None:
+        await watch_commits(self._proxies, is_on=True)
+        self._earlier = await commit_counts(self._proxies)
+
+    async def end(self) -> None:
+        await watch_commits(self._proxies, is_on=False)
+
+    async def commits(self, *, only_sql: bool = False) -> Counter[str]:
+        proxies = [proxy for proxy in self._proxies if proxy.speaks_sql or not only_sql]
+        return await commit_counts(proxies) - self._earlier
+
+    async def gap(self, faults: Sequence[FaultEvent], ignore: Collection[str]) -> str:
+        """Name the transactions that a kind of commit fault never hit, or return "" if there are none."""
+        for kind, hit in hits_by_kind(faults).items():
+            is_error = kind == RequestError.name
+            missed = [name for name in await self.commits(only_sql=is_error) if name not in hit]
+            if is_error:  # An error ends a transaction before its last statement.
+                starts = tuple(name + SEPARATOR for name in hit)
+                missed = [name for name in missed if not name.startswith(starts)]
+            if missed := [name for name in missed if not is_ignored(name, ignore)]:
+                return f"no {kind} hit {quoted(*missed)}: keep the fault active for longer, or use `ignore`"
+        return ""
+
+
+def hits_by_kind(faults: Sequence[FaultEvent]) -> dict[str, set[str]]:
+    """Return the names of the transactions that each kind of commit fault has hit."""
+    hits: dict[str, set[str]] = {}
+    for event in faults:
+        names = (event.evidence or {}).get(TRANSACTIONS)
+        if isinstance(names, dict):
+            hits.setdefault(event.fault, set()).update(names.keys() - {FURTHER_NAMES})
+    return hits
