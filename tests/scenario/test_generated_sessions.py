@@ -297,7 +297,9 @@ class TestPostgres(SqlSessions):
     errors = (SERIALIZATION, DEADLOCK, READ_ONLY)
 
 
-@pytest.mark.cluster(system="galera", nodes=1, scope="class", options={"innodb_flush_log_at_trx_commit": 0}, timeout=600)
+@pytest.mark.cluster(
+    system="galera", nodes=1, scope="class", options={"innodb_flush_log_at_trx_commit": 0}, timeout=600
+)
 class TestMariaDb(SqlSessions):
     client = MariaDb
     errors = (DEADLOCK, READ_ONLY)

@@ -5,27 +5,37 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
+from types import SimpleNamespace
 
 import pytest
 
 from seatrial.api import Failed
 from seatrial.env import RealClock
 from seatrial.history import FaultEvent, OpType
+from seatrial.scenario import request_feed, request_results
+from seatrial.scenario.application_conditions import Coverage, missed_transactions
+from seatrial.scenario.application_shape import Shape
 from seatrial.scenario.errors import CheckFailed
 from seatrial.scenario.feed import Feed
 from seatrial.scenario.request_feed import RequestFeed, Sent
-from seatrial.scenario.request_verdict import judge_requests
+from seatrial.scenario.request_findings import WAYS, Commit, Experiment, ExplorationLog, judge_exploration, ways_named
+from seatrial.scenario.request_results import Outcome
+from seatrial.scenario.request_verdict import check_requests, judge_requests
 from seatrial.scenario.run_records import HistoryHandle, Records
 
 SECOND = 10**9
 OUTCOMES = {"+": OpType.OK, "-": OpType.FAIL, "?": OpType.INFO}
 
 
-def judged(outcomes, effects, *, fault_at=1.5, bit=True):
-    sent = {n: Sent(n * SECOND, n * SECOND + 1, OUTCOMES[sign], "why") for n, sign in enumerate(outcomes, 1)}
+def requests(outcomes, attempts=1):
+    return {n: Sent(n * SECOND, n * SECOND + 1, OUTCOMES[sign], "why", attempts) for n, sign in enumerate(outcomes, 1)}
+
+
+def judged(outcomes, effects, *, fault_at=1.5, bit=True, **arguments):
+    sent = requests(outcomes)
     fault = {"id": 1, "fault": "kill", "description": "kill node 1", "time_ns": int(fault_at * SECOND)}
     faults = [FaultEvent(type="inject", **fault), FaultEvent(type="heal", bit=bit, evidence={"note": "TLS"}, **fault)]
-    return judge_requests(sent, Counter(map(str, effects)), faults, exactly_once=True)
+    return judge_requests(sent, Counter(map(str, effects)), faults, **{"exactly_once": True, **arguments})
 
 
 def test_a_request_of_unknown_outcome_may_be_applied_or_not():
@@ -48,6 +58,9 @@ def test_the_verdict_names_and_counts_every_wrong_request():
         (judged("+??", [1]), "no request that was sent after 'kill node 1' began"),
         (judged("++", [1, 2], bit=False), "no kill had an observable effect: TLS"),
         (judged("++", [1, 2], fault_at=9), "no kill was injected while requests were being sent"),
+        (judged("++", [1, 2], kinds=["pause"]), "no pause was injected"),
+        (judged("++", [1], pending=3), "`pending` is still 3, with no effect yet for 1 acknowledged request:"),
+        (judged("++", [1, 2], pending=1), "`pending` is still 1:"),
         (judged("++", ["p-1", "p-2"]), "must return request numbers, not 'p-1'"),
     ],
 )
@@ -87,6 +100,7 @@ def test_an_http_status_decides_the_outcome():
             arguments = {"topic": f"http://127.0.0.1:{server.server_port}", "method": "PUT", "value": "[{n}]"}
             assert outcomes_of(**arguments, count=4) == "+-??"
             assert outcomes_of(**arguments, count=4, rejected=[503]) == "+??-"
+            assert outcomes_of(**arguments, count=4, acknowledged=[409]) == "++??"
         finally:
             server.shutdown()
 
@@ -109,3 +123,131 @@ def test_a_fault_that_is_still_active_counts_only_if_its_effect_is_certain(fault
     began = FaultEvent(type="inject", id=1, fault=fault, description="", time_ns=0)
     verdict = judge_requests({1: Sent(1, 2, OpType.OK)}, {"1": 1}, [began], exactly_once=True)
     assert verdict.validity.name == validity
+
+
+def test_a_fault_that_ended_before_the_first_request_is_not_required():
+    assert judged("++", [1, 2], fault_at=0.5, bit=False).validity.name == "VALID"
+
+
+def test_the_figures_count_each_outcome_and_the_effects_of_unknown_requests():
+    verdict = judged("+?-++", [1, 4, 4, 5, 77, 77, 78], exactly_once=False)
+    figures = {
+        "inputs": 5,
+        "outputs": 4,
+        "never_sent": 3,
+        "acknowledged": 3,
+        "rejected": 1,
+        "unknown": 1,
+        "repeated": 0,
+    }
+    assert verdict.validity.name == "VALID" and figures.items() <= verdict.stats.items()
+    assert verdict.reason.endswith("3 effects of requests that were never sent")
+    assert [*verdict.stats["not_checked"]] == ["duplicated"]
+    assert verdict.stats["stood_still_ms"] == {"kill node 1": 2500}
+
+
+@pytest.mark.parametrize(("attempts", "outcome"), [("+", "+"), ("-", "-"), ("??+", "+"), ("???", "?"), ("?-", "?")])
+def test_a_request_is_repeated_only_while_its_outcome_is_unknown(attempts, outcome, monkeypatch):
+    monkeypatch.setattr(request_feed, "BACKOFF_S", 0)
+    left = [*attempts, "unused"]
+
+    async def pay(number):
+        return {"+": True, "-": False}[left.pop(0)]
+
+    assert (outcomes_of(topic=pay, count=1, retries=2), left) == (outcome, ["unused"])
+
+
+@pytest.mark.parametrize(
+    ("readings", "anomalies"),
+    [
+        ([(None, [1, 2]), (None, [1, 2]), (None, [1, 2, 2])], ["duplicated"]),
+        ([(None, [1, 1]), (None, [1, 1, 2])], ["duplicated"]),
+        ([(1, [1, 1, 2]), (0, [1, 1, 2, 2])], ["duplicated", "duplicated"]),
+        ([(1, [1]), (1, [1]), (0, [1]), (0, [1])], ["lost"]),
+        ([(1, [1]), (0, [1, 2]), (0, [1, 2])], []),
+    ],
+)
+@pytest.mark.parametrize("attempts", [1, 2])
+def test_the_check_waits_for_late_effects(readings, anomalies, attempts, monkeypatch):
+    monkeypatch.setattr(request_results, "PAUSE_S", 0)
+    monkeypatch.setattr(request_results, "IDLE_S", 0)
+    left = [*readings]
+    pending = None if readings[0][0] is None else lambda: left[0][0]
+    shape = Shape.of(None, None, None, results=lambda: left.pop(0)[1], pending=pending, settle_s=100)
+    feed = RequestFeed(lambda: 0)
+    feed.sent = requests("++", attempts)
+    verdict = asyncio.run(check_requests(SimpleNamespace(database_proxies=[]), feed, [], shape, (), Coverage([])))
+    assert [anomaly.name for anomaly in verdict.anomalies] == anomalies and not left and feed.is_checked
+    assert verdict.stats["not_checked"] == ({"repeats": "`feed` has no `retries`"} if attempts == 1 else {})
+    assert ("repeats were not tested" in verdict.reason) == (attempts == 1 and not anomalies)
+    assert all(("repeated by the client" in one.message) == (attempts > 1) for one in verdict.anomalies)
+
+
+@pytest.mark.parametrize(
+    ("hits", "ignore", "missed"),
+    [
+        ([("drop-response", ["a; b", "c"]), ("drop-response", ["d", "SET k"])], [], ""),
+        ([("drop-response", ["a", "c", "d"])], ["set K"], "no drop-response hit `a; b`"),
+        ([("request-error", ["a", "c", "d"])], [], ""),
+        ([("request-error", ["b", "c", "d"])], [], "no request-error hit `a; b`"),
+        ([("drop-request", ["d"])], [], "no drop-request hit `a; b`, `c`, `SET k`"),
+        ([("request-error", "acd"), ("drop-request", [])], [], "no drop-request hit `a; b`, `c`, `d` and 1 more"),
+    ],
+)
+def test_each_kind_of_commit_fault_must_hit_each_transaction(hits, ignore, missed):
+    common = {"type": "heal", "id": 1, "description": "", "time_ns": 0}
+    faults = [
+        FaultEvent(fault=kind, evidence={"transactions": dict.fromkeys(names, 1)}, **common) for kind, names in hits
+    ]
+    sql = ["a; b", "c", "d"]
+    assert missed_transactions(faults, [*sql, "SET k"], sql, ignore).partition(":")[0] == missed
+
+
+PAY = Commit("INSERT INTO payments")
+EXPERIMENTS = {1: Experiment(PAY, WAYS[0]), 2: Experiment(PAY, WAYS[5])}
+
+
+def explored(effects, pending=None, **observed):
+    log = ExplorationLog(**{"commits": [PAY], "experiments": EXPERIMENTS, "left_work": [EXPERIMENTS[2]], **observed})
+    return judge_exploration(log, requests("+++"), Outcome(Counter(map(str, effects)), pending), [])
+
+
+@pytest.mark.parametrize(
+    ("effects", "observed", "validity", "reason"),
+    [
+        ([1, 2, 3], {"works_in_background": True}, "VALID", "2 faults at 1 commit"),
+        ([1, 2, 3], {"untested": {"kills": "why"}}, "VALID", "kills were not tested (why)"),
+        ([1, 3], {}, "INVALID", ""),
+        ([1, 3], {"works_in_background": True, "pending": 0}, "INVALID", ""),
+        ([1, 3], {"works_in_background": True}, "UNKNOWN", "has no effect yet: give `pending`"),
+        ([1, 3], {"pending": 1}, "UNKNOWN", "has no effect yet; `pending` is still 1"),
+        ([1, 2, 3], {"pending": 1}, "UNKNOWN", "`pending` is still 1"),
+        ([1, 2, 3], {"unreadable": 1}, "UNKNOWN", "disable TLS"),
+        ([1, 2, 3], {"experiments": {}}, "UNKNOWN", "no fault hit"),
+        ([1, 2, 3], {"problems": ["missed"]}, "UNKNOWN", "missed"),
+    ],
+)
+def test_an_exploration_tells_lost_work_from_pending_work(effects, observed, validity, reason):
+    verdict = explored(effects, **observed)
+    assert verdict.validity.name == validity and reason in verdict.reason
+    assert len(verdict.stats["notes"]) == observed.get("pending", 0)
+
+
+def test_a_finding_names_the_statement_the_faults_and_the_fix():
+    verdict = explored([1, 1, 2, 2], problems=["missed"])
+    lost, duplicated = verdict.anomalies
+    assert lost.message.startswith("without a fault of its own, request 3 was acknowledged, but has no effect. Ack")
+    assert duplicated.message.startswith(
+        "after the response to `INSERT INTO payments` was lost, request 1 was applied 2 times. Store the request's key"
+    )
+    assert (duplicated.detail["faults"], verdict.stats["notes"]) == (["drop-response", "kill-after"], ["missed"])
+    assert verdict.stats["duplicated"] == 2
+    in_redis = explored([1, 1, 2, 3], experiments={1: Experiment(Commit("RPUSH a", 2, is_sql=False), WAYS[1])})
+    assert "`RPUSH a` (number 3)" in in_redis.anomalies[0].message and "script" in in_redis.anomalies[0].message
+
+
+def test_the_faults_of_an_exploration_are_chosen_by_name():
+    assert ways_named([]) == ways_named(["all"]) == [*WAYS]
+    assert [way.name for way in ways_named(["kill", "drop-request"])] == ["drop-request", "kill-before", "kill-after"]
+    with pytest.raises(ValueError, match="power"):
+        ways_named(["power"])

@@ -51,7 +51,7 @@ MAY_IMPORT = {
     "harness.proxy": "harness.subreaper",
     "harness.cluster": "harness.node harness.proxy",
     "harness.workloads": "harness.node harness.program checkers",
-    "harness.faults": "harness.cluster harness.workloads.kafka",
+    "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
     "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
     "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
     "harness.systems harness.packages harness.workloads checkers",

@@ -76,15 +76,21 @@ class Coverage:
 
     async def gap(self, faults: Sequence[FaultEvent], ignore: Collection[str]) -> str:
         """Name the transactions that a kind of commit fault never hit, or return "" if there are none."""
-        for kind, hit in hits_by_kind(faults).items():
-            is_error = kind == RequestError.name
-            missed = [name for name in await self.commits(only_sql=is_error) if name not in hit]
-            if is_error:  # An error ends a transaction before its last statement.
-                starts = tuple(name + SEPARATOR for name in hit)
-                missed = [name for name in missed if not name.startswith(starts)]
-            if missed := [name for name in missed if not is_ignored(name, ignore)]:
-                return f"no {kind} hit {quoted(*missed)}: keep the fault active for longer, or use `ignore`"
-        return ""
+        return missed_transactions(faults, await self.commits(), await self.commits(only_sql=True), ignore)
+
+
+def missed_transactions(
+    faults: Sequence[FaultEvent], names: Collection[str], sql_names: Collection[str], ignore: Collection[str]
+) -> str:
+    """Describe the first kind of commit fault that missed one of these transactions. Errors apply only to SQL."""
+    for kind, hit in hits_by_kind(faults).items():
+        missed = [name for name in names if name not in hit and not is_ignored(name, ignore)]
+        if kind == RequestError.name:  # An error can end a transaction before its last statement.
+            starts = tuple(name + SEPARATOR for name in hit)
+            missed = [name for name in missed if name in sql_names and not name.startswith(starts)]
+        if missed:
+            return f"no {kind} hit {quoted(*missed)}: keep the fault active for longer, or use `ignore`"
+    return ""
 
 
 def hits_by_kind(faults: Sequence[FaultEvent]) -> dict[str, set[str]]:

@@ -23,7 +23,7 @@ from seatrial.scenario.application_shape import Shape
 from seatrial.scenario.faults import FaultLog
 from seatrial.scenario.feed import Feed
 from seatrial.scenario.request_feed import RequestFeed, Sent
-from seatrial.scenario.request_findings import Experiment
+from seatrial.scenario.request_findings import Experiment, ExplorationLog
 from seatrial.scenario.request_results import Outcome, read_outcome
 
 POLL_S: Final = 0.03
@@ -53,8 +53,6 @@ class Bench:
     Attributes:
         last_number: The number of the latest request.
         idle_names: The transactions that the application commits without a request.
-        works_in_background: Whether a request was seen to be acknowledged before all of its commits.
-        unreadable: The number of connections that the proxy could not read.
     """
 
     cluster: Cluster
@@ -66,13 +64,15 @@ class Bench:
     shape: Shape
     last_number: int = 0
     idle_names: set[str] = field(default_factory=set)
-    works_in_background: bool = False
-    unreadable: int = 0
+    log: ExplorationLog = field(default_factory=ExplorationLog)
     outcome: Outcome = field(default_factory=lambda: Outcome(Counter()))  # as last read
 
     @property
     def last(self) -> Sent:
         return self.requests.sent[self.last_number]
+
+    def is_acknowledged(self) -> bool:
+        return self.last.outcome is OpType.OK
 
     async def commits(self) -> Counter[str]:
         return await commit_counts(self.cluster.database_proxies)
@@ -93,7 +93,7 @@ class Bench:
         at_response = await self.commits()
         await self._until_finished(timeout_s, quiet_s)
         after = await self.commits()
-        self.works_in_background |= bool((after - at_response).keys() - self.idle_names)
+        self.log.works_in_background |= bool((after - at_response).keys() - self.idle_names)
         return after - before
 
     async def run(self, experiment: Experiment) -> bool:
@@ -114,7 +114,7 @@ class Bench:
                 await sending
             finally:
                 await cancel_and_wait([sending])
-        self.unreadable = max(self.unreadable, toxic.connections_unreadable)
+        self.log.unreadable = max(self.log.unreadable, toxic.connections_unreadable)
         await self._until_finished(RECOVERY_S_MIN, QUIET_S)
         return is_hit
 
@@ -131,7 +131,7 @@ class Bench:
         began = self.faults.inject(way.name, f"{way.name} at {experiment.commit}", ())
         if way.kills:
             await asyncio.wait([sending], timeout=ACKNOWLEDGEMENT_S)
-            self.works_in_background |= sending.done()
+            self.log.works_in_background |= sending.done()
             await self.restart(meanwhile=toxic.remove)
         elif way.toxic == DELAY_REQUEST:
             await self._until_retried(experiment.commit.transaction, sending)
@@ -142,7 +142,7 @@ class Bench:
         earlier = (await self.commits())[transaction]
 
         async def is_retried() -> bool:
-            if sending.done() and not self.works_in_background:
+            if sending.done() and not self.log.works_in_background:
                 return True
             return (await self.commits())[transaction] > earlier
 
@@ -163,7 +163,7 @@ class Bench:
 
         async def is_finished() -> bool:
             self.outcome = await read_outcome(self.cluster, self.shape)
-            is_due = self.last.outcome is OpType.OK and not self.outcome.effects[str(self.last_number)]
+            is_due = self.is_acknowledged() and not self.outcome.effects[str(self.last_number)]
             return not is_due and (self.outcome.pending or 0) <= backlog
 
         async def is_quiet() -> bool:

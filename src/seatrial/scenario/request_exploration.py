@@ -1,8 +1,6 @@
 """Explores one request of an application: records its commits, and fails each of them in each way.
 
 Each experiment has its own request number, so all of them share one database and one wait for late effects.
-
-Invariant: only `results` decides INVALID. VALID requires that every experiment hit its commit.
 """
 
 from __future__ import annotations
@@ -15,17 +13,17 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from seatrial.checkers.base import Validity, Verdict
+from seatrial.checkers.base import Verdict
 from seatrial.harness.cluster.database_proxies import commit_counts, watch_commits
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.database_session import REQUEST_ERROR
-from seatrial.history import FaultEvent, Json, OpType
+from seatrial.history import FaultEvent
 from seatrial.inputs.wording import plural
-from seatrial.scenario.application_conditions import is_ignored, quoted, unless_untested
+from seatrial.scenario.application_conditions import is_ignored, quoted
 from seatrial.scenario.request_bench import RECOVERY_S_MIN, Bench
-from seatrial.scenario.request_findings import Commit, Experiment, Way, findings
+from seatrial.scenario.request_findings import Commit, Experiment, Way, judge_exploration
 from seatrial.scenario.request_results import Outcome, read_outcome
-from seatrial.scenario.request_verdict import final_outcome, judge_requests, with_untested, wrong_requests
+from seatrial.scenario.request_verdict import final_outcome
 
 IDLE_S: Final = 1.0
 RECORDINGS: Final = 3
@@ -55,11 +53,7 @@ class Exploration:
         self._deadline = time.monotonic() + budget_s
         self._progress = progress
         self._usual = Counter[str]()  # the commits of a request without a fault
-        self._commits: list[Commit] = []
-        self._experiments: dict[int, Experiment] = {}  # by the number of the request
-        self._problems: list[str] = []
-        self._notes: dict[str, str] = {}  # Each difference is noted once, with the first experiment that caused it.
-        self._untested: dict[str, str] = {}
+        self._log = bench.log
 
     async def run(self) -> Verdict:
         """Raises ValueError for an invalid query, and ClusterError if the request does not work without a fault."""
@@ -74,7 +68,9 @@ class Exploration:
             self._note_unexplored(await bench.commits() - earlier)
         finally:
             await watch_commits(bench.cluster.database_proxies, is_on=False)
-        return self._verdict(outcome)
+        if not bench.feed.retries:
+            self._log.untested["repeats"] = "`retries` is 0"
+        return judge_exploration(self._log, bench.requests.sent, outcome, self._events)
 
     # -- without faults
 
@@ -105,10 +101,10 @@ class Exploration:
         bench = self._bench
         request = f"without any fault, request {bench.last_number}"
         exits = "".join(f"; {program.exits[-1]}" for program in bench.programs if program.exits)
-        if bench.last.outcome is not OpType.OK:
+        if not bench.is_acknowledged():
             raise ClusterError(f"{request} was not acknowledged: {bench.last.error}{exits}")
         applied = bench.outcome.effects[str(bench.last_number)]
-        if not applied or (applied > 1 and bench.shape.exactly_once):
+        if applied != 1:
             raise ClusterError(
                 f"{request} appears {plural(applied, 'time')} in `results`, which must return its number once{exits}"
             )
@@ -123,7 +119,7 @@ class Exploration:
             await bench.record(RECOVERY_S_MIN, quiet_s=0)
             requests += 1
         outcome = await final_outcome(bench.cluster, bench.shape, bench.requests.sent)
-        known = bench.idle_names | {commit.transaction for commit in self._commits}
+        known = bench.idle_names | {commit.transaction for commit in self._log.commits}
         repeated = {name: count for name, count in (await bench.commits() - before).items() if count > 1}
         return outcome, [Commit(name, is_regular=repeated[name] >= requests) for name in repeated if name not in known]
 
@@ -137,8 +133,8 @@ class Exploration:
             if await self._explore(further):
                 outcome, _ = await self._survey()
         except ClusterError as error:  # The findings so far are still valid.
-            self._problems.append(str(error))
-            bench.works_in_background = True  # A missing effect may be due to the application being down.
+            self._log.problems.append(str(error))
+            self._log.works_in_background = True  # A missing effect may be due to the application being down.
             return await read_outcome(bench.cluster, bench.shape)
         return outcome
 
@@ -148,14 +144,14 @@ class Exploration:
         in_sql = await commit_counts([proxy for proxy in bench.cluster.database_proxies if proxy.speaks_sql])
         wanted = [commit for commit in commits if not is_ignored(commit.transaction, bench.shape.ignore)]
         for commit in (replace(one, is_sql=one.transaction in in_sql) for one in wanted):
-            self._commits.append(commit)
-            self._progress(f"commit {len(self._commits)}: {commit}")
+            self._log.commits.append(commit)
+            self._progress(f"commit {len(self._log.commits)}: {commit}")
             for position, way in enumerate(self._ways_for(commit)):
                 if time.monotonic() > self._deadline:
-                    self._problems.append(f"the time ran out before {way.name} at {commit}: raise the budget")
+                    self._log.problems.append(f"the time ran out before {way.name} at {commit}: raise the budget")
                     return False
                 if not await self._run(Experiment(commit, way)):
-                    self._problems.append(f"no {way.name} hit {commit}: if requests do not cause it, use `ignore`")
+                    self._log.problems.append(f"no {way.name} hit {commit}: if requests do not cause it, use `ignore`")
                     if position == 0:
                         break
         return bool(wanted)
@@ -164,7 +160,7 @@ class Exploration:
         can_conflict = commit.is_sql and "commit prepared" not in commit.transaction.lower()
         for way in self._ways:
             if way.kills and not self._bench.programs:
-                self._untested["kills"] = "Seatrial did not start the application"
+                self._log.untested["kills"] = "Seatrial did not start the application"
             elif can_conflict or way.toxic != REQUEST_ERROR:
                 yield way
 
@@ -175,7 +171,7 @@ class Exploration:
         for _ in range(ATTEMPTS):
             first = bench.last_number + 1
             commits = await bench.commits()
-            effects = bench.outcome.effects
+            before = bench.outcome
             exits = {program: len(program.exits) for program in bench.programs}
             if not await bench.run(experiment):
                 misses += 1
@@ -184,38 +180,40 @@ class Exploration:
                 await bench.restart()
                 continue
             numbers = range(first, bench.last_number + 1)
-            self._experiments.update(dict.fromkeys(numbers, experiment))
+            self._log.experiments.update(dict.fromkeys(numbers, experiment))
             for program in bench.programs:
                 if len(program.exits) > exits[program]:
                     self._note(f"{program.name} exited and was restarted", experiment)
-            is_alone = (bench.outcome.effects - effects).keys() <= set(map(str, numbers))
+            if (bench.outcome.pending or 0) > (before.pending or 0):
+                self._log.left_work.append(experiment)
+            is_alone = (bench.outcome.effects - before.effects).keys() <= set(map(str, numbers))
             if is_alone and len(numbers) == 1:
                 self._note_differences(await bench.commits() - commits, experiment)
             await self._require_recovery(experiment)
             if is_alone:
                 break
-        return experiment in self._experiments.values()
+        return experiment in self._log.experiments.values()
 
     async def _require_recovery(self, experiment: Experiment) -> None:
         bench = self._bench
-        if bench.last.outcome is OpType.OK:
+        if bench.is_acknowledged():
             return
         if bench.feed.retries:
             self._note("the request was never acknowledged", experiment, f" ({bench.last.error})")
         for _ in range(ATTEMPTS):
             await bench.record(RECOVERY_S_MIN, quiet_s=0)
-            if bench.last.outcome is OpType.OK:
+            if bench.is_acknowledged():
                 return
         problem = f"the application acknowledged no request after {experiment}; the last error: {bench.last.error}"
         if not bench.programs:
             raise ClusterError(problem)
-        self._problems.append(problem)
+        self._log.problems.append(problem)
         await bench.restart()
 
     # -- results
 
     def _note(self, difference: str, experiment: Experiment, detail: str = "") -> None:
-        self._notes.setdefault(difference, f"{difference}{detail} after {experiment}")
+        self._log.notes.setdefault(difference, f"{difference}{detail} after {experiment}")
 
     def _note_differences(self, commits: Counter[str], experiment: Experiment) -> None:
         """Note other commits than usual for a request that `results` shows to be right."""
@@ -227,46 +225,8 @@ class Exploration:
                 self._note(f"{quoted(name)} was {'repeated' if commits[name] > usual else 'skipped'}", experiment)
 
     def _note_unexplored(self, seen: Counter[str]) -> None:
-        explored = {commit.transaction for commit in self._commits}
+        explored = {commit.transaction for commit in self._log.commits}
         if others := [name for name in seen if name not in explored]:
-            self._notes["unexplored"] = f"not tested, because ignored or not part of a usual request: {quoted(*others)}"
-
-    def _verdict(self, outcome: Outcome) -> Verdict:
-        bench = self._bench
-        sent = bench.requests.sent
-        exactly_once = bench.shape.exactly_once
-        wrong = wrong_requests(sent, outcome.effects, exactly_once=exactly_once)
-        may_be_pending = bench.works_in_background if outcome.pending is None else outcome.pending > 0
-        if wrong["lost"] and may_be_pending:
-            missing = next(findings({"lost": wrong["lost"]}, sent, outcome.effects, self._experiments)).detail
-            advice = "" if outcome.pending else ": give `pending`, to tell a lost job from one that is retried later"
-            self._problems.append(f"{missing['cause']}, {missing['symptom']} yet{advice}")
-            wrong["lost"] = []
-        judged = judge_requests(sent, outcome.effects, self._events, exactly_once=exactly_once, pending=outcome.pending)
-        if judged.validity is Validity.UNKNOWN:
-            self._problems.append(judged.reason)
-        if bench.unreadable:
-            self._problems.append(f"{plural(bench.unreadable, 'connection')} could not be read: disable TLS")
-        if not self._experiments:
-            self._problems.append("no fault hit a commit")
-        if not bench.feed.retries:
-            self._untested["repeats"] = "`retries` is 0"
-        anomalies = tuple(findings(wrong, sent, outcome.effects, self._experiments))
-        experiments = len({(one.commit, one.way.name) for one in self._experiments.values()})
-        stats: dict[str, Json] = {
-            **judged.stats,
-            "lost": len(wrong["lost"]),
-            "requests": wrong,
-            "anomalies": dict(Counter(anomaly.name for anomaly in anomalies)),
-            "commits": [commit.transaction for commit in self._commits],
-            "experiments": experiments,
-            "notes": [*(self._problems if anomalies else ()), *self._notes.values()],
-        }
-        verdict = Verdict(
-            checker=judged.checker,
-            validity=Validity.INVALID if anomalies else Validity.VALID,
-            anomalies=anomalies,
-            reason=f"{plural(experiments, 'fault')} at {plural(len(self._commits), 'commit')} of the request",
-            stats=stats,
-        )
-        return unless_untested(with_untested(verdict, self._untested), "; ".join(self._problems))
+            self._log.notes["unexplored"] = (
+                f"not tested, because ignored or not part of a usual request: {quoted(*others)}"
+            )

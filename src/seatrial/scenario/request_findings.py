@@ -1,18 +1,24 @@
-"""The faults with which one request is explored, and the wording of what they find."""
+"""The faults with which one request is explored, and the verdict on their results.
+
+Invariant: only `results` decides INVALID. VALID requires that every experiment hit its commit.
+"""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from seatrial.checkers.base import Anomaly
+from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.harness.proxy import database_session as toxics
-from seatrial.history import Json
+from seatrial.history import FaultEvent, Json
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.scenario.application_conditions import quoted
+from seatrial.inputs.wording import plural
+from seatrial.scenario.application_conditions import quoted, unless_untested
 from seatrial.scenario.request_feed import Sent
-from seatrial.scenario.request_verdict import fate_of
+from seatrial.scenario.request_results import Outcome
+from seatrial.scenario.request_verdict import fate_of, judge_requests, with_untested, wrong_requests
 
 UNTIL_REMOVED: Final = {"delay": 600_000}
 
@@ -82,7 +88,72 @@ class Experiment:
         return self.way.description.format(self.commit)
 
 
-def findings(
+@dataclass(slots=True, kw_only=True)
+class ExplorationLog:
+    """The observations of an exploration, apart from the requests and their effects.
+
+    Attributes:
+        experiments: The fault that each request met, by its number.
+        left_work: The experiments after which more work was pending than before.
+        problems: The reasons why the exploration is incomplete.
+        notes: For each difference from a request without faults, a sentence about its first occurrence.
+        untested: The things that were left out on purpose, each with the reason.
+        works_in_background: Whether a request was seen to be acknowledged before all of its commits.
+        unreadable: The number of connections that the proxy could not read.
+    """
+
+    commits: list[Commit] = field(default_factory=list)
+    experiments: dict[int, Experiment] = field(default_factory=dict)
+    left_work: list[Experiment] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    notes: dict[str, str] = field(default_factory=dict)
+    untested: dict[str, str] = field(default_factory=dict)
+    works_in_background: bool = False
+    unreadable: int = 0
+
+
+def judge_exploration(
+    log: ExplorationLog, sent: Mapping[int, Sent], outcome: Outcome, faults: Sequence[FaultEvent]
+) -> Verdict:
+    """Return the verdict. A missing effect is lost only if no background job can still produce it."""
+    judged = judge_requests(sent, outcome.effects, faults, exactly_once=True, pending=outcome.pending)
+    wrong = wrong_requests(sent, outcome.effects, exactly_once=True)
+    problems = [*log.problems]
+    may_be_pending = log.works_in_background if outcome.pending is None else bool(outcome.pending)
+    if wrong["lost"] and may_be_pending:
+        missing = next(_findings({"lost": wrong["lost"]}, sent, outcome.effects, log.experiments)).detail
+        advice = "" if outcome.pending else ": give `pending`, to tell a lost job from one that is retried later"
+        problems.append(f"{missing['cause']}, {missing['symptom']} yet{advice}")
+        wrong["lost"] = []
+    if judged.validity is Validity.UNKNOWN:
+        problems.append(judged.reason)
+    if log.unreadable:
+        problems.append(f"{plural(log.unreadable, 'connection')} could not be read: disable TLS")
+    if not log.experiments:
+        problems.append("no fault hit a commit")
+    anomalies = tuple(_findings(wrong, sent, outcome.effects, log.experiments))
+    unfinished = [f"`pending` rose after {experiment}" for experiment in log.left_work if outcome.pending]
+    experiments = len({(one.commit, one.way.name) for one in log.experiments.values()})
+    stats: dict[str, Json] = {
+        **judged.stats,
+        "lost": len(wrong["lost"]),
+        "requests": wrong,
+        "anomalies": dict(Counter(anomaly.name for anomaly in anomalies)),
+        "commits": [commit.transaction for commit in log.commits],
+        "experiments": experiments,
+        "notes": [*(problems if anomalies else ()), *unfinished, *log.notes.values()],
+    }
+    verdict = Verdict(
+        checker=judged.checker,
+        validity=Validity.INVALID if anomalies else Validity.VALID,
+        anomalies=anomalies,
+        reason=f"{plural(experiments, 'fault')} at {plural(len(log.commits), 'commit')} of the request",
+        stats=stats,
+    )
+    return unless_untested(with_untested(verdict, log.untested), "; ".join(problems))
+
+
+def _findings(
     wrong: Mapping[str, Sequence[int]],
     sent: Mapping[int, Sent],
     effects: Mapping[str, int],

@@ -158,14 +158,17 @@ class PostgresSession(DatabaseSession):
 
     def _watch(self, message: bytes, statements: Sequence[Statement]) -> Steps[None]:
         """Handle a Query, an Execute or a Sync, each of which can commit."""
-        kind = message[:1]
-        self._is_simple = kind == b"Q"
+        self._is_simple = message[:1] == b"Q"
         self.is_holding = True
         yield from self._catch_up()
         if self._is_skipping:
             self._request(message, Route.CLIENT)
             self.release()
-            return
+        else:
+            yield from self._run(message, statements)
+
+    def _run(self, message: bytes, statements: Sequence[Statement]) -> Steps[None]:
+        kind = message[:1]
         try:
             if kind == b"Q":
                 yield from self._query(message, statements)

@@ -27,7 +27,7 @@ from seatrial.harness.proxy.sql_text import SEPARATOR, SHAPES_MAX
 BLOCKING: Final = re.compile(r"B[LRZ]M?(?:POP\w*|MOVE)|XREADGROUP")
 SCRIPTS: Final = ("EVAL", "EVALSHA", "FCALL")
 WRITES: Final = re.compile(
-    r"[HLMPX]?SET\w*|H?(?:INCR|DECR)\w*|H?GET(?:DEL|EX|SET)|[HX]?DEL\w*|H?P?EXPIRE(?:AT)?|H?PERSIST|\w+STORE"
+    r"H?[LMPX]?SET\w*|H?(?:INCR|DECR)\w*|H?GET(?:DEL|EX|SET)|[HX]?DEL\w*|H?P?EXPIRE(?:AT)?|H?PERSIST|\w+STORE"
     r"|[LR]PUSHX?|[LRSZ]M?POP\w*|[LS]?MOVE|[LSZ]REM\w*|[LX]TRIM|(?:[SZXV]|GEO|PF)ADD|RENAME(?:NX)?|FLUSH\w+|XACK\w*"
     r"|X(?:AUTO)?CLAIM|XGROUP|ZINCRBY|LINSERT|APPEND|BITOP|BITFIELD|COPY|UNLINK|SORT|PFMERGE|SWAPDB|MIGRATE"
     r"|GEORADIUS(?:BYMEMBER)?|\w+\.\w+"  # The commands of modules have a dot.

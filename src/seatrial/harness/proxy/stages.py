@@ -106,7 +106,7 @@ class Stage:
 
     def milliseconds(self, attribute: str) -> float:
         """Return a millisecond attribute in seconds, with negative values as 0."""
-        return max(0.0, self.toxic.attributes[attribute] / 1000)
+        return float(max(0.0, self.toxic.attributes[attribute] / 1000))
 
 
 @dataclass(slots=True)

@@ -21,7 +21,7 @@ class Latency(QueueStage):
     def due(self, item: Item, previous: float) -> float:
         attributes = self.toxic.attributes
         jitter = max(0, attributes["jitter"]) * (2 * item.draw - 1)
-        return max(previous, item.arrived + max(0.0, attributes["latency"] + jitter) / 1000)
+        return float(max(previous, item.arrived + max(0.0, attributes["latency"] + jitter) / 1000))
 
 
 class Bandwidth(QueueStage):

@@ -1,0 +1,151 @@
+"""Applications that Seatrial runs, and the exploration of their requests, on real databases."""
+
+import json
+import shlex
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+import httpx
+import pytest
+
+from seatrial.cli import run_arguments
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.scenario import CheckFailed
+
+SERVICE = [sys.executable, str(Path(__file__).parents[2] / "examples/payments.py")]
+REQUEST = ["--system", "postgres", "--request", "POST http://127.0.0.1:8000/{n}", "--results", "SELECT 1"]
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return server.getsockname()[1]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        (REQUEST[:4], "requires --results"),
+        ([*REQUEST, "--request", "POST /payments/{n}"], "METHOD URL"),
+        ([*REQUEST, "--request", "POST http://127.0.0.1:8000/"], "must contain {n}"),
+        ([*REQUEST, "--header", "A: b\r\nC: d"], "on one line"),
+        ([*REQUEST, "--retries", "-1"], "between 0 and 100"),
+        ([*REQUEST, "--faults", "power"], "drop-response"),
+        ([*REQUEST, "--workload", "kv"], "exclude"),
+        ([*REQUEST, "--system", "own"], "requires PostgreSQL, MySQL or Redis"),
+    ],
+)
+def test_bad_options_are_rejected_before_anything_starts(arguments, error, capsys):
+    assert run_arguments(["explore", *arguments]) == 64
+    assert error in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.cluster(system="postgres", nodes=1, scope="class", options={"fsync": "off"}, timeout=300)
+class TestPostgres:
+    def test_an_idempotent_service_survives_every_fault(self, cluster):
+        port = free_port()
+        url = f"http://127.0.0.1:{port}/payments/"
+        with cluster.application([*SERVICE, "atomic"], port=port) as service:
+            with cluster.inject("pause", service) as pause, pytest.raises(httpx.ReadTimeout):
+                httpx.get(url, timeout=0.2, trust_env=False)
+            with cluster.inject("kill", "app") as kill, pytest.raises(httpx.ConnectError):
+                httpx.get(url, trust_env=False)
+            verdict = cluster.explore_request(url + "{n}", results="SELECT id FROM payments", settle_s=0.5)
+        assert pause.bit and kill.bit and not service.exits
+        assert verdict.reason == "6 faults at 1 commit of the request"
+        assert "POST /payments/1" in (service.logs / "stderr.log").read_text()
+        with pytest.raises(httpx.ConnectError):
+            httpx.get(url, trust_env=False)
+
+    def test_a_program_that_does_not_start_is_reported_with_its_log(self, cluster):
+        failing = cluster.application("echo as $PGUSER >&2; exit 3", port=free_port())
+        with pytest.raises(ClusterError, match="app exited with status 3: as postgres"), failing:
+            pass
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.cluster(system="redis", nodes=1, scope="class", timeout=300)
+class TestRedis:
+    @pytest.fixture
+    def db(self, cluster):
+        redis = pytest.importorskip("redis")
+        with redis.Redis.from_url(cluster.url) as db:
+            db.flushall()
+            yield db
+
+    def test_a_job_that_is_popped_before_its_effect_is_lost(self, cluster, db):
+        stop = threading.Event()
+
+        def work():
+            while not stop.is_set():
+                with suppress(pytest.importorskip("redis").ConnectionError):
+                    if job := db.blpop("jobs", 1):
+                        db.sadd("paid", job[1])
+
+        threading.Thread(target=work).start()
+        checks = {"results": "SMEMBERS paid", "pending": "LLEN jobs", "ignore": ["RPUSH", "SADD"]}
+        try:
+            with pytest.raises(CheckFailed, match="lost: after the response to `BLPOP jobs` was lost"):
+                cluster.explore_request(lambda n: db.rpush("jobs", n), faults=["drop-response"], **checks)
+        finally:
+            stop.set()
+
+    def test_a_transaction_that_no_fault_hit_makes_the_verdict_unknown(self, cluster, db):
+        def pay(number):
+            db.sadd("paid", number)
+            if number > 2:
+                db.set(f"receipt:{number}", 1)
+
+        with cluster.inject("drop-response", "all"), cluster.feed(pay, count=2, retries=3):
+            pass
+        with cluster.feed(pay, count=2, first=3):
+            pass
+        with pytest.raises(CheckFailed, match=r"UNKNOWN: no drop-response hit `SET receipt:\?`"):
+            cluster.check_application(results="SMEMBERS paid", settle_s=0)
+        cluster.check_application(results="SMEMBERS paid", settle_s=0, ignore=["receipt"])
+        with pytest.raises(ValueError, match="not a read-only command"):
+            cluster.check_application(results="DEL paid")
+
+
+ASK = """
+import httpx, json, os, sys
+for path, body in json.loads(sys.argv[1]):
+    answer = httpx.post(os.environ["SEATRIAL_CONTROL"] + path, json=body, timeout=200, trust_env=False)
+print(answer.text)
+"""
+
+
+def verdict_of_up(options, *requests):
+    command = [sys.executable, "-m", "seatrial", "up", "--nodes", "1", "--control", "127.0.0.1:0", "--seed", "1"]
+    command += [*options, "--", sys.executable, "-c", ASK, json.dumps(requests)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=250, check=False)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_kafka_application_is_unknown_if_a_requested_fault_had_no_effect():
+    feed = "/records", {"topic": "orders", "count": 2}
+    check = "/verdict", {"input": "orders", "results": [1, 2]}
+    verdict = verdict_of_up(["--topic", "orders", "--faults", "fence-producer"], feed, check)
+    assert verdict["validity"] == "UNKNOWN" and verdict["reason"].startswith("no fence-producer")
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(300)
+def test_up_runs_and_kills_the_application():
+    pytest.importorskip("psycopg")
+    port = free_port()
+    options = ["--system", "postgres", "--app", f"PORT={port} {shlex.join(SERVICE)} atomic"]
+    feed = "/records", {"url": f"http://127.0.0.1:{port}/payments/{{n}}", "rate": 10, "retries": 3}
+    check = "/verdict", {"results": "SELECT id FROM payments", "pending": "SELECT 0"}
+    verdict = verdict_of_up([*options, "--faults", "kill:app"], feed, check)
+    assert verdict["validity"] == "VALID" and "kill app" in verdict["stood_still_ms"], verdict
