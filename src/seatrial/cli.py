@@ -340,7 +340,9 @@ def explore(
     settle: Annotated[str | None, Option(help="How long to wait for a late effect. Default: 10s.")] = None,
     ignore: Annotated[list[str] | None, Option(help="Skip the commits that contain this text; repeatable.")] = None,
     seed: Annotated[int | None, Option(help="The seed of the workload. Default: 0.")] = None,
-    budget: Annotated[str, Option(help="Stop starting new experiments after this much time, e.g. 30m.")] = "10m",
+    budget: Annotated[
+        str | None, Option(help="The time to take, e.g. 30m. Default: 10m, or longer until every site has had a crash.")
+    ] = None,
     jobs: Annotated[int | None, Option(help="Concurrent experiments. Default: one per core, up to 8.")] = None,
     on: Annotated[str | None, Option(help="Run the experiments on the workers of this Dask scheduler.")] = None,
     replay: Annotated[
@@ -392,7 +394,10 @@ def explore(
         return commands.replay_command(replay, allow_code=allow_code, json=json, junit_file=junit)
     modes = commands.modes_of(words("all" if faults is None else faults))
     jobs = commands.DEFAULT_JOBS if jobs is None else jobs
-    limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=jobs, on=on, may_shorten=operations is None)
+    budget_s = parse_duration("10m" if budget is None else budget)
+    limits = Limits(
+        modes=modes, budget_s=budget_s, jobs=jobs, on=on, may_shorten=operations is None, may_overrun=budget is None
+    )
     if resume is not None:
         if given or (faults, out, command, setup, check) != (None,) * 5:
             raise BadTrial("--resume takes the system, the workload and the faults from the run directory; omit them")

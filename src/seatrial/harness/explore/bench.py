@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
+import time
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -13,12 +16,14 @@ import msgspec
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.embedded import disconnect, without_redirection
+from seatrial.harness.explore.forking import ForkServer
 from seatrial.harness.explore.logs import last_words
 from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Launch, Outcome, State, Symptom
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.interruptions import BY_FILTER, EINTR_TEXT
 from seatrial.harness.local.linux.disk_faults import CallFault, Recording
-from seatrial.harness.local.persistence import Tree
+from seatrial.harness.local.persistence import Operation, Tree
 
 NODE: Final = 1  # The only node of a bench that is not a cluster.
 LOG_BYTES: Final = 32_000
@@ -34,12 +39,15 @@ class Bench(ABC):
     def __init__(self, subject: Subject, cluster: ProcessCluster) -> None:
         self.subject = subject
         self.cluster = cluster
+        self.fork_server = ForkServer(cluster)
         self.full_timeout = cluster.driver.start_timeout or cluster.spec.start_timeout
         self.configuration = {node: self._configure(node) for node in cluster.nodes}
         self.passed: set[tuple[object, ...]] = set()  # The `State.identity` of each state whose check has passed.
         self.write_s = 0.0  # The time of the fastest write of the probe.
         self.recordings: dict[int, Recording] = {}
         self.armed: dict[int, list[int]] = {}  # Each node's triggers. The first one injects the fault.
+        self.other_runs: list[Sequence[Operation]] = []  # Earlier runs without faults, which show what names vary.
+        self._modified_ns: dict[int, dict[str, int]] = {}  # The times of each node's files before its start.
 
     @abstractmethod
     async def probe(self) -> None:
@@ -96,6 +104,7 @@ class Bench(ABC):
 
     async def begin(self, node: int, triggers: Sequence[CallFault], **options: Any) -> Recording:
         """Record a stopped node from its next start on. `options` are those of `DiskCalls.record`."""
+        self._modified_ns[node] = _modification_times(self.cluster.data_directory(node))
         recording = self.recordings[node] = await self.cluster.record_files(node, **options)
         masks = random_names.masks_of(self.subject.random_names)
         self.armed[node] = [await recording.inject(replace(trigger, masks=masks)) for trigger in triggers]
@@ -111,9 +120,13 @@ class Bench(ABC):
     def unexpected_exit(self) -> NodeExited | None:
         """Return the first unexpected exit in the current run. Raises ClusterError if the harness caused it."""
         exited = next(iter(self.cluster.unexpected_exits), None)
-        if exited is not None and exited.cause:
-            raise ClusterError(exited.cause)
-        return exited
+        if exited is None or not exited.cause:
+            return exited
+        # Programs such as sed report an I/O error with the status 4. A real interruption would not be confirmed.
+        is_guess = exited.cause.endswith(BY_FILTER) and not EINTR_TEXT.search(exited.log_tail)
+        if is_guess and exited.exit_status == errno.EINTR:
+            return exited
+        raise ClusterError(exited.cause)
 
     async def finish(self, node: int, record: Incarnation) -> Incarnation:
         """End the recording of a stopped node. Append its operations to those of `record`, and return `record`."""
@@ -121,7 +134,7 @@ class Bench(ABC):
         record.fired = bool(triggers) and await recording.fired(triggers[0])
         record.problems = await recording.problems()
         # Reuse the operation objects of `history`, so that all recoveries share them in memory.
-        own = (await recording.finish())[len(history) :]
+        own = _with_times((await recording.finish())[len(history) :], self._modified_ns[node])
         record.operations = [*history, *random_names.masked(own, self.subject.random_names)]
         record.log = self._take_log(node)
         disconnect(self.cluster.data_directory(node))
@@ -129,7 +142,8 @@ class Bench(ABC):
 
     def accept(self, recordings: Sequence[Incarnation]) -> Sequence[Incarnation]:
         """Mask the random names in the recordings without faults. Raises WorkloadFailed if one is unusable."""
-        patterns = random_names.learn([operation for recorded in recordings for operation in recorded.operations])
+        operations = [operation for recorded in recordings for operation in recorded.operations]
+        patterns = random_names.learn(operations, self.other_runs)
         patterns = tuple(dict.fromkeys((*self.subject.random_names, *patterns)))  # Those of a resumed run stay.
         self.learn(random_names=patterns)
         for node, recorded in zip(self.cluster.nodes, recordings, strict=True):
@@ -137,12 +151,26 @@ class Bench(ABC):
                 files = "; ".join([", ".join(different[:5]), *recorded.problems])
                 raise WorkloadFailed(f"replaying the recorded file operations does not reproduce these files: {files}")
             if all(operation.external or operation.kind in NOT_SITES for operation in recorded.operations):
-                raise WorkloadFailed(f"node {node} wrote no file below its data directory, so there is no crash point")
+                who = "the command" if self.subject.program else f"node {node}"
+                raise WorkloadFailed(f"{who} wrote no file below its data directory, so there is no crash point")
             recorded.operations = random_names.masked(recorded.operations, patterns)
         return recordings
 
     def require_success(self, symptoms: Sequence[Symptom], log: str) -> None:
         """Raise WorkloadFailed if a run without faults has symptoms."""
         for kind, details, *_ in symptoms:
-            who, logged = "cluster" if self.subject.nodes > 1 else "node", last_words(log, "; its log reports: ")
+            who = "cluster" if self.subject.nodes > 1 else "node"
+            logged = last_words(log, "; its log reports: ")
             raise WorkloadFailed(f"without any fault, the {who} {kind.replace('-', ' ')}: {details[0]}{logged}")
+
+
+def _modification_times(directory: Path) -> dict[str, int]:
+    return {str(path.relative_to(directory)): path.lstat().st_mtime_ns for path in directory.rglob("*")}
+
+
+def _with_times(operations: Sequence[Operation], at_start: Mapping[str, int]) -> Iterator[Operation]:
+    """Give each operation the time of its call, and the files that existed at the start their own times."""
+    boot_ns = time.time_ns() - time.monotonic_ns()
+    for one in operations:
+        called_ns = boot_ns + int(one.time * 1e9)
+        yield one._replace(modified_ns=at_start.get(one.path, called_ns) if one.external else called_ns)

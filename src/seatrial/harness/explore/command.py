@@ -28,7 +28,15 @@ from seatrial.harness.explore.confirmation import LIVE, MODELLED, SECOND_TRIAL
 from seatrial.harness.explore.explorer import Checkpoint, Limits, explore, replay
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.programs import Commands
-from seatrial.harness.explore.records import CORRUPTIONS, MODE_GROUPS, MODES, Experiment, Harm, Outcome
+from seatrial.harness.explore.records import (
+    CORRUPTIONS,
+    MODE_GROUPS,
+    MODES,
+    SINGLE_NODE_MODES,
+    Experiment,
+    Harm,
+    Outcome,
+)
 from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux import disk_faults
@@ -157,8 +165,10 @@ def _validate(subject: Subject, limits: Limits) -> None:
         raise BadTrial(f"--nodes {subject.nodes}: give 1, or {sizes} so that a majority remains while a node is down")
     if subject.program and set(limits.modes) & set(CORRUPTIONS):
         raise BadTrial("corruption does not apply to a command after --, whose check cannot refuse to start")
-    if subject.nodes > 1 and set(limits.modes) == {"posix"}:
-        raise BadTrial("--faults posix applies to one node only; omit --nodes or choose another fault mode")
+    if subject.nodes > 1 and set(limits.modes) <= set(SINGLE_NODE_MODES):
+        raise BadTrial(
+            f"--faults {','.join(limits.modes)} applies to one node only; omit --nodes or choose another fault mode"
+        )
     for flag, value, allowed in (("operations", subject.operations, OPERATIONS), ("jobs", limits.jobs, JOBS)):
         if value not in allowed:
             raise BadTrial(f"--{flag} {value}: give a number from {allowed[0]} to {allowed[-1]}")

@@ -96,10 +96,13 @@ class Confirmer:
             await self._recurs(replace(experiment, state=left, pending=()), self._timeout)
             passes = self.last.kinds.isdisjoint((*OUTAGES, *found.outcome.kinds))
             found = replace(found, second_start=None if self.last.error else passes)
-        if replays and strongest_mode(experiment.trail) in ("power", "rollback"):
+        if replays and strongest_mode(experiment.trail) in ("power", "rollback", "reorder"):
             flushed, state = replace(experiment, auto_da_alloc=True), found.outcome.state
             if state and len(experiment.trail) == self._bench.subject.nodes == 1:  # The workload need not run again.
-                kept = surviving(state.before, Mode(experiment.mode), auto_da_alloc=True) or []
+                kept = (
+                    surviving(state.before, Mode(experiment.mode), auto_da_alloc=True, lost=experiment.trail[-1].lost)
+                    or []
+                )
                 flushed = replace(experiment, state=replace(state, operations=kept), pending=())
             if not await self._recurs(flushed, self._timeout) and self.last.reached and not self.last.error:
                 found = replace(found, file_systems=NO_FLUSH)

@@ -199,12 +199,22 @@ class ClassStore(ProgramStore):
         store = (inspect.getfile(self._store), self._store.__name__, node.directory, json.dumps(self.options))
         return [sys.executable, embedded_host.__file__, *store, "yes" if self._threads else "no"]
 
+    def standard_imports(self) -> list[str]:
+        """Return the modules of the standard library that the store's file imports."""
+        beside = {path.stem for path in Path(inspect.getfile(self._store)).parent.iterdir()}
+        return sorted((_imports(self._store) & sys.stdlib_module_names) - beside)
+
+
+def _imports(store: type) -> set[str]:
+    source = Path(inspect.getfile(store)).read_text(errors="replace")
+    return set(re.findall(r"(?m)^\s*(?:import|from) (\w+)", source))
+
 
 def _versions(store: type) -> str | None:
     """Return the attribute `version` of a store, or else the versions of the packages that its file imports."""
     if isinstance(version := getattr(store, "version", None), str):
         return version
-    names = set(re.findall(r"(?m)^\s*(?:import|from) (\w+)", Path(inspect.getfile(store)).read_text(errors="replace")))
+    names = _imports(store)
     found = [f"SQLite {importlib.import_module('sqlite3').sqlite_version}"] if "sqlite3" in names else []
     for name in sorted(names - sys.stdlib_module_names):
         with suppress(importlib.metadata.PackageNotFoundError):

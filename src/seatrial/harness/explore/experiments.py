@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 
 from seatrial.checkers.assertions import verdict_of
@@ -40,8 +40,12 @@ async def open_bench(subject: Subject) -> AsyncIterator[Bench]:
     spec = ClusterSpec(
         system=subject.system, nodes=subject.nodes, version=subject.version, seed=subject.seed, links=False
     )
-    async with spawn_cluster(spec, boot=False, driver=subject.new_driver()) as cluster:
-        yield (ProgramBench if subject.program else NodeBench if subject.nodes == 1 else ClusterBench)(subject, cluster)
+    kind: type[Bench] = NodeBench if subject.nodes == 1 else ClusterBench
+    with ExitStack() as afterwards:
+        async with spawn_cluster(spec, boot=False, driver=subject.new_driver()) as cluster:
+            bench = ProgramBench(subject, cluster) if subject.program else kind(subject, cluster)
+            afterwards.callback(bench.fork_server.close)
+            yield bench
 
 
 async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -> Outcome:
@@ -78,6 +82,7 @@ def run_batch(subject: Subject, timeout: float, experiments: Sequence[Experiment
 
     async def run() -> list[Outcome]:
         async with open_bench(subject) as bench:
-            return [await run_experiment(bench, experiment, timeout) for experiment in experiments]
+            with bench.fork_server.in_use():
+                return [await run_experiment(bench, experiment, timeout) for experiment in experiments]
 
     return cancellation.run(run())

@@ -48,6 +48,7 @@ class Limits:
     jobs: int = 1
     on: str | None = None
     may_shorten: bool = False  # Whether a slow store may get fewer operations.
+    may_overrun: bool = False  # Whether the exploration outlasts the budget until it has crashed every site.
 
     def operations(self, wanted: int, write_s: float) -> int:
         """Return the length of a workload that leaves most of the budget to the experiments, which may repeat it."""
@@ -114,7 +115,11 @@ async def explore(
             home.learn(operations=limits.operations(subject.operations, home.write_s))
         recorded = await home.record()
         modes, earlier = limits.modes, resumed.settled if resumed else {}
-        plan = NodePlan(recorded[0], modes, earlier) if subject.nodes == 1 else ClusterPlan(recorded, modes, earlier)
+        plan = (
+            NodePlan(recorded[0], modes, earlier, subject.seed)
+            if subject.nodes == 1
+            else ClusterPlan(recorded, modes, earlier)
+        )
         version, timeout = home.cluster.driver.program_version or home.cluster.driver.version, home.full_timeout
         result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, timeout=timeout)
         result.notes, result.assertions = _notes(home.subject, recorded), take_verdict(home)
@@ -226,7 +231,8 @@ class _Explorer:
 
     async def run_queue(self, benches: Sequence[Bench]) -> None:
         async def run(bench: Bench, entry: Entry) -> None:
-            outcome = await run_experiment(bench, entry.experiment, self._result.timeout)
+            with bench.fork_server.in_use():
+                outcome = await run_experiment(bench, entry.experiment, self._result.timeout)
             # An overloaded host can cause an error or a missed trigger, so retry once with a longer timeout.
             if outcome.error or not outcome.reached:
                 outcome = await run_experiment(bench, entry.experiment, self._long_timeout)

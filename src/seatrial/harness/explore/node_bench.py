@@ -38,7 +38,7 @@ QUIET_SHARE: Final = 0.25  # Even this fraction of the timeout is at least as lo
 SECOND_START: Final = "a second start, after new writes and a kill"  # The title of that log.
 # These modes get a second restart. Recovery may skip damaged data without removing it, and later writes are then lost
 # at the next start.
-RESTARTED_TWICE: Final = ("short", "torn", "hole")
+RESTARTED_TWICE: Final = ("short", "torn", "hole", "reorder")
 ERRNOS: Final = ("ENOSPC", "EMFILE", "EIO")
 
 
@@ -51,7 +51,8 @@ class NodeBench(Bench):
 
     async def probe(self) -> None:
         if self.subject.uses_registers():
-            await self._incarnate(_Run.probe, None, self.full_timeout)
+            probed = await self._incarnate(_Run.probe, None, self.full_timeout)
+            self.other_runs = [probed.operations]
 
     async def record(self) -> Sequence[Incarnation]:
         return self.accept([await self._incarnate(_Run.workload, None, self.full_timeout, reads=True)])
@@ -261,5 +262,7 @@ def _state_after(run: Incarnation, fault: Injection, *, auto_da_alloc: bool) -> 
     same = [
         (abs(point.nth - fault.at.nth), index) for index, point in run.points().items() if point[:2] == fault.at[:2]
     ]
-    states = (run.crash(index + 1, fault.mode, auto_da_alloc=auto_da_alloc) for _, index in sorted(same))
+    states = (
+        run.crash(index + 1, fault.mode, auto_da_alloc=auto_da_alloc, lost=fault.lost) for _, index in sorted(same)
+    )
     return next((state for state in states if state is not None), None)

@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import heapq
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import partial
 from itertools import count, pairwise, product
+from typing import NamedTuple
 
 import msgspec
 
-from seatrial.harness.explore import damage
+from seatrial.env import Rng
+from seatrial.harness.explore import damage, orderings
+from seatrial.harness.explore.random_names import shown, shown_path
 from seatrial.harness.explore.records import (
     CHANGES,
     CORRUPTIONS,
+    CRASHES,
     MODES,
     NOT_SITES,
     OUTAGES,
     RANK,
+    SINGLE_NODE_MODES,
     Experiment,
     Incarnation,
     Injection,
@@ -29,13 +35,16 @@ from seatrial.harness.explore.records import (
     Site,
     State,
 )
-from seatrial.harness.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of
+from seatrial.harness.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of, unsynced_pieces
 
 DEPTH = 2  # The maximum number of faults in one experiment: one in the workload, and one in the recovery from it.
 # The latest occurrence of an operation that is failed. Later ones risk more data, but take longer to reach.
 ERROR_NTH_MAX = 8
 OCCURRENCES_MAX = 30  # How many of a site's last occurrences are searched for one at which a crash mode applies.
-LARGE_OPERATIONS, LARGE_BYTES = 3000, 8 << 20
+REPEATS_MAX = 16  # How many occurrences of a site within one request, recovery or command get their own crashes.
+PIECES_ENOUGH = 6  # `reorder` prefers the occurrence with the most unsynced pieces, up to this number.
+LARGE_OPERATIONS = 3000
+LARGE_BYTES = 8 << 20
 # Skip the mode "posix" after this many failures. One missing directory fsync fails at every site, and each failure may
 # cost a timeout.
 POSIX_FAILURES_MAX = 5
@@ -53,12 +62,25 @@ class Lane(Enum):
     RECOVERY_ERRORS = "errors during recovery and maintenance"
     POWER = "power failures"
     NAME_KILLS = "kills next to a change of names"
+    ORDERINGS = "subsets of the unsynced writes"
     OTHER = "other errors, and corruption"
     LAST = "further kills, and strict POSIX rules"
 
 
 # The lanes take turns, and get experiments in these proportions.
-SHARES = {Lane.RECOVERY_ERRORS: 4, Lane.POWER: 2, Lane.NAME_KILLS: 2, Lane.OTHER: 1, Lane.LAST: 1e-9}
+SHARES = {Lane.RECOVERY_ERRORS: 4, Lane.POWER: 2, Lane.NAME_KILLS: 2, Lane.ORDERINGS: 1, Lane.OTHER: 1, Lane.LAST: 1e-9}
+
+
+class Place(NamedTuple):
+    """A site in one context. The plan crashes the node at one occurrence of each place."""
+
+    site: Site
+    request: str  # The name of the last request before the operation.
+    acknowledged: bool  # Whether that request was acknowledged before the next operation.
+    repeat: int  # How often the site occurs again before the next request.
+
+    def key(self, mode: str) -> str:
+        return repr((mode, tuple(self) if self.repeat else self[:3]))
 
 
 @dataclass(slots=True, eq=False)
@@ -92,6 +114,7 @@ class Plan:
     def __init__(self, modes: Collection[str], earlier: Mapping[str, bool]) -> None:
         self.entries: list[Entry] = []
         self.sites: dict[Site, None] = {}
+        self.names: dict[str, str] = {}  # For each label, an operation that has it, with its real name.
         self.modes = [mode for mode in MODES if mode in modes]
         self.earlier = earlier
         self._queues: dict[tuple[Lane, str], list[tuple[int, int, Entry]]] = {}
@@ -105,19 +128,56 @@ class Plan:
         while waiting := [name for name, queue in self._queues.items() if queue]:
             lane, mode = min(waiting, key=self._urgency)
             entry = heapq.heappop(self._queues[lane, mode])[2]
-            if entry.taken:
-                continue
-            entry.taken = True
-            if entry.expand is not None:
-                self.entries.remove(entry)
-                entry.expand()
-                continue
-            entry.skipped = entry.experiment.mode == "posix" and self._posix_failures >= POSIX_FAILURES_MAX
-            if not entry.skipped:
-                self._tried.update(mode for _, mode in entry.cells)
+            if not entry.taken and self._take(entry):
                 self._served[lane] += 1
                 return entry
         return None
+
+    def pop_required(self) -> Entry | None:
+        """Remove and return an experiment that VALID still requires, or None if none is waiting."""
+        while waiting := [entry for entry in self.required() if not entry.taken]:
+            if self._take(waiting[0]):
+                return waiting[0]
+        return None
+
+    def _take(self, entry: Entry) -> bool:
+        """Mark an entry as taken, and return whether it is an experiment to run."""
+        entry.taken = True
+        if entry.expand is not None:
+            self.entries.remove(entry)
+            planned = len(self.entries)
+            entry.expand()
+            entry.followers = self.entries[planned:]
+            return False
+        entry.skipped = entry.experiment.mode == "posix" and self._posix_failures >= POSIX_FAILURES_MAX
+        if not entry.skipped:
+            self._tried.update(mode for _, mode in entry.cells)
+        return not entry.skipped
+
+    def uncrashed(self) -> dict[Site, Entry]:
+        """Return each site that still awaits its first crash, with an experiment that would crash the node there.
+
+        If no mode of the plan is a crash, any fault counts.
+        """
+        modes = set(CRASHES).intersection(self.modes) or set(self.modes)
+        crashed: set[Site] = set()
+        waiting: dict[Site, Entry] = {}
+        for entry in sorted(self.entries, key=lambda one: one.experiment.mode != "power"):
+            for site in (site for site, mode in entry.cells if mode in modes):
+                if entry.outcome is None and not entry.skipped:
+                    waiting.setdefault(site, entry)
+                elif entry.outcome is not None and entry.outcome.reached:
+                    crashed.add(site)
+        return {site: entry for site, entry in waiting.items() if site not in crashed}
+
+    def required(self) -> list[Entry]:
+        """Return the unfinished experiments without which a mode would stay untried, or a site without a crash."""
+        tried = {mode for entry, outcome in self.outcomes() if outcome.reached for _, mode in entry.cells}
+        untried: dict[str, Entry] = {}
+        for entry in reversed(self.entries):
+            if entry.outcome is None and not entry.skipped:
+                untried.update((mode, entry) for _, mode in entry.cells if mode not in tried)
+        return list(dict.fromkeys((*untried.values(), *self.uncrashed().values())))
 
     def _urgency(self, name: tuple[Lane, str]) -> tuple[float, ...]:
         (lane, mode), (priority, arrival, _) = name, self._queues[name][0]
@@ -139,7 +199,8 @@ class Plan:
         """Return the argument `earlier` for resuming. An experiment with unfinished followers must run again."""
 
         def is_done(entry: Entry) -> bool:
-            return entry.skipped or (entry.outcome is not None and all(map(is_done, entry.followers)))
+            has_run = entry.taken if entry.expand else entry.outcome is not None
+            return entry.skipped or (has_run and all(map(is_done, entry.followers)))
 
         return dict(self.earlier) | {
             entry.key: outcome.reached and not outcome.symptoms and not outcome.error
@@ -154,6 +215,8 @@ class Plan:
     def _push(self, entry: Entry, lane: Lane, priority: int) -> None:
         self.entries.append(entry)
         self.sites.update((site, None) for site, _ in entry.cells)
+        fault = entry.experiment.trail[-1]
+        self.names.setdefault(fault.file or fault.at.label, fault.shown)
         if self.earlier.get(entry.key):
             entry.outcome, entry.taken = Outcome(), True
         elif entry.key in self.earlier:
@@ -167,17 +230,20 @@ class Plan:
 class NodePlan(Plan):
     """The queue of experiments for a single node. It grows, because faults are also injected into each recovery."""
 
-    def __init__(self, recorded: Incarnation, modes: Collection[str], earlier: Mapping[str, bool]) -> None:
+    def __init__(
+        self, recorded: Incarnation, modes: Collection[str], earlier: Mapping[str, bool], seed: int = 0
+    ) -> None:
         super().__init__(modes, earlier)
+        self._rng = Rng(seed).child("orderings")
         self._recorded = recorded
         self._by_state: dict[tuple[object, ...], Entry] = {}
-        self._crashed: set[tuple[object, ...]] = set()
+        self._crashed: set[Place] = set()
         self._failed: set[tuple[str, str]] = set()
         self._sampled: set[tuple[str, str]] = set()
         self._failed_labels: set[tuple[str, bool, str]] = set()
         self.baseline = self._baseline(recorded)
         self._shutdown = Injection("kill", self.baseline.experiment.trail[0].at, graceful=True)
-        self._add(recorded, None, frozenset())
+        self._add(recorded, Experiment(trail=()))
         self._add_corruptions()
 
     def complete(self, entry: Entry, outcome: Outcome) -> None:
@@ -196,7 +262,7 @@ class NodePlan(Plan):
         served = recovery is not None and not any(one.kind in OUTAGES for one in recovery.symptoms)
         if recovery and served and len(experiment.trail) < DEPTH and experiment.mode not in ("posix", *CORRUPTIONS):
             known = frozenset(fact for symptom in recovery.symptoms for fact in symptom.facts)
-            self._add(recovery, Experiment(trail=experiment.trail, state=outcome.state), known)
+            self._add(recovery, Experiment(trail=experiment.trail, state=outcome.state, inherited=known))
         entry.followers = self.entries[planned:]
 
     def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
@@ -211,7 +277,7 @@ class NodePlan(Plan):
         ]
         for index in reversed(same[-OCCURRENCES_MAX:] if last.at.phase == Phase.RECOVERED else ()):
             if self._recorded.crash(index + 1, last.mode) is not None:
-                yield (_crash(self._recorded, last.mode, index, points),)
+                yield (_crash(self._recorded, last.mode, index, points, last.lost),)
                 break
         yield self._shutdown, last
 
@@ -226,46 +292,77 @@ class NodePlan(Plan):
         self._by_state[state.identity()] = entry
         return entry
 
-    def _add(self, run: Incarnation, parent: Experiment | None, inherited: frozenset[tuple[object, ...]]) -> None:
-        points, trail = _crash_points(run), () if parent is None else parent.trail
-        site_of, previous = {}, "start"
-        occurrences: dict[tuple[Site, str, bool], list[int]] = {}
+    def _add(self, run: Incarnation, parent: Experiment) -> None:
+        """Queue the faults in a run, which began in the state that the faults of `parent` had left."""
+        points = _crash_points(run)
+        site_of: dict[int, Site] = {}
+        previous = "start"
         for index, point in points.items():
-            site_of[index] = site = Site(point.phase, previous, point.label)
+            site_of[index] = Site(point.phase, previous, point.label)
             previous = point.label
-            occurrences.setdefault((site, *_context(run, index)), []).append(index)
-        # Sort by position, so that a state that several sites share is reported under the earliest site.
-        new = sorted((key for key in occurrences if key not in self._crashed), key=lambda key: occurrences[key][-1])
-        self._crashed.update(occurrences)
+            if point.label not in self.names:
+                self.names[point.label] = shown(run.operations[index])
         self.sites.update(dict.fromkeys(site_of.values()))
+        self._add_crashes(run, parent, points, _places(run, site_of))
+        self._add_errors(run, parent, site_of)
 
-        def add_crash(mode: str, place: tuple[Site, str, bool], candidates: Sequence[int]) -> None:
+    def _add_crashes(
+        self, run: Incarnation, parent: Experiment, points: Mapping[int, Point], places: Mapping[Place, list[int]]
+    ) -> None:
+        # Sort by position, so that a state that several sites share is reported under the earliest site.
+        new = sorted(places.keys() - self._crashed, key=lambda place: places[place][-1])
+        self._crashed.update(new)
+
+        def add_crash(
+            mode: str, place: Place, candidates: Sequence[int], lost: orderings.Loss = (), rank: int = 0
+        ) -> None:
             # The last occurrence at which the mode applies has the most data to lose.
-            for index in reversed(candidates[-OCCURRENCES_MAX:]):
-                if (state := run.crash(index + 1, mode)) is not None:
-                    faults = (*trail, _crash(run, mode, index, points))
-                    experiment = Experiment(trail=faults, state=state, inherited=inherited)
-                    entry = Entry(experiment, index, key=repr((mode, place)))
-                    self._add_crash(entry, place[0], is_suspect=place[2] and _drops_request(run, index, state))
+            for index in reversed(candidates):
+                if (state := run.crash(index + 1, mode, lost=lost)) is not None:
+                    trail = (*parent.trail, _crash(run, mode, index, points, lost))
+                    key = place.key(f"{mode} {rank}" if lost else mode)
+                    entry = Entry(replace(parent, trail=trail, state=state), index, key=key)
+                    is_suspect = place.acknowledged and _drops_request(run, index, state)
+                    self._add_crash(entry, place, is_suspect=is_suspect)
                     return
 
+        def add_orderings(place: Place, candidates: Sequence[int]) -> None:
+            index = max(reversed(candidates), key=partial(_unsynced_size, run))
+            rng = self._rng.child(repr(place))
+            for rank, lost in enumerate(orderings.losses(run.operations[: index + 1], rng)):
+                defer("reorder", place, index, partial(add_crash, "reorder", place, [index], lost, rank), rank)
+
+        def defer(mode: str, place: Place, index: int, expand: Callable[[], None], rank: int = 0) -> None:
+            experiment = Experiment(trail=(*parent.trail, Injection(mode, points[index])))
+            has_data = place.site.phase != Phase.FIRST_BOOT
+            lane, priority = _crash_order(mode, place, len(parent.trail), has_data=has_data)
+            if place.acknowledged and mode == "power" and not parent.trail:
+                priority = -1
+            self._push(Entry(experiment, index, [(place.site, mode)], expand=expand), lane, priority + rank)
+
         large = _is_large(run)
-        for mode, place in product((one for one in self.modes if not (MODES[one].fails or one in CORRUPTIONS)), new):
-            candidates = [index for index in occurrences[place] if _may_apply(mode, run.operations[index])]
-            if candidates and large:
-                site, last = place[0], candidates[-1]
-                entry = Entry(Experiment(trail=(*trail, Injection(mode, points[last]))), last, [(site, mode)])
-                entry.expand = partial(add_crash, mode, place, candidates)
-                lane, priority = _crash_order(mode, site, len(trail), has_data=site.phase != Phase.FIRST_BOOT)
-                self._push(entry, lane, -1 if place[2] and mode == "power" and not trail else priority)
-            elif candidates:
+        # A crash before a further write leaves no subset that a crash after that write cannot leave.
+        before_write = {index for index, following in pairwise(points) if run.operations[following].kind == "write"}
+        for mode, place in product((one for one in self.modes if one in (*CRASHES, "posix")), new):
+            candidates = [index for index in places[place] if _may_apply(mode, run.operations[index])]
+            if mode == "reorder":
+                candidates = [index for index in candidates if index not in before_write or place.acknowledged]
+            if not (candidates := candidates[-OCCURRENCES_MAX:]):
+                continue
+            if mode == "reorder":
+                defer(mode, place, candidates[-1], partial(add_orderings, place, candidates))
+            elif large or place.repeat:
+                defer(mode, place, candidates[-1], partial(add_crash, mode, place, candidates))
+            else:
                 add_crash(mode, place, candidates)
-        start = None if parent is None else parent.state
+
+    def _add_errors(self, run: Incarnation, parent: Experiment, site_of: Mapping[int, Site]) -> None:
+        start = parent.state
         for index, which, fault in self._errors(run):
             site = site_of.get(index, Site(fault.at.phase, "", fault.at.label))
-            experiment = Experiment(trail=(*trail, fault), state=start, pending=(fault,), inherited=inherited)
+            experiment = replace(parent, trail=(*parent.trail, fault), pending=(fault,))
             # Fail each operation once before failing any of them in a second way or a second phase.
-            has_data = fault.at.phase != Phase.FIRST_BOOT and (start is None or _has_data(start))
+            has_data = fault.at.phase != Phase.FIRST_BOOT and (start is None or start.has_data)
             way = (fault.at.label, start is None, "errno" if fault.mode.isupper() else fault.mode)
             is_new = has_data and way not in self._failed_labels
             self._failed_labels.update([way] if has_data else [])
@@ -274,13 +371,17 @@ class NodePlan(Plan):
             entry = Entry(experiment, index, [(site, fault.mode)], repr((fault.mode, fault.at[:2], which)))
             self._push(entry, _error_lane(fault) if is_new else Lane.OTHER, priority)
 
-    def _add_crash(self, entry: Entry, site: Site, *, is_suspect: bool) -> None:
+    def _add_crash(self, entry: Entry, place: Place, *, is_suspect: bool) -> None:
         state, mode = entry.experiment.state, entry.experiment.mode
         assert state is not None
-        has_data, identity = _has_data(state), state.identity()
-        lane, priority = _crash_order(mode, site, len(entry.experiment.trail) - 1, has_data=has_data)
+        site = place.site
+        has_data = state.has_data
+        lane, priority = _crash_order(mode, place, len(entry.experiment.trail) - 1, has_data=has_data)
+        if mode == "reorder":  # Its placeholder has already waited for its turn.
+            priority = 0
+        identity = state.identity()
         twin = self._by_state.get(identity)
-        if twin is None or (twin.experiment.mode == "posix" and mode != "posix"):
+        if twin is None or _understates(twin, mode):
             twin = self._by_state[identity] = entry
             if lane is Lane.POWER and has_data and (site.phase, mode) not in self._sampled:
                 self._sampled.add((site.phase, mode))  # Each mode is tried early in each phase.
@@ -299,9 +400,13 @@ class NodePlan(Plan):
         (kill,), killed = self.baseline.experiment.trail, self.baseline.experiment.state
         stops = ((self._shutdown, self._recorded.killed()), (kill, killed))
         for priority, ((mode, percent), (stop, state)) in enumerate(product(CORRUPTED_AT, stops)):
-            for file in damage.kinds_of_file(state.operations) if state and mode in self.modes else ():
-                fault = msgspec.structs.replace(stop, mode=mode, file=file, percent=percent)
-                damaged, site = state and damage.corrupted(state, fault), Site("stopped", "", file)
+            if state is None or mode not in self.modes:
+                continue
+            for file, (path, *_) in damage.kinds_of_file(state.operations).items():
+                name = shown_path(path, state.operations[-1].masks)
+                fault = msgspec.structs.replace(stop, mode=mode, file=file, percent=percent, shown=name)
+                damaged = damage.corrupted(state, fault)
+                site = Site("stopped", "", file)
                 if damaged and (identity := damaged.identity()) not in self._by_state:
                     key = repr((mode, file, percent, stop.graceful))
                     entry = Entry(Experiment(trail=(fault,), state=damaged), 0, [(site, mode)], key)
@@ -316,12 +421,47 @@ class NodePlan(Plan):
                 occurrences.setdefault(point[:2], []).append((index, point))
         self._failed.update(occurrences)
         for (phase, _), found in occurrences.items():
-            ends = phase in (Phase.RECOVERY, Phase.COMMAND)
-            chosen = dict((found[0], found[-1]) if ends else [found[min(len(found) // 2, ERROR_NTH_MAX)]])
+            chosen = dict(found[n] for n in _occurrences_to_fail(found[0][1], len(found)))
             for (which, (index, point)), mode in product(enumerate(chosen.items()), self.modes):
                 if run.operations[index].kind in MODES[mode].fails:
                     graceful = mode != "EIO+power" and phase not in (Phase.SHUTDOWN, Phase.COMMAND)
-                    yield index, which, Injection(mode, point, graceful=graceful)
+                    yield index, which, Injection(mode, point, graceful=graceful, shown=shown(run.operations[index]))
+
+
+def _occurrences_to_fail(first: Point, total: int) -> list[int]:
+    """Return which of the occurrences of an operation get an error, counted from 0."""
+    middle = total // 2
+    if first.phase not in (Phase.RECOVERY, Phase.COMMAND):
+        chosen = [min(middle, ERROR_NTH_MAX)]
+        if first.kind == "read":  # One of three consecutive reads is neither the first nor the last of a long file.
+            chosen += [chosen[0] + 1, chosen[0] + 2]
+    elif first.kind == "read":  # The first often reads a header, and the last only finds the end of the file.
+        chosen = [0, total - 1, middle, 1, total - 2]
+    else:
+        chosen = [0, total - 1, middle] if first.kind == "write" else [0, total - 1]
+    return [number for number in chosen if 0 <= number < total]
+
+
+def _places(run: Incarnation, site_of: Mapping[int, Site]) -> dict[Place, list[int]]:
+    """Return the indexes of the operations at each place, in order."""
+    requests = sorted(step.sent for step in run.steps)
+    repeats: Counter[tuple[object, ...]] = Counter()
+    places: dict[Place, list[int]] = {}
+    for index, site in reversed(list(site_of.items())):
+        context = _context(run, index)
+        scope = (site, context, bisect_right(requests, index))
+        places.setdefault(Place(site, *context, min(repeats[scope], REPEATS_MAX)), []).append(index)
+        repeats[scope] += 1
+    return {place: indexes[::-1] for place, indexes in places.items()}
+
+
+def _unsynced_size(run: Incarnation, index: int) -> int:
+    return min(PIECES_ENOUGH, len(unsynced_pieces(run.operations[: index + 1])))
+
+
+def _understates(twin: Entry, mode: str) -> bool:
+    """Return whether an experiment would report a state as less likely than it is, since `mode` leaves it too."""
+    return twin.experiment.mode in ("reorder", "posix") and RANK[mode] < RANK[twin.experiment.mode]
 
 
 def _error_lane(fault: Injection) -> Lane:
@@ -332,10 +472,14 @@ def _error_lane(fault: Injection) -> Lane:
     )
 
 
-def _crash_order(mode: str, site: Site, earlier_faults: int, *, has_data: bool) -> tuple[Lane, int]:
+def _crash_order(mode: str, place: Place, earlier_faults: int, *, has_data: bool) -> tuple[Lane, int]:
     """Return the lane and the priority of a crash."""
-    names = _changes_names(site)
+    if mode == "reorder":
+        return Lane.ORDERINGS, 1 + 2 * earlier_faults + 2 * (not has_data)
+    names = _changes_names(place.site)
     priority = 1 + 2 * (not names) + 2 * earlier_faults + (not has_data) + {"hole": 2, "posix": 9}.get(mode, 0)
+    if place.repeat:
+        return Lane.LAST, priority + place.repeat
     if mode in ("kill", "posix"):
         return Lane.NAME_KILLS if names and mode == "kill" else Lane.LAST, priority
     return Lane.POWER, priority
@@ -359,7 +503,7 @@ class ClusterPlan(Plan):
     """
 
     def __init__(self, recordings: Sequence[Incarnation], modes: Collection[str], earlier: Mapping[str, bool]) -> None:
-        super().__init__([mode for mode in modes if mode != "posix"], earlier)
+        super().__init__([mode for mode in modes if mode not in SINGLE_NODE_MODES], earlier)
         found = [(run, index, point) for run in recordings for index, point in _first_occurrences(run).items()]
         large = any(map(_is_large, recordings))
         found.sort(key=lambda one: (one[2].stage, one[2].phase, one[1]))
@@ -371,7 +515,7 @@ class ClusterPlan(Plan):
                 site, is_error = Site(point.phase, "", point.label), bool(MODES[mode].fails)
                 priority = repeats[role, point.label, is_error] + 2 * (is_error + 2 * (phase == Phase.FIRST_BOOT))
                 self._plan(
-                    Injection(mode, point),
+                    Injection(mode, point, shown=shown(run.operations[index])),
                     site,
                     position,
                     priority + (kind not in NAMES) + (phase not in (Phase.LAG, Phase.CATCH_UP)),
@@ -392,7 +536,8 @@ class ClusterPlan(Plan):
                     self._plan(fault, site, index, priority)
 
     def _plan(self, fault: Injection, site: Site, position: int, priority: int) -> None:
-        entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, fault.mode)], repr(fault))
+        key = repr(fault).partition(", lost=")[0] + ")"  # Stored checkpoints name only the fields before that one.
+        entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, fault.mode)], key)
         self._push(entry, Lane.OTHER, priority)
 
     def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:
@@ -443,11 +588,20 @@ def _crash_points(run: Incarnation) -> dict[int, Point]:
     }
 
 
-def _crash(run: Incarnation, mode: str, index: int, points: Mapping[int, Point]) -> Injection:
+def _crash(
+    run: Incarnation, mode: str, index: int, points: Mapping[int, Point], lost: orderings.Loss = ()
+) -> Injection:
     later = range(index + 1, len(run.operations))
     following = next((one for one in later if one in points and not run.operations[one].mapped), None)
     computed = mode == "kill" and any(one.mapped for one in run.operations[index + 1 : following])
-    return Injection(mode, points[index], None if following is None else points[following], computed=computed)
+    return Injection(
+        mode,
+        points[index],
+        None if following is None else points[following],
+        computed=computed,
+        lost=lost,
+        shown=shown(run.operations[index]),
+    )
 
 
 def _context(run: Incarnation, index: int) -> tuple[str, bool]:
@@ -479,7 +633,3 @@ def _may_apply(mode: str, operation: Operation) -> bool:
 def _is_large(run: Incarnation) -> bool:
     """Return whether building every crash state in advance would delay the first experiment noticeably."""
     return len(run.operations) > LARGE_OPERATIONS or sum(len(one.data) for one in run.operations) > LARGE_BYTES
-
-
-def _has_data(state: State) -> bool:
-    return any(step.scripted and step.ok for step in state.steps)

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.explore import random_names
 from seatrial.harness.explore.bench import NODE, WorkloadFailed
 from seatrial.harness.explore.logs import last_words
 from seatrial.harness.explore.node_bench import NodeBench, triggers_of
@@ -53,7 +54,11 @@ class ProgramBench(NodeBench):
             )
 
     async def record(self) -> Sequence[Incarnation]:
-        recorded = self.accept([await self._inject(None, None, self.full_timeout)])
+        runs = [await self._inject(None, None, self.full_timeout) for _ in range(2)]
+        if not random_names.have_same_names(runs[0].operations, runs[1].operations):
+            runs.append(await self._inject(None, None, self.full_timeout))
+        self.other_runs = [run.operations for run in runs[:-1]]
+        recorded = self.accept(runs[-1:])
         for symptom in (await self._run_check(0, self.full_timeout))[0]:
             raise WorkloadFailed(f"without any fault, {symptom.details[0]}")
         return recorded

@@ -10,7 +10,16 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from seatrial.harness.local.persistence import ATTRIBUTES, INSPECTIONS, NAMES, Mode, Operation, Tree, surviving
+from seatrial.harness.local.persistence import (
+    ATTRIBUTES,
+    INSPECTIONS,
+    NAMES,
+    Mode,
+    Operation,
+    PieceName,
+    Tree,
+    surviving,
+)
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
@@ -35,6 +44,7 @@ class Harm(StrEnum):
 
 OUTAGES: Final = (Harm.NO_START, Harm.NO_SERVICE, Harm.NO_WRITES, Harm.NOT_HEALED)
 CORRUPTIONS: Final = ("flip", "cut")
+SINGLE_NODE_MODES: Final = ("reorder", "posix")
 CHANGES: Final = NAMES | ATTRIBUTES | {"write", "truncate"}
 NOT_SITES: Final = INSPECTIONS | {"close"}
 
@@ -62,6 +72,9 @@ MODES: Final[Mapping[str, FaultMode]] = {
     "torn": FaultMode("a power failure that tears the last write", "likely", "ext4, XFS"),
     "EIO+power": FaultMode("a power failure after EIO", "likely", "ext4, XFS", ("sync",)),
     "hole": FaultMode("a power failure that skips one unsynced page", "possible", "depends on the mount options"),
+    "reorder": FaultMode(
+        "a power failure that keeps only some unsynced writes", "possible", "depends on the mount options"
+    ),
     "posix": FaultMode("a power failure under strict POSIX rules", "theoretical", "none with an ordered journal"),
     "flip": FaultMode("a flipped bit", "possible", "those without data checksums"),
     "cut": FaultMode("a truncation", "possible", "any, after a repair of the file system"),
@@ -69,11 +82,12 @@ MODES: Final[Mapping[str, FaultMode]] = {
 # The names that stand for several modes. Most stores make no promise about corruption, so `all` omits it.
 MODE_GROUPS: Final[Mapping[str, tuple[str, ...]]] = {
     "all": tuple(mode for mode in MODES if mode not in CORRUPTIONS),
-    "power-failure": ("power", "rollback", "torn", "hole"),
+    "power-failure": ("power", "rollback", "torn", "hole", "reorder"),
     "disk-full": ("ENOSPC", "short"),
     "disk-error": ("EIO", "EIO+power"),
     "corruption": CORRUPTIONS,
 }
+CRASHES: Final = ("kill", *MODE_GROUPS["power-failure"])
 RANK: Final = {mode: rank for rank, mode in enumerate(MODES)}
 
 
@@ -114,6 +128,9 @@ class Injection(msgspec.Struct, frozen=True, omit_defaults=True):
     computed: bool = False  # Whether a store to mapped memory comes next, so that a live node cannot be stopped here.
     file: str = ""  # For a corruption, the masked path of the file, and how far into its data the damage is.
     percent: int = 0
+    lost: tuple[PieceName, ...] = ()  # For the mode "reorder", the unsynced data that does not reach the disk.
+    omitted: tuple[int, ...] = ()  # The numbers of the workload's requests that the run with this fault skips.
+    shown: str = ""  # The operation `at` or the corrupted file, with its real name.
 
     @property
     def is_error(self) -> bool:
@@ -125,13 +142,17 @@ class Injection(msgspec.Struct, frozen=True, omit_defaults=True):
         return MODES[self.mode].certainty == "certain" and not self.computed
 
     def describe(self) -> str:
-        event, stop = MODES[self.mode].event, "a graceful shutdown" if self.graceful else "a kill"
+        event = MODES[self.mode].event
+        stop = "a graceful shutdown" if self.graceful else "a kill"
         if self.file:
-            return f"{stop} and {event} in `{self.file}`"
+            return f"{stop} and {event} in `{self.shown or self.file}`"
+        place = f"`{self.shown or self.at.label}`"
+        if self.at.phase != Phase.COMMAND:
+            place += f" ({self.at.phase})"
         if self.is_error:
             ends = self.graceful or self.sudden
-            return f"{event} on `{self.at.label}` ({self.at.phase})" + (f" and {stop}" if ends else "")
-        return stop if self.graceful else f"{event} at `{self.at.label}` ({self.at.phase})"
+            return f"{event} on {place}" + (f" and {stop}" if ends else "")
+        return stop if self.graceful else f"{event} at {place}"
 
 
 def strongest_mode(trail: Sequence[Injection]) -> str:
@@ -184,6 +205,13 @@ class State:
     unsynced_remain: bool  # True after a kill, which does not make anything durable.
     before: Sequence[Operation] = ()  # All operations up to the crash, including those that did not survive.
     maintenance: Sequence[tuple[int, str]] = ()  # The last run's maintenance operations, each after this many steps.
+    acknowledged: int = 0  # The number of operations in `before` that precede the last acknowledgement.
+    omitted: tuple[int, ...] = ()  # See `Injection.omitted`.
+
+    @property
+    def has_data(self) -> bool:
+        """Whether a request of the workload has been acknowledged."""
+        return any(step.scripted and step.ok for step in self.steps)
 
     def identity(self) -> tuple[object, ...]:
         """Return a key that is equal for states with identical files whose client requests had the same outcomes."""
@@ -207,14 +235,17 @@ class Incarnation:
     fired: bool = False
     log: str = ""
     problems: Sequence[str] = ()
+    omitted: tuple[int, ...] = ()  # See `Injection.omitted`.
 
-    def crash(self, position: int, mode: str, *, auto_da_alloc: bool = False) -> State | None:
+    def crash(
+        self, position: int, mode: str, *, auto_da_alloc: bool = False, lost: Sequence[PieceName] = ()
+    ) -> State | None:
         """Return the node's state if it had crashed after the first `position` file operations.
 
         `mode` is the kind of crash. Return None if that kind is impossible there, such as a torn write after a rename.
         """
         before = self.operations[:position]
-        kept = surviving(before, Mode(mode), auto_da_alloc=auto_da_alloc)
+        kept = surviving(before, Mode(mode), auto_da_alloc=auto_da_alloc, lost=lost)
         if kept is None:
             return None
         cut_off = Completion(type=OpType.INFO, error="the node crashed")
@@ -223,6 +254,7 @@ class Incarnation:
             for step in self.steps
             if step.sent <= position
         ]
+        answers = [step.answered for step in self.steps if step.ok and step.answered <= position]
         return State(
             operations=before if mode == "kill" else kept,
             steps=steps,
@@ -231,6 +263,8 @@ class Incarnation:
             unsynced_remain=mode == "kill",
             before=before,
             maintenance=[(steps, name) for at, steps, name in self.maintenance if at <= position],
+            acknowledged=max(answers, default=0),
+            omitted=self.omitted,
         )
 
     def killed(self) -> State:

@@ -99,6 +99,7 @@ class Nodes(NodeGroup):
         self.unexpected_exits: list[NodeExited] = []
         self.assertion_files: list[Path] = []  # One for each start of a process.
         self.processes = Processes(self._process_ended)
+        self.spawn_tree = spawn_tree  # An exploration replaces it with a fork server.
         self.configuration = ConfigurationFiles()
         self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers
         self._http = http_client(ANSWER_S, self.http_headers)
@@ -269,7 +270,7 @@ class Nodes(NodeGroup):
         if container := self.driver.container_of(this.place):
             command = self._in_container(this, container, command)
         argv, inherited = self._local.wrap(node, command.argv)
-        process = spawn_tree(
+        process = self.spawn_tree(
             self.processes,
             f"node {node}",
             argv,

@@ -15,7 +15,8 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 from functools import lru_cache
 from pathlib import Path
@@ -33,6 +34,8 @@ _NUMBER: Final = re.compile(r"[0-9a-f]*[0-9][0-9a-f]*")
 
 # A directory entry is the identity of the directory and a name.
 Entry: TypeAlias = tuple[int, str]
+# The label of a write, and the piece's number among those with that label, from the last. It is valid in another run.
+PieceName: TypeAlias = tuple[str, int]
 
 
 class Mode(StrEnum):
@@ -45,6 +48,7 @@ class Mode(StrEnum):
     TORN = "torn"  # Everything is kept, but the last write ends at a page boundary.
     # Everything is kept, except that the last written file loses the first of its several unsynced pages.
     HOLE = "hole"
+    REORDER = "reorder"  # As POWER, but only a chosen subset of the unsynced data is lost.
     POSIX = "posix"  # As POWER, but a directory entry is kept only if its own directory was synced afterwards.
 
 
@@ -70,6 +74,7 @@ class Operation(NamedTuple):
     exchanged: int = -1  # For a rename that swaps two names, the identity of the file that moves to `old`.
     attributes: tuple[tuple[str, bytes], ...] = ()  # All extended attributes of the file after an xattr operation.
     masks: tuple[str, ...] = ()  # The patterns of the random parts of names, which `label` omits.
+    modified_ns: int = 0  # The modification time that the operation gave the file, if it is known.
 
     @property
     def label(self) -> str:
@@ -89,6 +94,15 @@ class Operation(NamedTuple):
         return f"{self.path} -> {self.target}" if self.target else self.path
 
 
+class Piece(NamedTuple):
+    """The part of an unsynced write that falls into one page. It reaches the disk completely or not at all."""
+
+    position: int  # The index of the write in the log.
+    file: int
+    page: int
+    name: PieceName
+
+
 def label_of(operation: Operation, masks: tuple[str, ...]) -> str:
     """Return a name that the same operation also has on another file of its kind, and in another run."""
     paths = (mask_path(path, masks) for path in (operation.path, operation.target) if path)
@@ -100,17 +114,33 @@ def mask_path(path: str, masks: tuple[str, ...]) -> str:
     """Return a path with "#" in place of numbers and identifiers, and "*" in place of random letters.
 
     `masks` are regular expressions. One without groups matches an identifier anywhere in the path. One with three
-    groups matches a whole file name, whose second group is random. Only the first of those that matches applies.
+    groups matches a whole file name, whose second group is random. Only the first of those that matches applies. One
+    with a single group matches the file names that are known not to be random.
     """
-    expressions = [re.compile(mask) for mask in masks]
-    for expression in expressions:
-        path = path if expression.groups else expression.sub("#", path)
+    return _NUMBER.sub("#", mask_random_parts(path, masks, identifier="#"))
+
+
+def mask_random_parts(path: str, masks: tuple[str, ...], *, identifier: str) -> str:
+    """Apply the masks of `mask_path`, and keep ordinary numbers. The text `identifier` replaces each identifier."""
+    by_groups: dict[int, list[re.Pattern[str]]] = {0: [], 1: [], 3: []}
+    for expression in map(re.compile, masks):
+        by_groups.setdefault(expression.groups, []).append(expression)
 
     def mask_name(name: str) -> str:
-        match = next(filter(None, (one.fullmatch(name) for one in expressions if one.groups == 3)), None)
-        return name if match is None else f"{match[1]}*{match[3]}"
+        for expression in by_groups[3]:
+            if match := expression.fullmatch(name):
+                return f"{match[1]}*{match[3]}"
+        return name
 
-    return _NUMBER.sub("#", "/".join(map(mask_name, path.split("/"))))
+    masked = path
+    for expression in by_groups[0]:
+        masked = expression.sub(identifier, masked)
+    names = [mask_name(name) for name in masked.split("/")]
+    if masked.count("/") == path.count("/"):  # An identifier can span several directories.
+        for index, name in enumerate(path.split("/")):
+            if any(real.fullmatch(name) for real in by_groups[1]):
+                names[index] = name
+    return "/".join(names)
 
 
 def pages_of(offset: int, length: int) -> range:
@@ -118,17 +148,21 @@ def pages_of(offset: int, length: int) -> range:
     return range(offset // PAGE, (offset + length - 1) // PAGE + 1) if length > 0 else range(0)
 
 
-def surviving(operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: bool = False) -> list[Operation] | None:
+def surviving(
+    operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: bool = False, lost: Collection[PieceName] = ()
+) -> list[Operation] | None:
     """Return the operations that survive a crash right after the last of `operations`. A write may survive in part.
 
     Return None if the kind of crash `mode` is impossible there, such as a torn write after a rename.
 
     `auto_da_alloc` models the ext4 option of that name, which is on by default. It flushes a file's data when the file
-    is renamed over another one, or is closed after a truncation to zero.
+    is renamed over another one, or is closed after a truncation to zero. `lost` is the subset for Mode.REORDER.
     """
     done = [operation for operation in operations if not operation.error]
     if mode == Mode.KILL:
         return done
+    if mode == Mode.REORDER:
+        return _without(done, set(lost), _Syncs(done, mode, auto_da_alloc=auto_da_alloc))
     if mode in (Mode.TORN, Mode.HOLE) and not (done and done[-1].kind == "write" and not done[-1].external):
         return None
     if mode == Mode.TORN:
@@ -176,6 +210,42 @@ class _Syncs:
     def cover(self, index: int, file: int, page: int = -1) -> bool:
         """Return whether the file, or this page of it, was synced after the operation at `index`."""
         return index < max(self._everything, self._files.get(file, -1), self._pages.get((file, page), -1))
+
+
+def unsynced_pieces(operations: Sequence[Operation]) -> list[Piece]:
+    """Return the pieces that a power failure after these operations can lose, in the order of their writes."""
+    done = [Operation("failed") if one.error else one for one in operations]
+    syncs = _Syncs(done, Mode.POWER, auto_da_alloc=False)
+    counts: Counter[str] = Counter()
+    pieces = []
+    for index, write in reversed(list(enumerate(done))):
+        if write.kind != "write" or write.external:
+            continue
+        for page in reversed(pages_of(write.offset, len(write.data))):
+            if not syncs.cover(index, write.file, page):
+                label = write.label
+                counts[label] += 1
+                pieces.append(Piece(index, write.file, page, (label, counts[label])))
+    return pieces[::-1]
+
+
+def _without(operations: Sequence[Operation], lost: Collection[PieceName], syncs: _Syncs) -> list[Operation]:
+    """Drop the lost pieces, and all later ones in the same pages, because the kernel writes back whole pages."""
+    stale: set[tuple[int, int]] = set()
+    dropped: dict[int, set[int]] = {}
+    for piece in unsynced_pieces(operations):
+        if piece.name in lost and not syncs.cover(piece.position, piece.file, piece.page):
+            stale.add((piece.file, piece.page))
+        if (piece.file, piece.page) in stale:
+            dropped.setdefault(piece.position, set()).add(piece.page)
+    kept: list[Operation] = []
+    for index, operation in enumerate(operations):
+        if index in dropped:
+            pages = pages_of(operation.offset, len(operation.data))
+            kept += _parts(operation, [page for page in pages if page not in dropped[index]])
+        else:
+            kept.append(operation)
+    return kept
 
 
 def _is_rolled_back(index: int, operation: Operation, mode: Mode, syncs: _Syncs) -> bool:
@@ -283,6 +353,7 @@ class Tree:
         self.symlinks: dict[int, bytes] = {}
         self.permissions: dict[int, int] = {ROOT: 0o700}
         self.attributes: dict[int, tuple[tuple[str, bytes], ...]] = {}
+        self.modified_ns: dict[int, int] = {}
         for operation in operations:
             self.apply(operation)
 
@@ -308,6 +379,15 @@ class Tree:
             self.directories[operation.old[0]].pop(operation.old[1], None)
         if operation.new:
             self.directories[operation.new[0]][operation.new[1]] = operation.file
+        if operation.modified_ns:
+            self._touch(operation)
+
+    def _touch(self, operation: Operation) -> None:
+        if operation.kind in CREATES or operation.kind in ("write", "truncate"):
+            self.modified_ns[operation.file] = operation.modified_ns
+        for entry in (operation.old, operation.new):
+            if entry and not operation.external:
+                self.modified_ns[entry[0]] = operation.modified_ns
 
     def paths(self) -> dict[str, int]:
         """Return the identity at every relative path. A directory precedes its content."""
@@ -358,6 +438,9 @@ class Tree:
             if identity not in self.symlinks:
                 self._set_attributes(path, identity)
         self._set_attributes(directory, ROOT)
+        for name, identity in self.paths().items():
+            if modified_ns := self.modified_ns.get(identity):
+                os.utime(directory / name, ns=(modified_ns, modified_ns), follow_symlinks=False)
 
     def _set_attributes(self, path: Path, identity: int) -> None:
         for name, value in dict(self.attributes.get(identity, ())).items() - read_attributes(path).items():
