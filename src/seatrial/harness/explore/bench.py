@@ -24,6 +24,7 @@ from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.interruptions import BY_FILTER, EINTR_TEXT
 from seatrial.harness.local.linux.disk_faults import CallFault, Recording
 from seatrial.harness.local.persistence import Operation, Tree
+from seatrial.inputs.terminal import printable_line
 
 NODE: Final = 1  # The only node of a bench that is not a cluster.
 LOG_BYTES: Final = 32_000
@@ -149,7 +150,9 @@ class Bench(ABC):
         for node, recorded in zip(self.cluster.nodes, recordings, strict=True):
             if different := Tree(recorded.operations).differences(self.cluster.data_directory(node)):
                 files = "; ".join([", ".join(different[:5]), *recorded.problems])
-                raise WorkloadFailed(f"replaying the recorded file operations does not reproduce these files: {files}")
+                raise WorkloadFailed(
+                    f"the recorded file operations do not reproduce these files: {printable_line(files)}"
+                )
             if all(operation.external or operation.kind in NOT_SITES for operation in recorded.operations):
                 who = "the command" if self.subject.program else f"node {node}"
                 raise WorkloadFailed(f"{who} wrote no file below its data directory, so there is no crash point")

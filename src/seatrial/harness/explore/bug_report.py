@@ -5,15 +5,20 @@ from __future__ import annotations
 import platform
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 from seatrial.harness.explore.node_bench import SECOND_START
+from seatrial.harness.explore.programs import Commands
 from seatrial.harness.explore.records import OUTAGES, Harm, Injection, Outcome, Phase, Step
-from seatrial.harness.explore.reproducer import FROM_SAVED, requests_of
+from seatrial.harness.explore.registers import Registers
+from seatrial.harness.explore.reproducer import CANNOT_VERIFY, FROM_SAVED, LOG, requests_of
 from seatrial.harness.explore.subject import Subject
 from seatrial.inputs.terminal import printable_line
+from seatrial.inputs.wording import plural
 
 LINES_MAX: Final = 12
+SCRIPT_LINES_MAX: Final = 60
 EXPECTED: Final = {
     **dict.fromkeys(OUTAGES, "The store starts, serves its data and accepts writes, since the fault is over."),
     Harm.CHECK_FAILS: "The check accepts the directory, as it does before the command and after a run without a fault.",
@@ -28,18 +33,21 @@ def format_report(subject: Subject, trail: Sequence[Injection], outcome: Outcome
         *([f"Options: {options}"] if options else []),
         *([f"Nodes: {subject.nodes}; the fault is on node {outcome.node}"] if subject.nodes > 1 else []),
         f"Host: {platform.system()} {platform.release()}, {platform.machine()}",
+        f"Severity: {finding['severity']} ({finding['harm']})",
         f"File systems that allow it: {finding['file_systems']}",
     ]
     second = {True: "A second start succeeds.", False: "A second start fails too.", None: ""}[finding["second_start"]]
     default = "Each key holds its last acknowledged write, or a write whose outcome the client did not learn."
     sections = [
-        f"# {_inline(finding['description'].removesuffix('.'))}",
+        f"# {_inline(finding['title'])}",
+        _inline(finding["description"]),
         _block(setting),
         "## Steps",
         *_steps(subject, trail, outcome),
         "## Expected",
         EXPECTED.get(finding["symptom"], default),
         "## Observed",
+        f"The command {ending(finding['exit_status'])}." if subject.program else "",
         _block(finding["details"]),
         second,
         *_titled("Damaged files:", finding["damaged"]),
@@ -47,32 +55,59 @@ def format_report(subject: Subject, trail: Sequence[Injection], outcome: Outcome
         *_titled("The file operations at the fault:", finding["last_operations"]),
         *_titled("Other faults with the same result:", finding["also_after"]),
         "## Reproduction",
-        f"The failure was reproduced {finding['confirmed']}. {_script(finding['script'])}",
+        f"The failure was reproduced {finding['confirmed']}. {_script(finding)}",
         "It was found by crash-point exploration with Seatrial. `seatrial explore --replay . --allow-code` in the "
-        "attached directory repeats the experiment, and `node.log` holds the output of each start.",
+        "attached directory repeats the experiment, and `node.log` holds the output of each run.",
     ]
     return "\n\n".join(filter(None, sections)) + "\n"
 
 
-def _script(how: str | None) -> str:
+def ending(status: int | None) -> str:
+    """Describe how a command ended. Its status is None if the crash came first."""
+    return "did not finish" if status is None else f"exited with status {status}"
+
+
+def _script(finding: Mapping[str, Any]) -> str:
+    how = finding["script"]
+    saved = "The attached directory `data` holds the files after the fault."
     if how is None:
-        return "No script without Seatrial showed it. The attached directory `data` holds the files after the fault."
-    saved = " `data`, which holds the files after the fault" if how == FROM_SAVED else ""
-    return f"The attached `reproduce.sh` shows it {how}{saved}. `reproduce.log` is its output."
+        return f"No script without Seatrial showed it. {saved}"
+    result = f"The attached `reproduce.sh` shows it {how}, and `{LOG}` is its output."
+    if not Path(finding["directory"], LOG).exists():
+        result = f"The attached `reproduce.sh` should show it {how}, but the budget left no time to run it."
+    statuses = "It exits with 1 on the bug, with 0 after a fix, and with 2 if it cannot run."
+    return f"{saved} {result} {CANNOT_VERIFY if how == FROM_SAVED else statuses}"
+
+
+def _command_steps(program: Commands, fault: Injection) -> Iterator[str]:
+    yield from _titled("In an empty directory, run the set-up:", program.setup.splitlines(), SCRIPT_LINES_MAX)
+    yield from _titled("Run the command:", program.command.splitlines(), SCRIPT_LINES_MAX)
+    yield f"Cause {_cause(fault)}."
+    yield from _titled("Then run the check:", program.check.splitlines(), SCRIPT_LINES_MAX)
+    scripts: list[Path] = []
+    Commands(command="", setup=program.setup, check=program.check).with_files(scripts.append)
+    for script in filter(Path.is_file, dict.fromkeys(reversed(scripts))):
+        if "\0" not in (text := script.read_text(encoding="utf-8-sig", errors="replace")):
+            yield from _titled(_inline(f"The script `{script.name}` is:"), text.splitlines(), SCRIPT_LINES_MAX)
+
+
+def _cause(fault: Injection) -> str:
+    counts = fault.at.nth > 1 and not fault.file
+    return _inline(fault.describe()) + (f", at call {fault.at.nth} of that kind" if counts else "")
 
 
 def _steps(subject: Subject, trail: Sequence[Injection], outcome: Outcome) -> Iterator[str]:
     assert outcome.state is not None
-    if (program := subject.program) is not None:
-        yield from _titled("In an empty directory, run:", filter(None, (program.setup, program.command)))
-        yield f"Interrupt the last command with {_inline(trail[-1].describe())}."
-        yield from _titled("Then run the check:", [program.check])
+    if subject.program is not None:
+        yield from _command_steps(subject.program, trail[-1])
         return
+    workload = subject.new_workload()
+    registers = workload if isinstance(workload, Registers) else None
     states = [outcome.start, outcome.state] if outcome.start else [outcome.state]
     for number, (fault, state) in enumerate(zip(trail[-len(states) :], states, strict=True)):
-        requests = [_request(one) for one in requests_of(state, len(states[0].steps) if number else 0)]
+        requests = [_request(one, registers) for one in requests_of(state, len(states[0].steps) if number else 0)]
         begin = "Start the store again" if number else "Start the store on an empty directory"
-        cause = _inline(fault.describe())
+        cause = _cause(fault)
         if fault.at.phase == Phase.RECOVERY:
             yield f"{begin}, and cause {cause}."
             yield from _titled("Send these requests:", requests, limit=200)
@@ -86,11 +121,14 @@ def _steps(subject: Subject, trail: Sequence[Injection], outcome: Outcome) -> It
     yield "Start the store without any fault, and read the data."
 
 
-def _request(step: Step | str) -> str:
+def _request(step: Step | str, registers: Registers | None) -> str:
     if isinstance(step, str):
         return step
     request, result = step.request, "acknowledged" if step.ok else step.completion.error or "failed"
     sent = f"{request.f} {request.key or ''} {'' if request.value is None else request.value!s:.60}"
+    if registers is not None and request.f == "write":
+        size = plural(len(str(registers.pad(request.value))), "byte")
+        sent = f"write {request.key}, a value of {size} (write {request.value})"
     return f"{sent.strip()}: {result:.120}"
 
 

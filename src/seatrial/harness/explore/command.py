@@ -20,6 +20,7 @@ import msgspec
 import rich.console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
+from seatrial.checkers import assertions
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.explore import provenance
@@ -37,7 +38,7 @@ from seatrial.harness.explore.records import (
     Harm,
     Outcome,
 )
-from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
+from seatrial.harness.explore.results import RECIPE, Recipe, extent, format_finding, headline, write_results
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.report.console import PLAIN_LINE_EVERY_S
@@ -49,9 +50,10 @@ from seatrial.harness.trial.run_command import require_place_for_junit
 from seatrial.harness.workloads.base import Unsupported
 from seatrial.inputs import cancellation, plugins
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.inputs.terminal import printable
+from seatrial.inputs.terminal import printable, printable_line
 
 DETAILS_SHOWN = 2
+PROBLEMS_SHOWN = 3
 OPERATIONS = range(3, 10_001)
 JOBS = range(1, 65)
 DEFAULT_JOBS = min(os.cpu_count() or 1, 8)  # One harness process cannot drive more parallel experiments.
@@ -147,7 +149,7 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
 def replay_verdict(recipe: Recipe, outcome: Outcome) -> dict[str, Any]:
     """Return the verdict for the outcome of a replay. Raises WorkloadFailed if its faults were not injected."""
     if outcome.error or not outcome.reached:
-        raise WorkloadFailed(outcome.error or "the node no longer performs the operation of this finding")
+        raise WorkloadFailed(outcome.error or "the program no longer performs the operation of this finding")
     anomalies = [{"name": one.kind, "message": text} for one in outcome.symptoms for text in one.details]
     summary = f"Reproduced: {recipe.description}" if recipe.symptom in outcome.kinds else "The finding did not recur."
     is_remark = recipe.trail[-1].mode == "posix" or recipe.symptom == Harm.PARTIAL
@@ -156,7 +158,8 @@ def replay_verdict(recipe: Recipe, outcome: Outcome) -> dict[str, Any]:
     if not (fails or is_remark or recipe.replays):
         reason = "A replay did not reliably show it when it was stored either, so this does not prove a fix."
         verdict, summary = verdict | {"validity": "UNKNOWN", "reason": reason}, f"{summary} {reason}"
-    return verdict | {"summary": "\n".join([summary, *(f"   {one['name']}: {one['message']}" for one in anomalies)])}
+    lines = [summary, *(f"   {one['name']}: {one['message']}" for one in anomalies)]
+    return verdict | {"summary": "\n".join(map(printable_line, lines))}
 
 
 def _validate(subject: Subject, limits: Limits) -> None:
@@ -205,14 +208,24 @@ def _conclude(run: Callable[[], dict[str, Any]], *, json: bool, junit_file: Path
 
 
 def _format_verdict(verdict: Mapping[str, Any]) -> Iterator[str]:
-    yield f"{verdict['validity']}  {verdict['summary']}"
-    for number, finding in enumerate(verdict.get("findings", ()), 1):
+    if "coverage" not in verdict:
+        yield f"{verdict['validity']}  {verdict['summary']}"
+        return
+    yield f"{verdict['validity']}  {headline(verdict)}"
+    faultless = [
+        one for checker in verdict["checkers"] if checker["checker"] == "assertions" for one in checker["anomalies"]
+    ]
+    reasons = [f"Without any fault, {one['message']}." for one in faultless]
+    reasons += [f"The result is incomplete: {problem}" for problem in verdict["problems"][:PROBLEMS_SHOWN]]
+    yield from map(printable_line, reasons[:1])
+    for number, finding in enumerate(verdict["findings"], 1):
         yield f"\n{number}. " + "\n".join(format_finding(finding, limit=DETAILS_SHOWN))
-    if "report" in verdict:
-        yield ""
-        yield from (f"remark  {remark['description']}" for remark in verdict["remarks"])
-        yield from (f"note    {note}" for note in verdict["notes"])
-        yield f"report  {verdict['report']}"
+    footer = [*extent(verdict).items(), *(("remark", one["description"]) for one in verdict["remarks"])]
+    footer += [("note", note) for note in (*reasons[1:], *verdict["notes"])]
+    if "assertions" in verdict:
+        footer.append(("note", f"Assertions: {assertions.describe(verdict['assertions'])}."))
+    yield ""
+    yield from (printable_line(f"{topic:<8}{text}") for topic, text in (*footer, ("report", verdict["report"])))
 
 
 @contextmanager

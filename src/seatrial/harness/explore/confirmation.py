@@ -5,16 +5,27 @@ Invariant: a failure after faults that can be injected into a live process is co
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.bench import Bench
+from seatrial.harness.explore.causes import Cause, cause_of
 from seatrial.harness.explore.experiments import run_experiment
 from seatrial.harness.explore.findings import Failure
+from seatrial.harness.explore.omissions import Omissions
 from seatrial.harness.explore.plan import Plan
-from seatrial.harness.explore.records import OUTAGES, Experiment, Injection, Outcome, strongest_mode
+from seatrial.harness.explore.records import (
+    NOT_SITES,
+    OUTAGES,
+    Experiment,
+    Injection,
+    Outcome,
+    State,
+    strongest_mode,
+)
 from seatrial.harness.local.persistence import Mode, surviving
 
 LIVE: Final = "on a live process and its real directory"
@@ -22,6 +33,8 @@ MODELLED: Final = "in a new recording, with the persistence model"
 SECOND_TRIAL: Final = "in a second live trial"
 NO_FLUSH: Final = "ext4 with noauto_da_alloc, and others that do not flush a file when it replaces another"
 SUSPECTS_MAX: Final = 8
+SHRINK_ATTEMPTS: Final = 24
+SHRINK_TIMEOUTS: Final = 4  # The limit on the attempts that end by waiting for a timeout.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +48,15 @@ class Confirmation:
     replays: bool = False  # Whether the first attempt of the procedure that `--replay` follows reproduced it.
     second_start: bool | None = None  # Whether the check passed after one more start.
     culprit: str | None = None  # The file whose damage alone causes the failure.
+    shortest: Confirmation | None = None  # The same failure after fewer requests.
+
+    @property
+    def state(self) -> State:
+        assert self.outcome.state is not None
+        return self.outcome.state
+
+    def cause(self, symptom: str) -> Cause:
+        return cause_of(self.trail[-1], self.state, symptom, self.culprit)
 
 
 class Contradicted(Exception):
@@ -49,7 +71,10 @@ class Confirmer:
     """
 
     def __init__(self, bench: Bench, failure: Failure, timeout: float, patience: float) -> None:
-        self._bench, self._failure, self._timeout, self._patience = bench, failure, timeout, patience
+        self._bench = bench
+        self._failure = failure
+        self._timeout = timeout
+        self._patience = patience
         self.last = Outcome()  # The outcome of the latest experiment.
 
     async def _recurs(self, experiment: Experiment, timeout: float | None = None) -> bool:
@@ -79,6 +104,46 @@ class Confirmer:
             return await self._confirmed(experiment, "in one of three live trials", replays=False)
         return None
 
+    async def shrink(self, found: Confirmation, omissions: Omissions, deadline: float) -> Confirmation | None:
+        """Return the same failure after as few requests as a bounded search finds, or None if it needs them all."""
+        first, *later = found.trail
+        needed = omissions.before(first)
+        # The requests after an error may take part in the failure.
+        candidates = set(needed) if first.is_error else omissions.numbers
+        best: Experiment | None = None
+        untried = _smaller(needed)
+        tried: list[list[int]] = []
+        timeouts = 0
+        while untried and len(tried) < SHRINK_ATTEMPTS and timeouts < SHRINK_TIMEOUTS:
+            kept = untried.pop(0)
+            fault = omissions.applied(first, candidates - set(kept))
+            if fault is None or kept in tried or time.monotonic() > deadline:
+                continue
+            tried.append(kept)
+            experiment = Experiment(trail=(fault, *later)).from_scratch()
+            with self._bench.fork_server.in_use():
+                recurs = await self._recurs(experiment, self._timeout)
+            timeouts += self.last.seconds > self._timeout and any(one.timed_out for one in self.last.symptoms)
+            if recurs and await self._is_same(found, experiment):
+                best = experiment
+                untried = _smaller(kept)
+        if best is None or not await self._recurs(best, self._timeout):
+            return None
+        return await self._confirmed(best, found.how or "", replays=True)
+
+    async def _is_same(self, found: Confirmation, experiment: Experiment) -> bool:
+        """Return whether the failure of the latest experiment has the same cause and harm as a confirmed one."""
+        kind = self._failure.symptom.kind
+        new = Confirmation(trail=experiment.trail, outcome=self.last)
+        if new.state.has_data != found.state.has_data or _last_call(new) != _last_call(found):
+            return False
+        with self._bench.fork_server.in_use():
+            if await self._file_systems(experiment, new.state) != found.file_systems:
+                return False
+            new = replace(new, culprit=await self._culprit(experiment, new.outcome))
+        old_cause, new_cause = found.cause(kind), new.cause(kind)
+        return (new_cause.key, new_cause.order) == (old_cause.key, old_cause.order)
+
     async def _compare_with_model(self) -> None:
         """Raise Contradicted if the live run that just passed fails when its files are computed instead."""
         experiment, live = self._failure.entry.experiment, self.last
@@ -96,17 +161,23 @@ class Confirmer:
             await self._recurs(replace(experiment, state=left, pending=()), self._timeout)
             passes = self.last.kinds.isdisjoint((*OUTAGES, *found.outcome.kinds))
             found = replace(found, second_start=None if self.last.error else passes)
-        if replays and strongest_mode(experiment.trail) in ("power", "rollback", "reorder"):
-            flushed, state = replace(experiment, auto_da_alloc=True), found.outcome.state
-            if state and len(experiment.trail) == self._bench.subject.nodes == 1:  # The workload need not run again.
-                kept = (
-                    surviving(state.before, Mode(experiment.mode), auto_da_alloc=True, lost=experiment.trail[-1].lost)
-                    or []
-                )
-                flushed = replace(experiment, state=replace(state, operations=kept), pending=())
-            if not await self._recurs(flushed, self._timeout) and self.last.reached and not self.last.error:
-                found = replace(found, file_systems=NO_FLUSH)
+        if replays:
+            found = replace(found, file_systems=await self._file_systems(experiment, found.state))
         return replace(found, culprit=await self._culprit(experiment, found.outcome))
+
+    async def _file_systems(self, experiment: Experiment, state: State) -> str:
+        """Return NO_FLUSH if ext4's default option `auto_da_alloc` prevents the failure, or else nothing."""
+        if strongest_mode(experiment.trail) not in ("power", "rollback", "reorder"):
+            return ""
+        flushed = replace(experiment, auto_da_alloc=True)
+        if len(experiment.trail) == self._bench.subject.nodes == 1:  # The workload need not run again.
+            kept = surviving(state.before, Mode(experiment.mode), auto_da_alloc=True, lost=experiment.trail[0].lost)
+            if kept is None or kept == state.operations:
+                return ""
+            flushed = replace(experiment, state=replace(state, operations=kept), pending=())
+        if await self._recurs(flushed, self._timeout):
+            return ""
+        return NO_FLUSH if self.last.reached and not self.last.error else ""
 
     async def _culprit(self, experiment: Experiment, outcome: Outcome) -> str | None:
         """Return a file whose damage causes the failure even if all other files are intact."""
@@ -123,3 +194,18 @@ class Confirmer:
                     return path
                 suspects.append(path)
         return next(iter(suspects), None)
+
+
+def _smaller(requests: list[int]) -> list[list[int]]:
+    """Return subsets to try: the last few requests, and then the rest after removing ever smaller parts."""
+    subsets = [requests[len(requests) - count :] for count in (0, 1, 2, 4) if count < len(requests)]
+    size = len(requests)
+    while size := size // 2:
+        subsets += [requests[:start] + requests[start + size :] for start in range(0, len(requests), size)]
+    return subsets
+
+
+def _last_call(found: Confirmation) -> str:
+    """Return the label of the operation after which the node crashed. An error has none."""
+    calls = (one.label for one in reversed(found.state.before) if one.kind not in NOT_SITES)
+    return "" if found.trail[-1].is_error else next(calls, "")

@@ -16,13 +16,24 @@ import msgspec
 
 from seatrial.checkers.base import Verdict
 from seatrial.harness.explore.bench import Bench
+from seatrial.harness.explore.budget import CANCEL_AT, REQUIRED_FROM, SHRINKING, Budget
 from seatrial.harness.explore.cluster_bench import LAGGING
 from seatrial.harness.explore.confirmation import LIVE, Confirmation, Confirmer, Contradicted
 from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment, take_verdict
 from seatrial.harness.explore.findings import Failure, Finding, group
 from seatrial.harness.explore.logs import routine_patterns
+from seatrial.harness.explore.omissions import Omissions
 from seatrial.harness.explore.plan import ClusterPlan, Entry, NodePlan, Plan, unsynced_acknowledgement
-from seatrial.harness.explore.records import MODE_GROUPS, OUTAGES, Experiment, Incarnation, Injection, Outcome, Phase
+from seatrial.harness.explore.records import (
+    MODE_GROUPS,
+    OUTAGES,
+    Experiment,
+    Harm,
+    Incarnation,
+    Injection,
+    Outcome,
+    Phase,
+)
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import NAMES
 from seatrial.harness.trial.dask_runner import on_workers
@@ -33,9 +44,10 @@ TIMEOUT_MIN_S = 2.0
 TIMEOUT_FACTOR = 4  # An experiment may take this many times as long as the baseline recovery.
 # The timeout is multiplied by this when a failure is confirmed, so that a slow start is not reported as a bug.
 CONFIRMATION_FACTOR = 5
-CONFIRMATION_GRACE_S = 60.0
+DEADLINE_POLL_S = 0.1
 CHECKPOINT_EVERY_S = 30.0
-WORKLOAD_SHARE, OPERATIONS_MIN = 0.05, 12
+WORKLOAD_SHARE = 0.05
+OPERATIONS_MIN = 12
 BATCH = 8  # Experiments per Dask task.
 
 
@@ -82,7 +94,9 @@ class Exploration:
     notes: list[str] = field(default_factory=list)
     assertions: Verdict | None = None  # On those in the system's own code, during the recording.
     routine: frozenset[str] = frozenset()  # The patterns of error lines that a healthy node also logs.
-    seconds: float = 0.0
+    budget: Budget
+    recording_s: float = 0.0
+    jobs: int = 1  # The number of experiments that ran at a time.
     timeout: float  # The limit of each wait for a node.
     earlier_findings: Sequence[tuple[Injection, ...]] = ()  # Those of a resumed run that have not run again yet.
 
@@ -98,6 +112,15 @@ class Exploration:
     def confirmation(self, finding: Finding) -> Confirmation | None:
         return self.confirmations.get((finding.first.entry, finding.first.symptom.kind))
 
+    def regroup(self) -> None:
+        unsynced = {entry: one.cause(kind).unsynced for (entry, kind), one in self.confirmations.items()}
+        self.findings = group(self.plan.entries, self.routine, unsynced)
+
+    def fall_back_on_confirmed(self) -> None:
+        """Represent each finding by a confirmed failure, in case there was no time to confirm a milder one."""
+        for finding in self.findings:
+            finding.failures.sort(key=lambda one: (one.entry, one.symptom.kind) not in self.confirmations)
+
 
 async def explore(
     subject: Subject, limits: Limits, progress: Progress, save: Save, resumed: Checkpoint | None
@@ -109,41 +132,47 @@ async def explore(
     async with AsyncExitStack() as stack:
         progress("recording", ())
         home = await stack.enter_async_context(open_bench(subject))
-        began = time.monotonic()  # The installation of the system does not count.
+        budget = Budget(limits.budget_s, may_overrun=limits.may_overrun)  # The installation does not count.
         if resumed is None:
             await home.probe()
             home.learn(operations=limits.operations(subject.operations, home.write_s))
         recorded = await home.record()
-        modes, earlier = limits.modes, resumed.settled if resumed else {}
-        plan = (
-            NodePlan(recorded[0], modes, earlier, subject.seed)
-            if subject.nodes == 1
-            else ClusterPlan(recorded, modes, earlier)
+        recording_s = budget.spent_s
+        earlier = resumed.settled if resumed else {}
+        plan: Plan
+        if subject.nodes == 1:
+            plan = NodePlan(recorded[0], limits.modes, earlier, subject.seed)
+        else:
+            plan = ClusterPlan(recorded, limits.modes, earlier)
+        result = Exploration(
+            subject=home.subject,
+            recorded=recorded,
+            plan=plan,
+            version=home.cluster.driver.program_version or home.cluster.driver.version,
+            timeout=home.full_timeout,
+            budget=budget,
+            recording_s=recording_s,
+            notes=_notes(home.subject, recorded),
+            assertions=take_verdict(home),
         )
-        version, timeout = home.cluster.driver.program_version or home.cluster.driver.version, home.full_timeout
-        result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, timeout=timeout)
-        result.notes, result.assertions = _notes(home.subject, recorded), take_verdict(home)
         if (count := home.subject.operations) < subject.operations:
             result.notes.append(f"Writes are slow for this budget, so the workload has only {count} operations.")
         result.earlier_findings = resumed.findings if resumed else ()
         stack.callback(lambda: save(result.checkpoint()))
         others = limits.jobs - 1 or (limits.on is not None)
         benches = [home, *[await stack.enter_async_context(open_bench(home.subject)) for _ in range(others)]]
-        explorer = _Explorer(result, benches, began + limits.budget_s, progress, save)
+        explorer = _Explorer(result, benches, progress, save)
         portable = await explorer.run_baseline()
         usable = benches[: limits.jobs] if portable else [home]
-        await explorer.repeat_findings(usable)
-        if limits.on is not None and portable:
-            await explorer.run_on_workers(limits.on)
-        else:
-            await explorer.run_queue(usable)
-        await explorer.confirm_findings(usable)
+        result.jobs = len(usable)
+        await explorer.run(usable, limits.on if portable else None)
+    result.regroup()
+    result.fall_back_on_confirmed()
     if abstained := sum(one.abstained for _, one in plan.outcomes()):
         result.notes.append(
             f"In {abstained} of the experiments, the faulty node did not form a majority with the lagging nodes. "
             "These experiments checked only that the whole cluster heals it."
         )
-    result.seconds = time.monotonic() - began
     return result
 
 
@@ -156,6 +185,8 @@ async def replay(subject: Subject, experiment: Experiment) -> Outcome:
 def _notes(subject: Subject, recorded: Sequence[Incarnation]) -> list[str]:
     """Return notes for the user about gaps in coverage, such as a recorded workload without a leader change."""
     notes = [problem for run in recorded for problem in run.problems]
+    if subject.program is not None:
+        return notes
     if subject.nodes == 1 and (file := unsynced_acknowledgement(recorded[0])):
         notes.append(f"The node acknowledged a request after writing to {file}, without any sync.")
     if not subject.failover:
@@ -171,11 +202,19 @@ def _notes(subject: Subject, recorded: Sequence[Incarnation]) -> list[str]:
 
 
 class _Explorer:
-    def __init__(
-        self, result: Exploration, benches: Sequence[Bench], deadline: float, progress: Progress, save: Save
-    ) -> None:
-        self._result, self._plan, self._benches, self._deadline = result, result.plan, benches, deadline
-        self._progress, self._save, self._save_at = progress, save, time.monotonic() + CHECKPOINT_EVERY_S
+    def __init__(self, result: Exploration, benches: Sequence[Bench], progress: Progress, save: Save) -> None:
+        self._result = result
+        self._plan = result.plan
+        self._budget = result.budget
+        self._benches = benches
+        self._progress = progress
+        self._save = save
+        self._save_at = time.monotonic() + CHECKPOINT_EVERY_S
+        self._is_stopped = False
+        self._shrunk: set[tuple[Entry, str]] = set()  # The confirmations whose requests have been reduced.
+        has_independent_requests = result.subject.nodes == 1 and result.subject.workload_name() == "kv"
+        self._omissions = Omissions(result.recorded[0]) if has_independent_requests else None
+        self._repetitive = self._omissions.repetitive() if self._omissions else set()
         self._contradiction = ""
         self._long_timeout = result.timeout
         for bench in benches:
@@ -205,11 +244,52 @@ class _Explorer:
             result.notes.append("The node's files depend on its address or path, so one experiment ran at a time.")
         return portable
 
+    async def run(self, benches: Sequence[Bench], scheduler: str | None) -> None:
+        """Explore and confirm until the plan or the budget ends. The benches may be unusable afterwards."""
+        work = asyncio.ensure_future(self._alternate(benches, scheduler))
+        try:
+            while not (await asyncio.wait([work], timeout=DEADLINE_POLL_S))[0]:
+                if scheduler is None and self._is_overdue():
+                    return
+            work.result()
+        finally:
+            await cancellation.cancel_and_wait([work])
+
+    def _is_overdue(self) -> bool:
+        """Return whether the work in progress must be abandoned. The first finding is confirmed in any case."""
+        if self._budget.left_s(CANCEL_AT) > 0:
+            return False
+        return bool(self._result.confirmations) or not (self._has_failure() or self._result.earlier_findings)
+
+    def _has_failure(self) -> bool:
+        outcomes = (outcome for entry, outcome in self._plan.outcomes() if entry.experiment.mode != "posix")
+        return any(outcome.kinds - {Harm.PARTIAL} for outcome in outcomes)
+
+    async def _alternate(self, benches: Sequence[Bench], scheduler: str | None) -> None:
+        await self.repeat_findings(benches)
+        while True:
+            await (self.run_queue(benches) if scheduler is None else self.run_on_workers(scheduler))
+            await self.confirm_findings(benches)
+            await _share(benches, partial(next, iter(self._result.findings), None), self._shrink)
+            self._budget.release()
+            if not self._budget.allows_experiment() or all(entry.taken for entry in self._plan.entries):
+                return
+
     def _next(self) -> Entry | None:
-        return self._plan.pop() if time.monotonic() < self._deadline else None
+        budget = self._budget
+        if self._is_stopped:
+            return None
+        if not budget.allows_experiment():
+            return self._plan.pop_required() if budget.may_overrun else None
+        is_late = bool(self._plan.earlier) or budget.left_s(REQUIRED_FROM) < 0
+        if is_late and not self._has_failure():
+            return self._plan.pop_required() or self._plan.pop()
+        return self._plan.pop()
 
     def _complete(self, entry: Entry, outcome: Outcome) -> None:
         self._plan.complete(entry, outcome)
+        if entry.experiment.mode != "posix":
+            self._budget.reserve(entry.experiment.trail[-1], outcome, self._result.recording_s)
         self._progress("exploring", self._plan.entries)
         if time.monotonic() > self._save_at:
             self._save(self._result.checkpoint())
@@ -231,20 +311,31 @@ class _Explorer:
 
     async def run_queue(self, benches: Sequence[Bench]) -> None:
         async def run(bench: Bench, entry: Entry) -> None:
+            short = self._shortened(entry.experiment)
             with bench.fork_server.in_use():
-                outcome = await run_experiment(bench, entry.experiment, self._result.timeout)
+                outcome = await run_experiment(bench, short, self._result.timeout)
             # An overloaded host can cause an error or a missed trigger, so retry once with a longer timeout.
             if outcome.error or not outcome.reached:
                 outcome = await run_experiment(bench, entry.experiment, self._long_timeout)
+            else:
+                entry.experiment = short
             self._complete(entry, outcome)
 
         await _share(benches, self._next, run)
+
+    def _shortened(self, experiment: Experiment) -> Experiment:
+        """Return the experiment without the repetitive requests before an error in maintenance or in the shutdown."""
+        fault = experiment.trail[0]
+        if experiment.state is not None or not fault.at.phase.startswith((Phase.MAINTENANCE, Phase.SHUTDOWN)):
+            return experiment
+        short = msgspec.structs.replace(fault, omitted=tuple(sorted(self._repetitive)))
+        return replace(experiment, trail=(short,), pending=(short,))
 
     async def run_on_workers(self, scheduler: str) -> None:
         try:
             await asyncio.to_thread(self._feed_workers, scheduler)
         except asyncio.CancelledError:
-            self._deadline = 0  # Stop submitting batches. The thread exits when the running ones have finished.
+            self._is_stopped = True  # The thread exits when the running ones have finished.
             raise
 
     def _feed_workers(self, scheduler: str) -> None:
@@ -265,14 +356,13 @@ class _Explorer:
     async def confirm_findings(self, benches: Sequence[Bench]) -> None:
         """Reproduce the first failure of each finding. If it does not recur, regroup the others and try again."""
         result = self._result
-        deadline = max(self._deadline, time.monotonic()) + CONFIRMATION_GRACE_S
         while True:
             self._progress("confirming", self._plan.entries)
             if self._contradiction:
                 self._discard_computed_failures()
-            result.findings = group(self._plan.entries, result.routine)
+            result.regroup()
             todo = [one.first for one in result.findings if not one.first.is_remark and not result.confirmation(one)]
-            if not todo or time.monotonic() > deadline:
+            if not todo or self._is_overdue():
                 return
             await _share(benches, partial(next, iter(todo), None), self._confirm)
 
@@ -293,6 +383,19 @@ class _Explorer:
             others = [symptom for symptom in entry.outcome.symptoms if symptom.kind != kind]
             error = f"{kind} was observed once and did not recur: {failure.symptom.details[0]}"
             entry.outcome = replace(entry.outcome, symptoms=others, error=error)
+
+    async def _shrink(self, bench: Bench, finding: Finding) -> None:
+        first, found = finding.first, self._result.confirmation(finding)
+        if self._omissions is None or found is None or not found.replays:
+            return
+        # Without the facts of the first fault, a second one could be blamed for them.
+        if (first.entry, first.symptom.kind) in self._shrunk or first.entry.experiment.inherited:
+            return
+        self._shrunk.add((first.entry, first.symptom.kind))
+        deadline = time.monotonic() + min(SHRINKING * self._budget.seconds, self._budget.left_s(1))
+        confirmer = Confirmer(bench, first, self._result.timeout, self._long_timeout)
+        shortest = await confirmer.shrink(found, self._omissions, deadline)
+        self._result.confirmations[first.entry, first.symptom.kind] = replace(found, shortest=shortest)
 
     def _discard_computed_failures(self) -> None:
         """Turn each failure that rests on the persistence model into an error, since the model is wrong here."""

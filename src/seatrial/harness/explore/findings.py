@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -43,6 +43,7 @@ class Failure:
     state: State
     symptom: Symptom
     complaint: str = ""  # The pattern of the error that the node logged at its last start.
+    unsynced: str = ""  # The one file among `damaged` that causes the failure, if a confirmation has shown that.
 
     @property
     def fault(self) -> Injection:
@@ -93,6 +94,8 @@ class Failure:
             return False
         if self.is_remark or other.is_remark:
             return other.is_remark
+        if self.symptom.kind == Harm.CHECK_FAILS:
+            return self._resembles_in_command(other)
         is_plain_kill = mine.mode == "kill" and len(self.entry.experiment.trail) == 1
         anywhere = is_plain_kill and mine.at.phase.startswith(Phase.STEADY)
         if anywhere and facts and facts <= self.symptom.facts:
@@ -100,8 +103,6 @@ class Failure:
         if self.complaint and other.complaint and self.symptom.kind != Harm.RESURRECTED:
             if not same_error(self.complaint, other.complaint):
                 return False
-            if self.symptom.kind == Harm.CHECK_FAILS:  # Going on after a failed read differs from an interrupted write.
-                return (mine.at.kind in NOT_SITES) == (theirs.at.kind in NOT_SITES)
             if self.symptom.kind in OUTAGES:
                 return True
         same_extent = bool(self.extents & other.extents)
@@ -124,6 +125,22 @@ class Failure:
         related = mine.at.phase == theirs.at.phase or bool(facts & self.symptom.facts)
         return mine.at[:2] == theirs.at[:2] or (related and same_extent)
 
+    def _resembles_in_command(self, other: Failure) -> bool:
+        """Compare two failures of a command. A check often prints nothing, so the faults must be related too."""
+        mine, theirs = self.fault, other.fault
+        file = file_of(mine.at.label)
+        related = file == file_of(theirs.at.label) or same_error(self.complaint, other.complaint)
+        if mine.is_error:  # Ignoring an error differs from a harmful clean-up, and a read differs from a write.
+            same_kind = (mine.at.kind in NOT_SITES) == (theirs.at.kind in NOT_SITES)
+            return theirs.is_error and related and same_kind and self.state.has_data == other.state.has_data
+        if mine.mode != "kill":
+            return bool(self.damaged & other.damaged)
+        if theirs.is_error:  # A command that gives up at an error leaves the files that a kill leaves.
+            return related and not other.state.has_data
+        if theirs.mode == "kill":
+            return related
+        return mine.at[:2] == theirs.at[:2] or file in other.damaged
+
 
 @dataclass(eq=False)
 class Finding:
@@ -138,12 +155,22 @@ class Finding:
     def explains(self, failure: Failure) -> bool:
         """Return whether `failure` resembles one of the failures that have the mildest kind of fault."""
         first = self.first
+        if first.unsynced and not failure.is_remark:
+            if first.unsynced not in failure.damaged:
+                return False
+            if failure.damaged == {first.unsynced} and not failure.fault.file:
+                return True
         peers = (one for one in self.failures if (one.fault.mode, one.is_remark) == (first.fault.mode, first.is_remark))
         return any(one.resembles(failure) for one in peers if one is first or not one.is_side_effect)
 
 
-def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
-    """Group failures by their probable cause, with remarks last. Log lines with a `routine` pattern are ignored."""
+def group(
+    entries: Iterable[Entry], routine: Collection[str], unsynced: Mapping[Entry, str] | None = None
+) -> list[Finding]:
+    """Group failures by their probable cause, with remarks last. Log lines with a `routine` pattern are ignored.
+
+    `unsynced` holds the known values of `Failure.unsynced`.
+    """
     failures = [
         Failure(entry, outcome, outcome.state, symptom, pattern_of(_complaint(outcome.logs[-1][1], symptom, routine)))
         for entry in entries
@@ -155,6 +182,8 @@ def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
     # A secondary symptom that no other finding explains joins the finding of its experiment's main symptom.
     by_entry: dict[Entry, Finding] = {}
     for failure in failures:
+        if (file := (unsynced or {}).get(failure.entry, "")) in failure.damaged:
+            failure.unsynced = file
         finding = next((one for one in findings if one.explains(failure)), None) or by_entry.get(failure.entry)
         if finding is None:
             findings.append(finding := Finding())
@@ -176,7 +205,10 @@ def _strength(failure: Failure) -> tuple[int, ...]:
         len(ranks),
         failure.fault.computed,
         failure.fault.is_error and (failure.fault.graceful or failure.fault.sudden),
+        failure.fault.mode != "kill" and not failure.state.has_data,
         len(failure.damaged),
+        # A loss right at an acknowledgement needs no further request.
+        bool(failure.damaged and failure.symptom.facts) and failure.state.acknowledged < len(failure.state.before),
         failure.fault.mode == "kill" and not failure.fault.at.phase.startswith(Phase.STEADY),
         failure.entry.position,
     )

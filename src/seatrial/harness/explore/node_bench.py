@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
@@ -26,6 +27,7 @@ from seatrial.harness.explore.records import (
     Outcome,
     Phase,
     State,
+    Symptom,
 )
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
 from seatrial.harness.local.linux.disk_faults import CallFault
@@ -58,7 +60,11 @@ class NodeBench(Bench):
         return self.accept([await self._incarnate(_Run.workload, None, self.full_timeout, reads=True)])
 
     async def run(self, experiment: Experiment, timeout: float) -> Outcome:
-        state, start, sooner, logs, remarks = experiment.state, None, [], [], []
+        state = experiment.state
+        start: State | None = None
+        sooner: list[tuple[Injection, State]] = []
+        logs: list[tuple[str, str]] = []
+        remarks: list[Symptom] = []
         if state is not None:
             self.lay_out(NODE, state)
         for fault in experiment.pending:
@@ -106,14 +112,21 @@ class NodeBench(Bench):
         The directory must already hold the files of `state`. For a first boot, that is None, and a failure before the
         fault raises WorkloadFailed. `reads` also records read syscalls, which intercepts reads from sockets too.
         """
-        record, phase, hold_s = Incarnation(configuration=self.configuration[NODE]), Phase.RECOVERY, 0.0
+        record = Incarnation(configuration=self.configuration[NODE])
+        phase = Phase.FIRST_BOOT if state is None else Phase.RECOVERY
+        hold_s = 0.0
         if state is None:
             self.lay_out(NODE, None)
+            record.omitted = fault.omitted if fault else ()
             # The order of responses and file operations matters only if the node crashes between them.
-            phase, hold_s = Phase.FIRST_BOOT, 0.0 if fault and fault.is_error and fault.is_live else HOLD_S
+            if not (fault and fault.is_error and fault.is_live):
+                hold_s = HOLD_S
         else:
-            record.operations, record.steps = state.operations if state.unsynced_remain else (), list(state.steps)
-            record.first, record.set_up_at = len(record.operations), 0 if state.set_up else None
+            record.operations = state.operations if state.unsynced_remain else ()
+            record.first = len(record.operations)
+            record.steps = list(state.steps)
+            record.set_up_at = 0 if state.set_up else None
+            record.omitted = state.omitted
         await self.begin(NODE, triggers_of(fault), history=record.operations, phase=phase, hold_s=hold_s, reads=reads)
         run = _Run(self, fault, timeout, record)
         try:
@@ -135,8 +148,10 @@ class _Run(Run):
     """One run of the node, from its start to its exit."""
 
     def __init__(self, bench: Bench, fault: Injection | None, timeout: float, record: Incarnation) -> None:
-        super().__init__(bench, fault, timeout, record.steps)
-        self.recording, self._record, self.symptoms = bench.recordings[NODE], record, record.symptoms
+        super().__init__(bench, fault, timeout, record.steps, record.omitted)
+        self.recording = bench.recordings[NODE]
+        self.symptoms = record.symptoms
+        self._record = record
         self.talk.position = self.recording.position
         self._is_embedded = isinstance(self.cluster.driver, ProgramStore)
         self._progress, self._progress_at, self._failures = (-1, 0), 0.0, 0
@@ -179,7 +194,9 @@ class _Run(Run):
         share, rest = divmod(self.bench.subject.operations, 3)
         maintenance = [(Phase.MAINTENANCE + name, name, WRITES_AFTER) for name in self.cluster.driver.maintenance]
         plan = [(Phase.STEADY, "", share), *maintenance] * 2 + [(Phase.STEADY, "", share + rest)]
-        for phase, operation, count in plan:
+        numbers = itertools.count(1)
+        for phase, operation, planned in plan:
+            count = len(set(itertools.islice(numbers, planned)) - self.omitted)
             await self.recording.set_phase(phase)
             if operation:
                 await self._maintain(operation)

@@ -15,7 +15,7 @@ from typing import Final
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.bench import NODE, WorkloadFailed
-from seatrial.harness.explore.logs import last_words
+from seatrial.harness.explore.logs import LINE_MAX, last_words
 from seatrial.harness.explore.node_bench import NodeBench, triggers_of
 from seatrial.harness.explore.programs import ShellCommands
 from seatrial.harness.explore.records import (
@@ -34,6 +34,7 @@ from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
 POLL_S: Final = 0.005
+VERSION_S: Final = 5.0
 KILLED: Final = 137  # The status that a shell reports for a process that got SIGKILL.
 
 
@@ -54,6 +55,7 @@ class ProgramBench(NodeBench):
             )
 
     async def record(self) -> Sequence[Incarnation]:
+        self._commands.version = self._commands.version or await self._version()
         runs = [await self._inject(None, None, self.full_timeout) for _ in range(2)]
         if not random_names.have_same_names(runs[0].operations, runs[1].operations):
             runs.append(await self._inject(None, None, self.full_timeout))
@@ -73,6 +75,12 @@ class ProgramBench(NodeBench):
     def _commands(self) -> ShellCommands:
         assert isinstance(self.cluster.driver, ShellCommands)
         return self.cluster.driver
+
+    async def _version(self) -> str | None:
+        self.cluster.data_directory(NODE).mkdir(exist_ok=True)
+        status = await self._execute(self._commands.version_query(), VERSION_S)
+        line = self._take_log(NODE).strip().partition("\n")[0]
+        return line[:LINE_MAX] if line and status == 0 else None
 
     async def _set_up(self) -> None:
         self.lay_out(NODE, None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -19,6 +20,13 @@ _WORD: Final = r"""'[^']*'|[^\s'"$`;&|<>()]+"""
 _SCRIPT: Final = re.compile(
     rf"\s*(?:(?:\S*/)?(?:python[\d.]*|(?:ba|da)?sh|node|ruby|perl|java -jar)\s+({_WORD})|({_WORD}))"
 )
+# Prints the version of the program "$1", or else that of its package.
+_VERSION: Final = """
+text=$("$1" --version 2>&1) && printf '%s\\n' "$text" | grep -m 1 '[0-9]\\.[0-9]' && exit
+package=$(dpkg-query -S "$(realpath "$1")" 2>/dev/null) &&
+  exec dpkg-query -W -f '${Package} ${Version}' "${package%%:*}"
+rpm -qf "$1" 2>/dev/null
+"""
 
 
 class Commands(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,8 +57,20 @@ class ShellCommands(Driver):
 
     def __init__(self, commands: Commands, version: str | None) -> None:
         super().__init__(version, {})
-        self.commands, self.current, self.command_status = commands, commands.command, 0
+        self.commands = commands
+        self.current = commands.command
+        self.command_status = 0
         self.name = Path(shlex.split(commands.command)[0]).name
+
+    def version_query(self) -> str:
+        """Return a shell command that prints the program's version.
+
+        A program that is given by its path may not know `--version`, so its checksum stands for the version.
+        """
+        program = shlex.split(self.commands.command)[0]
+        if "/" in program:
+            return f'sum=$(sha256sum < {shlex.quote(program)}) && printf "SHA-256 %.16s" "$sum"'
+        return shlex.join(["sh", "-c", _VERSION, "sh", shutil.which(program) or program])
 
     def start(self, node: Node) -> Sequence[object]:
         return ["/bin/sh", "-c", f"cd {shlex.quote(str(node.directory))} || exit\n{self.current}"]

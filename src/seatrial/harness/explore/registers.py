@@ -58,6 +58,7 @@ class Registers:
         self._seed = seed
         self._keys: dict[str, None] = {"kv.0": None}
         self._count = 0
+        self.omitted: frozenset[int] = frozenset()  # The numbers of the requests to skip.
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         """Let the user's client create its schema, if it has one."""
@@ -70,7 +71,10 @@ class Registers:
 
     def next(self, client: int) -> Request:
         """Return the next write. Consecutive writes use different keys, so that they do not hide a recent loss."""
-        number = self._count = self._count + 1
+        self._count += 1
+        while self._count in self.omitted:
+            self._count += 1
+        number = self._count
         key = f"kv.once{number}" if number % NEW_KEY_EVERY == 1 else f"kv.{number % HOT_KEYS}"
         deletes = self._abilities.deletes and number % DELETE_EVERY == 0 and key in self._keys
         self._keys[key] = None

@@ -1,6 +1,7 @@
 """Writes the script `reproduce.sh` of a finding, which shows the failure without Seatrial.
 
-Invariant: a script is kept only if it was run and showed the failure.
+Invariant: a script is kept only if it was run and showed the failure, or if the budget left no time to run it. It then
+has no `reproduce.log`.
 """
 
 from __future__ import annotations
@@ -13,16 +14,18 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.harness.explore import damage, embedded_host, standalone_client
+from seatrial.harness.explore import call_order, damage, embedded_host, standalone_client
+from seatrial.harness.explore.budget import SCRIPTS_UNTIL
 from seatrial.harness.explore.confirmation import Confirmation
 from seatrial.harness.explore.embedded import ProgramStore
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import file_of
 from seatrial.harness.explore.node_bench import RESTARTED_TWICE
-from seatrial.harness.explore.program_bench import KILLED, status_in
+from seatrial.harness.explore.program_bench import status_in
 from seatrial.harness.explore.programs import STATUS_VARIABLE, Commands
 from seatrial.harness.explore.provenance import CODE, copies
 from seatrial.harness.explore.records import OUTAGES, Harm, Phase, State, Step
@@ -34,8 +37,14 @@ from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.inputs import plugins
 
 SCRIPT: Final = "reproduce.sh"
-WITH_STRACE, FROM_SAVED = "with strace's fault injection", "from the saved directory"
-TIMEOUT_S: Final = 20
+LOG: Final = "reproduce.log"
+WITH_STRACE: Final = "with strace's fault injection"
+BY_ORDER: Final = "from the saved directory and the order of the program's calls"
+FROM_SAVED: Final = "from the saved directory"
+CANNOT_VERIFY: Final = "This script only reads the saved files, so it cannot verify a fix of the code that writes them."
+TIMEOUT_S: Final = 60
+NEEDS_STRACE: Final = "strace -o /dev/null true || { echo 'this script needs a working strace' >&2; exit 2; }"
+TRACE: Final = 'strace -f -qq -y -s 0 -e trace=%file,%desc,sync -o "$work/calls"'
 ATTEMPTS: Final = 12
 # The system calls that can perform each kind of operation.
 CALLS: Final = {
@@ -48,10 +57,14 @@ CALLS: Final = {
 HEAD: Final = """#!/bin/sh
 # Shows the failure in REPORT.md {how}.
 # The exit status is 1 if the failure shows, 0 if it does not, and 2 if this script cannot run.
+# If the directory `code` exists, the script runs the copies in it. Apply a fix there.
 cd "$(dirname "$0")" && here=$PWD && work=$(mktemp -d) && data=$(realpath "$work")/data || exit 2
 trap 'rm -rf "$work"' EXIT
 trap 'exit 2' INT TERM
 """
+# Runs the client. A failure other than the reported one does not end the script, but is no proof of a fix either.
+CLIENT: Final = 'client() { python3 client.py "$@"; case $? in 0) ;; 1) exit 1 ;; 3) other=1 ;; *) exit 2 ;; esac; }'
+TAIL: Final = """[ -z "$other" ] || { echo 'the store failed in another way'; exit 2; }"""
 
 
 class Script:
@@ -59,7 +72,11 @@ class Script:
 
     def __init__(self, result: Exploration, found: Confirmation, portable: Subject) -> None:
         assert found.outcome.state is not None
-        self._result, self._portable, self._outcome, self._fault = result, portable, found.outcome, found.trail[-1]
+        self._result = result
+        self._portable = portable
+        self._found = found
+        self._outcome = found.outcome
+        self._fault = found.trail[-1]
         self._state, self._start = found.outcome.state, found.outcome.start
         self._commands = _shell_commands(portable.program) if portable.program else None
         self._protocol = ""  # How `standalone_client` sends requests, if it can.
@@ -69,35 +86,84 @@ class Script:
 
     def write(self, directory: Path, finding: Any) -> str | None:
         """Write and run the script. Return how it shows the failure, or None. `finding` is the entry in the verdict."""
-        scripts = {WITH_STRACE: self._loop(), FROM_SAVED: self._steps(None)}
-        # A store that cannot start here, or a check that cannot run, must not look like the failure.
-        control = 'python3 client.py control "$data" || { cat "$data.log"; exit 2; }'
-        if self._commands:
-            setup, _, check = self._commands
-            control = f'mkdir "$data" && (cd "$data" && {setup} && {STATUS_VARIABLE}={KILLED} {check}) || exit 2'
-        else:
+        order = self._found.cause(finding["symptom"]).order
+        scripts = {
+            WITH_STRACE: self._loop(),
+            BY_ORDER: self._order_check() if order else [],
+            FROM_SAVED: [f"echo {shlex.quote(CANNOT_VERIFY)}", *self._steps(None)],
+        }
+        if not self._commands:
             case = self._case(directory, finding)
             (directory / "case.json").write_text(json.dumps(case, indent=1))
             shutil.copy(standalone_client.__file__, directory / "client.py")
             if not (self._protocol or case["log"] or finding["symptom"] == Harm.NO_START):
                 # Without requests, only a deletion can show, and the saved directory does not show who deleted.
                 scripts = {WITH_STRACE: scripts[WITH_STRACE]} if case["deleted"] else {}
-        if scripts.get(WITH_STRACE) and self._start is not None:
+        if (scripts.get(WITH_STRACE) or scripts.get(BY_ORDER)) and self._start is not None:
             Tree(self._start.operations).lay_out(directory / "before")
-        path = f"{Path(sys.executable).parent}:{os.environ.get('PATH', os.defpath)}"
-        environment = clean_environment({"PATH": path, "PYTHONDONTWRITEBYTECODE": "1"})
         for how in filter(scripts.get, scripts):
-            lines = [HEAD.format(how=how) + control, *scripts[how], "echo 'the failure did not show'\n"]
-            (directory / SCRIPT).write_text("\n".join(lines))
+            lines = [HEAD.format(how=how), *self._control(), *scripts[how], *([] if self._commands else [TAIL])]
+            (directory / SCRIPT).write_text(
+                "\n".join([*lines, "echo 'the failure did not show'\n"]), errors="surrogateescape"
+            )
             (directory / SCRIPT).chmod(0o755)
-            command = ["timeout", "-k", "5", str(TIMEOUT_S), "sh", str(directory.absolute() / SCRIPT)]
-            ran = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, env=environment)
-            if ran.returncode == 1:
-                (directory / "reproduce.log").write_bytes(ran.stdout[-4000:] + ran.stderr[-4000:])
+            if how == BY_ORDER:
+                (directory / "order.json").write_text(json.dumps(order, indent=1))
+                shutil.copy(call_order.__file__, directory)
+            if self._may_show_failure(directory):
                 return how
+            for name in ("order.json", "call_order.py"):
+                (directory / name).unlink(missing_ok=True)
         for name in (SCRIPT, "case.json", "client.py", "host.py"):
             (directory / name).unlink(missing_ok=True)
         return None
+
+    def _may_show_failure(self, directory: Path) -> bool:
+        """Run the script. Return True if it shows the failure, or if the budget ends first."""
+        budget = self._result.budget
+        if (seconds := min(TIMEOUT_S, budget.left_s(SCRIPTS_UNTIL))) <= 0:
+            return True
+        path = f"{Path(sys.executable).parent}:{os.environ.get('PATH', os.defpath)}"
+        environment = clean_environment({"PATH": path, "PYTHONDONTWRITEBYTECODE": "1"})
+        command = ["timeout", "-k", "5", str(seconds), "sh", str(directory.absolute() / SCRIPT)]
+        ran = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, env=environment)
+        if ran.returncode == 1:
+            (directory / LOG).write_bytes(ran.stdout[-4000:] + ran.stderr[-4000:])
+        return ran.returncode == 1 or budget.left_s(SCRIPTS_UNTIL) <= 0
+
+    def _control(self) -> list[str]:
+        """Return a run without a fault. A program that cannot run here must look like neither the bug nor its fix."""
+        if not self._commands:
+            return ["other=", CLIENT, 'python3 client.py control "$data" || { cat "$data.log"; exit 2; }']
+        setup, command, check = self._commands
+        return [
+            f'mkdir "$data" && (cd "$data" && {setup} && {command} && {STATUS_VARIABLE}=0 {check}) ||',
+            "  { echo 'the set-up, the command or the check fails without any fault' >&2; exit 2; }",
+        ]
+
+    def _order_check(self) -> list[str]:
+        """Return commands that trace the program and, if a sync is still missing, show the harm on the saved files."""
+        if not shutil.which("strace") or not (self._commands or self._protocol):
+            return []
+        trace = TRACE
+        if self._fault.is_error:
+            before = takewhile(lambda one: not one.error, self._state.before)
+            number = 1 + sum(one.kind == "sync" and not one.length for one in before)
+            trace += f" -e inject=fsync,fdatasync:error=EIO:when={number}"
+        if self._commands:
+            mark = f"""echo '0 access("{call_order.MARK}")' >> "$work/calls\""""
+            run = [*self._steps(trace)[:3], f'[ "$status" = 0 ] && {mark}' + " || exit 2" * (not self._fault.is_error)]
+        else:
+            saved = " before" if self._start else ""
+            run = [f'client prepare "$data"{saved}', f'{trace} python3 client.py run "$data" || exit 2']
+        return [
+            NEEDS_STRACE,
+            *run,
+            'python3 call_order.py order.json "$work/calls" "$data"',
+            "case $? in 0) exit 0 ;; 1) ;; *) exit 2 ;; esac",
+            "echo 'checking the files that a power failure can then leave'",
+            *self._steps(None),
+        ]
 
     def _steps(self, strace: str | None) -> list[str]:
         """Return the commands that inject the fault with `strace`, or else copy the saved directory, and check."""
@@ -105,7 +171,7 @@ class Script:
             saved = "data" if strace is None else "before" if self._start else ""
             calls = [f'prepare "$data" {saved}'.strip(), *([f'run "$data" {strace}'] if strace else [])]
             calls += ['check "$data"'] * (1 + (self._fault.mode in RESTARTED_TWICE))
-            return [f"python3 client.py {call} || exit" for call in calls]
+            return [f"client {call}" for call in calls]
         setup, command, check = self._commands
         lines = ['rm -rf "$data" && cp -a data "$data" || exit 2', f"status={status_in(self._state)}"]
         if strace is not None:
@@ -132,11 +198,13 @@ class Script:
         opens = ",openat" if point.kind == "truncate" and not operation.offset else ""
         calls = ",".join(f"?{name}" for name in (CALLS[point.kind] + opens).split(","))
         strace, action = f"strace -f -qq -e 'trace={calls}'", f"error={fault.mode}" if fault.is_error else "signal=KILL"
-        lines = ["command -v strace >/dev/null || { echo 'install strace' >&2; exit 2; }"]
-        if masked != mask_path(path, ()) or re.search(r"[#*]|(?<![0-9a-f])(?!00)[0-9a-f]{8}", path):
+        lines = [NEEDS_STRACE]
+        is_random = masked != mask_path(path, ()) or re.search(r"[#*]|(?<![0-9a-f])(?!00)[0-9a-f]{8}", path)
+        # The path of a kill is that of the whole recording, and fewer requests lead to other numbers in names.
+        if is_random or (fault.omitted and not fault.is_error and masked != path):
             file = "/data.*" + ".*".join(re.sub(r"[^\w/-]", ".", part) for part in re.split(r"[#*]", masked)) + '[">]'
             count = '{ split($2, call, "("); n = ++seen[$1 call[1]] } $0 ~ ENVIRON["file"] { print n }'
-            lines += ["# The file has a random name, so a run without a fault finds the numbers of its calls."]
+            lines += ["# The name of the file varies, so a run without a fault finds the numbers of its calls."]
             lines += self._steps(f'{strace} -y -o "$work/calls"')[:2]
             lines += [f"numbers=$(file={shlex.quote(file)} awk '{count}' \"$work/calls\" | tail -n {ATTEMPTS} | tac)"]
         else:
@@ -154,15 +222,14 @@ class Script:
 
     def _case(self, directory: Path, finding: Any) -> dict[str, Any]:
         """Return the content of case.json, which `standalone_client` reads."""
-        subject, state, start, fault, launch = (
-            self._result.subject,
-            self._state,
-            self._start,
-            self._fault,
-            self._outcome.launch,
-        )
+        subject = self._result.subject
+        state, start = self._state, self._start
+        fault = self._fault
+        launch = self._outcome.launch
         assert launch is not None
-        workload, argv, earlier = subject.new_workload(), launch.argv, start.steps if start else ()
+        workload = subject.new_workload()
+        argv = launch.argv
+        earlier = start.steps if start else ()
         moved = {str(old.resolve()): f"./{new}" for old, new in copies(subject, self._portable)}
         # Node.js finds the packages of a program above its file, so the copy needs them too.
         packages = (parent / "node_modules" for file in moved if file.endswith("js") for parent in Path(file).parents)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 import os
 import shlex
 import shutil
 import statistics
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,23 +19,26 @@ import msgspec
 from seatrial.checkers import assertions
 from seatrial.checkers.base import Validity
 from seatrial.harness.explore import damage, provenance
-from seatrial.harness.explore.bug_report import format_report, shortened
+from seatrial.harness.explore.bug_report import ending, format_report, shortened
 from seatrial.harness.explore.confirmation import Confirmation
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.logs import LINE_MAX, complaint_in
 from seatrial.harness.explore.node_bench import SECOND_START
 from seatrial.harness.explore.plan import Plan
-from seatrial.harness.explore.records import MODES, NOT_SITES, Injection, Outcome, Site, strongest_mode
+from seatrial.harness.explore.records import MODES, NOT_SITES, Harm, Injection, Outcome, Site, strongest_mode
 from seatrial.harness.explore.reproducer import Script
+from seatrial.harness.explore.severity import severity_of
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import Tree
 from seatrial.harness.report.html import render_exploration
 from seatrial.harness.rundir import write_whole
+from seatrial.inputs.terminal import printable_line
 from seatrial.inputs.wording import plural
 
 PASSED, NOT_REACHED, REMARK, UNKNOWN, FAILED = STATUSES = ("passed", "not reached", "remark", "unknown", "failed")
 OPERATIONS_SHOWN: Final = 8
+ESTIMATE_MARGIN: Final = 2  # The remaining experiments may reveal further sites.
 RECIPE: Final = "replay.json"
 
 
@@ -59,21 +63,52 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
     confirmed = _distinct(result)
     remarks = [one for one in result.findings if one.first.is_remark]
     findings = [_write_finding(result, one, root / "findings" / str(n)) for n, one in enumerate(confirmed, 1)]
-    outcomes = [outcome for _, outcome in result.plan.outcomes()]
-    problems = dict.fromkeys(one.error for one in outcomes if one.error)
-    for late in (one.first for one in result.findings if not result.confirmation(one) and one not in remarks):
-        problems[f"no time to confirm: {describe(late.symptom.kind, late.entry.experiment.trail)}"] = None
-    coverage = coverage_of(result.plan, confirmed, remarks)
+    noted = [_write_finding(result, one, root / "remarks" / str(n)) for n, one in enumerate(remarks, 1)]
+    verdict = _verdict(result, root, coverage_of(result.plan, confirmed, remarks), findings, noted)
+    write_whole(root / "verdict.json", json.dumps(verdict, indent=1))
+    write_whole(root / "report.html", render_exploration(verdict))
+    return verdict
+
+
+def _problems(result: Exploration, coverage: Mapping[str, Any]) -> list[str]:
+    """Return the reasons why the exploration cannot be VALID, apart from its findings."""
+    problems = [outcome.error for _, outcome in result.plan.outcomes() if outcome.error]
+    for finding in result.findings:
+        first = finding.first
+        if not first.is_remark and not result.confirmation(finding):
+            problems.append(f"no time to confirm: {describe(first.symptom.kind, first.entry.experiment.trail)}")
+    if result.earlier_findings:
+        problems.append("no time to repeat all earlier findings")
+    problems += gaps_in(coverage)
+    if result.assertions and result.assertions.validity is Validity.UNKNOWN:
+        problems.append(result.assertions.reason)
+    return list(dict.fromkeys(problems))
+
+
+def _needed_s(result: Exploration) -> int:
+    """Estimate the budget with which a resumed exploration runs the experiments that VALID requires."""
+    if not (required := result.plan.required()):
+        return 0
+    each_s = statistics.mean([outcome.seconds for _, outcome in result.plan.outcomes() if outcome.seconds] or [0])
+    return math.ceil(ESTIMATE_MARGIN * (result.recording_s + len(required) * each_s / result.jobs))
+
+
+def _verdict(
+    result: Exploration,
+    root: Path,
+    coverage: Mapping[str, Any],
+    findings: Sequence[Mapping[str, Any]],
+    remarks: Sequence[Mapping[str, Any]],
+) -> dict[str, Any]:
+    problems = _problems(result, coverage)
     recording = result.assertions
-    undecided = [recording.reason] if recording and recording.validity is Validity.UNKNOWN else []
-    problems |= dict.fromkeys((*gaps_in(coverage), *undecided))
     faultless = [{"name": one.name, "message": one.message} for one in (recording.anomalies if recording else ())]
     validity = "INVALID" if findings or faultless else "UNKNOWN" if problems else "VALID"
-    reason = "; ".join(list(problems)[:3])
+    reason = "; ".join(problems[:3])
     # These entries have the layout of a trial's verdict, so that the JUnit writer gives each finding a test case.
     checkers = [{"checker": "assertions", "validity": validity, "anomalies": faultless}] if faultless else []
     for n, one in enumerate(findings, 1):
-        anomalies = [{"name": one["symptom"], "message": one["description"]}]
+        anomalies = [{"name": one["symptom"], "message": f"{one['title']}. {one['description']}"}]
         checkers.append(
             {"checker": f"finding {n}", "validity": validity, "anomalies": anomalies, "replay": one["replay"]}
         )
@@ -89,31 +124,31 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
         "replay": result.subject.command(),
         "run_directory": str(root),
         "report": str(root / "report.html"),
-        "seconds": round(result.seconds, 1),
+        "seconds": round(result.budget.spent_s, 1),
+        "needed_s": _needed_s(result),
+        "resume": shlex.join(["seatrial", "explore", "--resume", str(root)]) if coverage["left"] else None,
         "findings": findings,
-        "remarks": [_write_finding(result, one, root / "remarks" / str(n)) for n, one in enumerate(remarks, 1)],
-        "problems": list(problems),
+        "remarks": remarks,
+        "problems": problems,
         "notes": result.notes,
         "coverage": coverage,
         "checkers": checkers or [{"checker": "explore", "validity": validity, "anomalies": [], "reason": reason}],
     }
     verdict["summary"] = "".join(f"Without any fault, {one['message']}. " for one in faultless) + summarize(verdict)
-    asserted = (recording.stats if recording else None, *(one.assertions for one in outcomes))
+    asserted = (recording.stats if recording else None, *(one.assertions for _, one in result.plan.outcomes()))
     if merged := assertions.merged(filter(None, asserted)):
         verdict |= {"assertions": merged, "summary": f"{verdict['summary']} Assertions: {assertions.describe(merged)}."}
-    write_whole(root / "verdict.json", json.dumps(verdict, indent=1))
-    write_whole(root / "report.html", render_exploration(verdict))
     return verdict
 
 
 def _distinct(result: Exploration) -> list[Finding]:
-    """Return the confirmed findings. Those whose faults were reduced to the same sequence become one."""
-    by_description: dict[str, Finding] = {}
-    for finding in result.findings:
-        if confirmation := result.confirmation(finding):
-            description = describe(finding.first.symptom.kind, confirmation.trail)
-            by_description.setdefault(description, Finding()).failures.extend(finding.failures)
-    return list(by_description.values())
+    """Return the confirmed findings, the most harmful first. Those with the same cause become one."""
+    confirmed = [(finding, found) for finding in result.findings if (found := result.confirmation(finding))]
+    by_cause: dict[tuple[str, ...], Finding] = {}
+    for finding, found in sorted(confirmed, key=lambda pair: severity_of(*pair).rank):
+        cause = found.cause(finding.first.symptom.kind)
+        by_cause.setdefault(cause.key, Finding()).failures.extend(finding.failures)
+    return list(by_cause.values())
 
 
 def gaps_in(coverage: Mapping[str, Any]) -> list[str]:
@@ -123,8 +158,10 @@ def gaps_in(coverage: Mapping[str, Any]) -> list[str]:
     gaps = [f"no fault of these modes was injected: {', '.join(coverage['untried'])}"] if coverage["untried"] else []
     if not coverage["untried"] and not coverage["tried"]:
         gaps.append("none of the fault modes applies to a file operation of this workload")
+    if coverage["uncrashed"]:
+        gaps.append(f"the program was not yet crashed at {plural(coverage['uncrashed'], 'site')}")
     if 2 * coverage["not_triggered"] > coverage["live_experiments"]:
-        gaps.append("most faults were not injected, because the node did not repeat the operation")
+        gaps.append("most faults were not injected, because the program did not repeat the operation")
     return gaps
 
 
@@ -132,21 +169,29 @@ def _trace(result: Exploration) -> Iterator[str]:
     for node, run in enumerate(result.recorded, 1):
         if len(result.recorded) > 1:
             yield f"node {node}\n"
-        yield from (f"{index:5} {one.phase or '-'}: {one.describe()}\n" for index, one in enumerate(run.operations))
+        yield from (
+            f"{index:5} {one.phase or '-'}: {printable_line(one.describe())}\n"
+            for index, one in enumerate(run.operations)
+        )
 
 
 def _write_finding(result: Exploration, finding: Finding, directory: Path) -> dict[str, Any]:
     first = finding.first
-    found = result.confirmation(finding) or Confirmation(trail=first.entry.experiment.trail, outcome=first.outcome)
-    trail, outcome, symptom = found.trail, found.outcome, found.outcome.symptom(first.symptom.kind)
+    whole = result.confirmation(finding) or Confirmation(trail=first.entry.experiment.trail, outcome=first.outcome)
+    found = whole.shortest or whole
+    outcome = found.outcome
     assert outcome.state is not None
     assert outcome.launch is not None
-    mode, description = MODES[strongest_mode(trail)], describe(symptom.kind, trail)
+    trail = found.trail
+    symptom = outcome.symptom(first.symptom.kind)
+    mode = MODES[strongest_mode(trail)]
+    description = describe(symptom.kind, trail)
+    severity = severity_of(finding, whole)
     Tree(outcome.state.operations).lay_out(directory / "data")
     write_whole(directory / "node.log", "".join(f"--- {title}\n{log}" for title, log in outcome.logs))
     recipe = Recipe(
         subject=provenance.copy_code(result.subject, directory),
-        trail=trail,
+        trail=whole.trail,  # The whole workload is the better test of a fix.
         symptom=symptom.kind,
         description=description,
         replays=found.replays,
@@ -157,8 +202,12 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
     dropped = {one.file: one.describe() for one in damage.dropped(outcome.state)}
     others = dict.fromkeys(one.fault.describe() for one in finding.failures)
     data = str(directory.absolute() / "data")
-    described = {
+    described: dict[str, Any] = {
+        "title": found.cause(symptom.kind).title,
         "description": description,
+        "severity": severity.word,
+        "harm": severity.value,
+        "exit_status": outcome.state.steps[0].completion.value if result.subject.program else None,
         "symptom": symptom.kind,
         "mode": trail[-1].mode,
         "site": trail[-1].at._asdict(),
@@ -236,10 +285,14 @@ def _last_operations(outcome: Outcome) -> list[str]:
 def format_finding(finding: Mapping[str, Any], *, limit: int | None) -> list[str]:
     """Return a finding as lines of text. With a limit, the lists are shortened for a terminal."""
     details, others = finding["details"], finding["also_after"]
+    is_command = finding["symptom"] == Harm.CHECK_FAILS
     sections = {
+        "effect": [finding["description"]],
+        "severity": [f"{finding['severity']}: {finding['harm']}"],
+        "the command": [ending(finding["exit_status"])] if is_command else [],
         "observed": shortened(details, limit),
         "second start": {True: ["succeeds"], False: ["fails too"], None: []}[finding["second_start"]],
-        "node log": [finding["log_line"]] if finding["log_line"] not in details[0] else [],
+        "output" if is_command else "node log": [finding["log_line"]] if finding["log_line"] not in details[0] else [],
         "operations": finding["last_operations"][0 if limit is None or MODES[finding["mode"]].fails else -limit :],
         "damaged": shortened(finding["damaged"], limit),
         "phases": [", ".join(finding["phases"])] if len(finding["phases"]) > 1 else [],
@@ -251,7 +304,7 @@ def format_finding(finding: Mapping[str, Any], *, limit: int | None) -> list[str
         "replay": [finding["replay"]],
     }
     lines = [f"   {'' if n else name:<14}{line}" for name, lines in sections.items() for n, line in enumerate(lines)]
-    return [finding["description"], *lines]
+    return [printable_line(line) for line in (finding["title"], *lines)]
 
 
 def _status(outcome: Outcome | None) -> str:
@@ -280,6 +333,7 @@ def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[F
     return {
         "sites": len(rows),
         "sites_reached": len({site for entry in injected for site, _ in entry.cells}),
+        "uncrashed": len(plan.uncrashed()),
         "tried": [mode for mode in plan.modes if mode in tried],
         "untried": [mode for mode in plan.modes if mode in planned - tried],
         "inapplicable": [mode for mode in plan.modes if mode not in planned],
@@ -290,22 +344,48 @@ def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[F
         "skipped": sum(entry.skipped for entry in entries),
         "experiment_s": round(statistics.median(crashes), 3) if crashes else None,
         "modes": plan.modes,
-        "map": [site._asdict() | {"cells": rows[site]} for site in sorted(rows, key=lambda s: phases.index(s.phase))],
+        "map": [_row(plan, site, rows[site]) for site in sorted(rows, key=lambda s: phases.index(s.phase))],
     }
+
+
+def _row(plan: Plan, site: Site, cells: Mapping[str, str]) -> dict[str, Any]:
+    label, previous = (plan.names.get(one) or one for one in (site.label, site.previous))
+    return site._asdict() | {"shown": label, "shown_previous": previous, "cells": cells}
+
+
+def headline(verdict: Mapping[str, Any]) -> str:
+    """Return the number of findings and the extent of an exploration in one sentence."""
+    coverage, findings = verdict["coverage"], verdict["findings"]
+    found = plural(len(findings), "finding") if findings else "No findings"
+    if minor := sum(one["severity"] == "minor" for one in findings):
+        found += f" ({minor} minor)"
+    experiments = plural(coverage["experiments"], "experiment")
+    if left := sum(coverage["left"].values()):
+        experiments = f"{coverage['experiments']:,} of about {coverage['experiments'] + left:,} experiments"
+    sites = f"{coverage['sites_reached']} of {plural(coverage['sites'], 'site')}"
+    return f"{found} in {experiments} at {sites} ({verdict['seconds']:.0f} s)."
+
+
+def extent(verdict: Mapping[str, Any]) -> dict[str, str]:
+    """Return what an exploration has tried and what it has left, as sentences by their topic."""
+    coverage = verdict["coverage"]
+    titles = {"tried": "Modes", "untried": "Not tried", "inapplicable": "Not applicable"}
+    lines = {
+        "faults": " ".join(f"{title}: {', '.join(coverage[key])}." for key, title in titles.items() if coverage[key])
+    }
+    if count := coverage["not_triggered"]:
+        who = "command" if verdict["workload"] == "command" else "node"
+        lines["missed"] = f"In {plural(count, 'experiment')}, the {who} did not repeat the operation."
+    if left := sum(coverage["left"].values()):
+        needs = (
+            f" Covering every site and mode needs about {verdict['needed_s']} s more." if verdict["needed_s"] else ""
+        )
+        lines["budget"] = f"The budget ended with {left} experiments left.{needs}"
+        lines["resume"] = f"Continue with `{verdict['resume']}`."
+    return lines
 
 
 def summarize(verdict: Mapping[str, Any]) -> str:
     """Return the findings and the extent of an exploration in a few sentences."""
-    coverage, count = verdict["coverage"], len(verdict["findings"])
-    found = plural(count, "finding") if count else "No findings"
-    sites = f"{coverage['sites_reached']} of {plural(coverage['sites'], 'site')}"
-    text = f"{found} in {plural(coverage['experiments'], 'experiment')} at {sites} ({verdict['seconds']:.0f} s)."
-    for title, key in (("Modes", "tried"), ("Not tried", "untried"), ("Not applicable", "inapplicable")):
-        text += f" {title}: {', '.join(coverage[key])}." if coverage[key] else ""
-    if left := coverage["left"]:
-        text += f" The budget ended with {sum(left.values())} experiments left; --resume continues."
-    if coverage["not_triggered"]:
-        text += f" In {plural(coverage['not_triggered'], 'experiment')}, the node did not repeat the operation."
-    if verdict["problems"]:
-        text += f" The result is incomplete: {verdict['reason']}"
-    return text
+    incomplete = [f"The result is incomplete: {verdict['reason']}"] if verdict["problems"] else []
+    return " ".join([headline(verdict), *extent(verdict).values(), *incomplete])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Awaitable, Collection, Coroutine
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -32,8 +32,14 @@ WATCH_S: Final = 0.02
 class Run(ABC):
     """One run of a bench's nodes, with at most one fault. `timeout` limits each wait for a node."""
 
-    def __init__(self, bench: Bench, fault: Injection | None, timeout: float, steps: list[Step]) -> None:
-        self.bench, self.cluster, self.fault, self.timeout = bench, bench.cluster, fault, timeout
+    def __init__(
+        self, bench: Bench, fault: Injection | None, timeout: float, steps: list[Step], omitted: Collection[int] = ()
+    ) -> None:
+        self.bench = bench
+        self.cluster = bench.cluster
+        self.fault = fault
+        self.timeout = timeout
+        self.omitted = frozenset(omitted)  # See `Injection.omitted`.
         self.symptoms: list[Symptom] = []
         self.stage = Harm.NO_START  # The kind of symptom to report if the current step fails.
         self.suspect = NODE  # The node whose log is most likely to explain a failure.
@@ -41,9 +47,10 @@ class Run(ABC):
         self.cluster.unexpected_exits.clear()
 
     def converse(self, steps: list[Step]) -> Conversation:
-        return Conversation(
-            self.bench.subject.new_workload(), endpoints_of(self.cluster), steps, self.bench.subject.seed
-        )
+        workload = self.bench.subject.new_workload()
+        if isinstance(workload, Registers):
+            workload.omitted = self.omitted
+        return Conversation(workload, endpoints_of(self.cluster), steps, self.bench.subject.seed)
 
     @abstractmethod
     async def is_over(self) -> bool:

@@ -3,7 +3,8 @@
     client.py control DATA            Start the store on an empty directory DATA, to show that it can run here.
     client.py prepare DATA [SAVED]    Create the directory DATA, as a copy of the directory SAVED if that is given.
     client.py run DATA [WRAPPER...]   Start the store under a wrapper such as strace, send the requests and stop it.
-    client.py check DATA              Start the store and read every key. Exit with 1 if the failure shows.
+    client.py check DATA              Start the store and read every key. Exit with 1 if the failure shows, and with 3
+                                      if the store fails in another way.
 
 The outcome of each write is kept in DATA.writes, and the store's output in DATA.log.
 """
@@ -22,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 NO_SUCH_KEY = 20
+OTHER_FAILURE = 3
 
 
 class Store:
@@ -117,6 +119,8 @@ def send(store: Store, data: str, request: Any) -> None:
     try:
         store.call(operation, **fields)
         acknowledged = True
+        if operation in ("write", "delete"):
+            os.access("/acknowledged", os.F_OK)  # This marks the moment in the output of strace.
     finally:
         if operation in ("write", "delete"):
             writes = json.loads(Path(f"{data}.writes").read_text())
@@ -160,13 +164,14 @@ def check(case: Any, data: str) -> None:
         print(
             f"the store fails: {error}", *Path(f"{data}.log").read_text(errors="replace").splitlines()[-5:], sep="\n  "
         )
-        sys.exit(int(case["outage"]))
+        sys.exit(1 if case["outage"] else OTHER_FAILURE)
     finally:
         store.stop()
     if not case["protocol"] and case["log"] and case["log"] in Path(f"{data}.log").read_text(errors="replace"):
         problems.append(f"the store logs: {case['log']}")
     print(*problems, sep="\n", end="\n" * bool(problems))
-    sys.exit(int(bool(problems) and not (case["outage"] and case["protocol"])))
+    if problems:
+        sys.exit(OTHER_FAILURE if case["outage"] and case["protocol"] else 1)
 
 
 def control(case: Any, data: str) -> None:
@@ -174,6 +179,9 @@ def control(case: Any, data: str) -> None:
     store = Store(case, data, [])
     try:
         store.wait_until_ready()
+        if case["protocol"]:
+            store.call("write", key="kv.0", value="1")
+            store.call("read", key="kv.0")
     finally:
         store.stop()
 
