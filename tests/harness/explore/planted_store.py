@@ -225,3 +225,24 @@ class Preallocates(Store):
         if self.unusable:
             raise OSError("the file is empty")
         return super().read(key)
+
+
+class Shadow:
+    """A store that appends its whole table, and then points a header at it. With a bug, no sync separates the two."""
+
+    def __init__(self, directory, bug=""):
+        self.bug, self.file = bug, os.open(os.path.join(directory, "db"), os.O_RDWR | os.O_CREAT)
+        extent = os.pread(self.file, 32, 0).strip(b"\0").split()
+        self.data = json.loads(os.pread(self.file, *map(int, extent))) if extent else {}
+
+    def read(self, key):
+        return self.data.get(key)
+
+    def write(self, key, value):
+        self.data[key] = value
+        offset = os.fstat(self.file).st_size + mmap.PAGESIZE
+        size = os.pwrite(self.file, json.dumps(self.data).encode(), offset)
+        if self.bug != "no-barrier":
+            os.fsync(self.file)
+        os.pwrite(self.file, b"%16d%16d" % (size, offset), 0)
+        os.fsync(self.file)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 from xml.etree import ElementTree
@@ -77,6 +78,21 @@ def test_an_outage_is_reported_with_the_result_of_a_second_start(explore, bug, s
     (finding,) = explore("--system", f"{PLANTED}:Preallocates", *options)["findings"]
     assert (finding["symptom"], finding["second_start"]) == (symptom, bug == "repairs")
     assert ("strace" in finding["script"]) == bool(shutil.which("strace"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("bug", ["", "no-barrier"])
+def test_a_header_must_not_overtake_its_table(explore, bug):
+    verdict = explore("--system", f"{PLANTED}:Shadow", "--option", f"bug={bug}", "--faults", "reorder")
+    assert (verdict["validity"], len(verdict["findings"])) == (("INVALID", 1) if bug else ("VALID", 0))
+    if bug and shutil.which("strace"):
+        directory = Path(verdict["findings"][0]["directory"])
+        report = (directory / "REPORT.md").read_text()
+        assert report.startswith("# `db` is not synced before the write at offset 0")
+        assert report.count(", a value of ") == 2  # One to lose, and one to crash in.
+        copy = directory / "code" / PLANTED.name
+        copy.write_text(copy.read_text().replace('self.bug != "no-barrier"', "True"))
+        assert subprocess.run([directory / "reproduce.sh"], capture_output=True, timeout=120).returncode == 0
 
 
 @pytest.mark.full

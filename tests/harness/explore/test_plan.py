@@ -7,10 +7,11 @@ from tests.harness.explore.recordings import log_store, recovery_from
 
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.command import modes_of
+from seatrial.harness.explore.coverage import coverage_of, gaps_in
 from seatrial.harness.explore.explorer import Limits
+from seatrial.harness.explore.omissions import Omissions
 from seatrial.harness.explore.plan import NodePlan, unsynced_acknowledgement
-from seatrial.harness.explore.records import MODE_GROUPS, Outcome, Phase
-from seatrial.harness.explore.results import coverage_of, gaps_in
+from seatrial.harness.explore.records import MODE_GROUPS, Injection, Outcome, Phase, Point
 from seatrial.harness.local.persistence import Operation, Tree
 
 ALL = MODE_GROUPS["all"]
@@ -115,3 +116,25 @@ def test_only_the_default_workload_of_a_slow_store_is_shortened_to_fit_the_budge
 def test_the_fault_names_of_trials_select_their_modes():
     assert modes_of(["disk-full", "ENOSPC", "kill"]) == ("ENOSPC", "short", "kill")
     assert {"power", "torn", "EIO"} <= set(modes_of(["power-failure", "disk-error"]))
+
+
+def test_reads_in_the_middle_of_a_file_fail_too():
+    recorded = log_store()
+    recorded.operations += [Operation("read", "log", 1, phase="command")] * 9
+    faults = [entry.experiment.trail[0] for entry in NodePlan(recorded, ["EIO"], {}).entries]
+    assert {fault.at.nth for fault in faults if fault.at.kind == "read"} == {1, 2, 5, 8, 9}
+
+
+def test_a_fault_keeps_its_request_when_others_are_omitted():
+    omissions = Omissions(log_store())
+    fault = Injection("kill", Point("steady state", "write log", 4), Point("steady state", "sync log", 4))
+    moved = omissions.applied(fault, {1, 3, 5})
+    assert (omissions.before(fault), moved.at.nth, moved.following.nth) == ([1, 2, 3, 4], 2, 2)
+    assert omissions.applied(fault, {1, 2, 3, 4}) is None
+
+
+def test_only_a_workload_without_a_rotation_is_shortened():
+    recorded = log_store(writes=12)
+    assert Omissions(recorded).repetitive() == {1, 2, 3}
+    recorded.operations[23] = recorded.operations[23]._replace(path="log2")
+    assert Omissions(recorded).repetitive() == set()

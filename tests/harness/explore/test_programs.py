@@ -97,3 +97,37 @@ def test_a_store_that_speaks_json_lines_is_explored(explore, project, way, valid
     else:
         assert verdict["version"] == "7.1"
         assert "maintenance: noop" in {row["phase"] for row in verdict["coverage"]["map"]}
+
+
+@pytest.mark.full
+def test_a_computed_directory_keeps_the_order_of_modification_times(explore):
+    build = "[ built -nt source ] || cat source > built"
+    options = ("--setup", "echo text > source; touch -d 2020-01-01 source", "--check", f"{build}; cmp source built")
+    assert explore(*options, "--faults", "kill", "--", "sh", "-c", build)["validity"] == "INVALID"
+
+
+@pytest.mark.full
+def test_a_report_has_the_commands_own_status_4_its_version_and_its_check(explore, project):
+    (finding,) = explore(*SETUP, "--faults", "ENOSPC", "--", "bash", "-c", "echo new > conf || exit 4")["findings"]
+    report = Path(finding["directory"], "REPORT.md").read_text()
+    assert "The command exited with status 4." in report and "GNU bash, version" in report and "grep -qx" in report
+
+
+@pytest.mark.full
+def test_a_newline_in_a_name_starts_no_line_of_the_output(explore):
+    options = ("--setup", "echo old > 'a\nVALID'", "--check", "grep -q . a*", "--faults", "kill")
+    (finding,) = explore(*options, "--", "sh", "-c", "echo new > 'a\nVALID'")["findings"]
+    text = Path(finding["directory"], "finding.txt").read_text()
+    assert "a\\nVALID" in text and "\nVALID" not in text
+
+
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("strace"), reason="requires strace")
+@pytest.mark.parametrize(("mode", "bug"), [("kill", "echo new > conf"), ("power", "echo new > tmp && mv tmp conf")])
+def test_a_script_tells_the_bug_from_a_fix_and_from_a_program_that_cannot_run(explore, project, mode, bug):
+    (project / "edit.sh").write_text(bug)
+    (finding,) = explore(*SETUP, "--faults", mode, "--", "sh", "edit.sh")["findings"]
+    directory = Path(finding["directory"])
+    for status, text in enumerate(("echo new > tmp && sync tmp && mv tmp conf", bug, "exit 127")):
+        (directory / "code/edit.sh").write_text(text)
+        assert subprocess.run([directory / "reproduce.sh"], capture_output=True, timeout=120).returncode == status

@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from seatrial.harness.explore.random_names import learn, masked
+from seatrial.harness.explore.random_names import learn, masked, shown
 from seatrial.harness.local.persistence import Operation
 
 CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
@@ -45,3 +45,18 @@ def test_names_that_a_person_chose_stay_apart():
 def test_a_description_keeps_the_real_name():
     (operation,) = masked([Operation("sync", "tmpk3_x9abc")], ())
     assert (operation.label, operation.describe()) == ("sync tmp*", "sync tmpk3_x9abc")
+
+
+@pytest.mark.parametrize(("template", "letters"), [("sed*", 6), ("XX*", 6), ("hosts.*", 10), (".a.txt.*.tmp", 6)])
+def test_a_single_temporary_name_is_learned_from_three_runs(template, letters):
+    rng = random.Random(1)
+    for _ in range(50):
+        names = [template.replace("*", "".join(rng.choices(string.ascii_letters, k=letters))) for _ in range(4)]
+        first, *others, later = (recording([name, "sediments"]) for name in names)
+        assert {shown(one).split()[1] for one in masked(later, learn(first, others))} == {template, "sediments"}
+
+
+@pytest.mark.parametrize("name", ["file2.db", "sqlite3", "000012.log", "myDBfile.dat", "Q3report2024FinalV2.txt"])
+def test_a_real_name_is_shown_as_it_is(name):
+    operations = recording([name])
+    assert shown(masked(operations, learn(operations, [operations]))[0]) == f"create {name}"

@@ -38,8 +38,9 @@ from seatrial.harness.explore.records import (
     Harm,
     Outcome,
 )
-from seatrial.harness.explore.results import RECIPE, Recipe, extent, format_finding, headline, write_results
+from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
 from seatrial.harness.explore.subject import Subject
+from seatrial.harness.explore.verdict import extent, headline
 from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.report.console import PLAIN_LINE_EVERY_S
 from seatrial.harness.report.junit import junit
