@@ -74,6 +74,7 @@ MAY_IMPORT = {
     "harness.explain harness.faults harness.local harness.node harness.report harness.rundir "
     "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
     "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
+    "harness.subreaper "
     "harness.packages harness.program harness.registry harness.spawn harness.trial harness.workloads checkers",
     "harness.commands": "harness checkers",
     "harness.doctor": "harness checkers",

@@ -4,7 +4,7 @@ An ordinary start forks the large harness, and starts one interpreter for the su
 filter. A fork of this process does both jobs, and also runs an embedded Python store. Each message on the socket is a
 JSON object that describes a process to start (see `forking`), or the pid of a subreaper to wait for.
 
-Invariant: only the standard library is imported ahead. The user's code is loaded anew in each node.
+Invariant: only the standard library is imported ahead. The user's code is loaded again in each node.
 """
 
 import contextlib
