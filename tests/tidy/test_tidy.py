@@ -54,7 +54,7 @@ MAY_IMPORT = {
     "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
     "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
     "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
-    "harness.systems harness.packages harness.workloads checkers",
+    "harness.systems harness.packages harness.proxy harness.rundir harness.workloads",
     "harness.containers": "harness.cluster harness.node harness.packages",
     "harness.systems": "harness.cluster harness.containers harness.packages "
     "harness.node harness.workloads.program_client",
@@ -62,7 +62,7 @@ MAY_IMPORT = {
     "harness.containers harness.subreaper harness.systems",
     "harness.registry": "harness.cluster harness.compose harness.containers harness.maelstrom harness.packages "
     "harness.systems",
-    "harness.spawn": "harness.cluster harness.compose harness.local harness.node harness.packages harness.proxy "
+    "harness.spawn": "harness.cluster harness.local harness.node harness.packages harness.proxy "
     "harness.registry harness.rundir harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "

@@ -7,7 +7,9 @@ directory, so that no disk fault reaches them.
 from __future__ import annotations
 
 import json
+import os
 import re
+import stat
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
@@ -20,9 +22,17 @@ from seatrial.harness.rundir import RunDirectory, write_whole, writing
 from seatrial.history import Assertion
 
 VARIABLE: Final = "ANTITHESIS_SDK_LOCAL_OUTPUT"
+SHARED: Final = "sdk.jsonl"  # The file in $ANTITHESIS_OUTPUT_DIR to which programs without an SDK append.
 DIRECTORY: Final = "assertions"
 EXCUSES: Final = "excuses.json"  # The driver's excuses, so that `seatrial check` need not load the driver.
 LINE_BYTES_MAX: Final = 1 << 24
+NEW_MODE, CPP_SDK_MODE = 0o664, 0o644  # The C++ SDK sets the mode of the file when it opens it.
+CPP_SDK: Final = '{"antithesis_sdk":{"language":{"name":"C++"'
+UNFLUSHED: Final = "the C++ SDK had not written its buffered records; call fflush(nullptr) after assertions"
+DECODER: Final = json.JSONDecoder(strict=False)
+NOT_SPACE: Final = re.compile(r"\S")
+# The C++ SDK prints these numbers as words, which JSON lacks. The first alternative skips strings.
+NOT_FINITE: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|(-?\b(?:nan|inf)\b)')
 
 
 class _Record(msgspec.Struct):
@@ -47,21 +57,43 @@ def new_file(owner: Path, excuses: Mapping[str, Sequence[str]]) -> Path:
         names = {path.name for path in directory.iterdir()}
         file = directory / next(name for number in count(1) if (name := f"{number}.jsonl") not in names)
         file.touch()
+        file.chmod(NEW_MODE)
     return file
+
+
+def variables(file: Path) -> dict[str, str]:
+    """Return the environment variables that direct a process's assertions to this file, or beside it."""
+    return {VARIABLE: str(file), "ANTITHESIS_OUTPUT_DIR": str(file.parent)}
+
+
+def open_to_all_users(file: Path) -> None:
+    """Let every user of a container write its assertions. Raises CannotRecord."""
+    with writing(file):
+        file.parent.chmod(0o777)
+        file.chmod(0o666)
+        with suppress(FileExistsError), file.with_name(SHARED).open("x") as shared:
+            os.fchmod(shared.fileno(), 0o666)
 
 
 def discard_if_empty(file: Path) -> None:
     """Remove the file of a process that has exited without writing to it, and its directory if that is empty."""
     with suppress(OSError):
-        if not file.stat().st_size:
-            file.unlink()
-            file.parent.rmdir()
+        if (status := file.stat()).st_size:
+            return
+        if stat.S_IMODE(status.st_mode) == CPP_SDK_MODE and not file.is_symlink():
+            file.write_text(CPP_SDK)  # Its whole output was lost, which is reported like output that was cut.
+            return
+        file.unlink()
+        file.parent.rmdir()
 
 
 def stored_in(run: RunDirectory) -> list[Assertion]:
     """Return the assertions of all processes of a run."""
     patterns = (f"{owner}/{DIRECTORY}/*.jsonl" for owner in ("nodes/*", "services/*", "companions/*/nodes/*"))
-    return read(sorted(file for pattern in patterns for file in run.root.glob(pattern) if run.holds(file)))
+    files = [file for pattern in patterns for file in run.root.glob(pattern)]
+    # Programs may keep other logs in that directory, and a service's directory is a link to that of its node.
+    files = [file for file in files if file.stem.isdecimal() or file.name == SHARED]
+    return read(sorted(file for file in files if run.holds(file) and not file.parents[1].is_symlink()))
 
 
 def read(files: Iterable[Path]) -> list[Assertion]:
@@ -84,29 +116,51 @@ def _assertions(file: Path, node: int | None) -> Iterator[Assertion]:
     source, stored = file.parents[1].name, file.with_name(EXCUSES)
     text = stored.read_bytes() if stored.is_file() and not stored.is_symlink() else b"{}"
     excuses = msgspec.json.decode(text, type=dict[str, tuple[str, ...]])
+    for record in _records(file):
+        if isinstance(record, str):
+            yield Assertion(name=record, outcome="unreadable", node=node, source=source)
+        elif outcome := _outcome(record):
+            name = record.message or record.id
+            where = record.location or {}
+            yield Assertion(
+                name=name,
+                outcome=outcome,
+                kind=record.display_type or record.assert_type,
+                node=node,
+                source=source,
+                location=":".join(str(where[key]) for key in ("file", "begin_line") if where.get(key)),
+                details=json.dumps(record.details, ensure_ascii=False) if record.details else "",
+                excused_under=_excused_under(name, excuses),
+            )
+
+
+def _records(file: Path) -> Iterator[_Record | str]:
+    """Yield a file's assertions, and an error message for each line that cannot be read."""
+    is_buffered = False
     with file.open(encoding="utf-8-sig", errors="replace") as lines:
         for number, line in enumerate(iter(lambda: lines.readline(LINE_BYTES_MAX), ""), 1):
+            is_buffered |= line.startswith(CPP_SDK)
             try:
-                fields = json.loads(line.strip() or "{}").get("antithesis_assert")
-                record = None if fields is None else msgspec.convert(fields, _Record)
+                for value in _values(line):
+                    if (fields := value.get("antithesis_assert")) is not None:
+                        yield msgspec.convert(fields, _Record)
             except (ValueError, AttributeError, RecursionError) as error:
                 # An incomplete last record is still being written, or was cut by a kill.
-                is_cut = isinstance(error, json.JSONDecodeError) and error.msg != "Extra data"
-                if not is_cut or line.endswith("\n") or len(line) == LINE_BYTES_MAX:
-                    yield Assertion(name=f"{file}:{number}: {error}", outcome="unreadable", node=node, source=source)
-                continue
-            if record is not None and (outcome := _outcome(record)):
-                name, where = record.message or record.id, record.location or {}
-                yield Assertion(
-                    name=name,
-                    outcome=outcome,
-                    kind=record.display_type or record.assert_type,
-                    node=node,
-                    source=source,
-                    location=":".join(str(where[key]) for key in ("file", "begin_line") if where.get(key)),
-                    details=json.dumps(record.details, ensure_ascii=False) if record.details else "",
-                    excused_under=_excused_under(name, excuses),
-                )
+                is_last = not line.endswith("\n") and len(line) < LINE_BYTES_MAX
+                if not (is_last and isinstance(error, json.JSONDecodeError)):
+                    yield f"{file}:{number}: {error}"
+                elif is_buffered:
+                    yield f"{file}: {UNFLUSHED}"
+
+
+def _values(line: str) -> Iterator[Any]:
+    """Yield the JSON values in a line. The Rust SDK writes the line break separately, so threads can join records."""
+    if "nan" in line or "inf" in line:
+        line = NOT_FINITE.sub(lambda found: f'"{found[1]}"' if found[1] else found[0], line)
+    at = 0
+    while start := NOT_SPACE.search(line, at):
+        value, at = DECODER.raw_decode(line, start.start())
+        yield value
 
 
 def _outcome(record: _Record) -> Literal["held", "failed", "not-reached"] | None:

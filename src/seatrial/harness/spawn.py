@@ -21,16 +21,15 @@ from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
-from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, lease_addresses, split_address
+from seatrial.harness.cluster.ports import CLIENT_SLOT, AddressLease, claim_for_clients, lease_addresses, split_address
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.compose.driver import ComposeDriver
-from seatrial.harness.compose.services import Services
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.companions import CompanionCluster
 from seatrial.harness.local.diagnosis import check_health_port, with_diagnosis
 from seatrial.harness.local.netns.client import Network
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.local.nodes import clean_environment, one_try
+from seatrial.harness.local.projects import ProjectCluster, ProjectDriver
 from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.node import Address, Node
 from seatrial.harness.packages import installer
@@ -42,7 +41,6 @@ from seatrial.inputs.cancellation import run_shielded
 # The last byte of each address in the cluster's subnet: i for node i, 100 + i for its peer proxies, 150 + i for its
 # client proxies, and 250 for the proxy API.
 PROXY_SLOT = 100
-CLIENT_SLOT = 150
 FURTHER_PORTS = 20_000
 API_SLOT = 250
 API_PORT = 8474
@@ -96,20 +94,22 @@ async def spawn_cluster(
             stack.callback(temporary.close)
             sweep()
         run = RunDirectory(temporary.root if temporary is not None else Path(spec.directory or "").resolve())
-        places = node_places(spec, driver, run, lease)
-        if spec.clients:
-            places = _with_client_addresses(spec, places, driver, run, lease, stack)
-        cluster = kind(spec, driver, run, places)
+        cluster: ProcessCluster
+        if isinstance(driver, ProjectDriver):
+            cluster = driver.create_cluster(spec, run, lease)
+        else:
+            places = node_places(spec, driver, run, lease)
+            if spec.clients:
+                places = _with_client_addresses(spec, places, driver, run, lease, stack)
+            cluster = kind(spec, driver, run, places)
         stack.push_async_callback(lambda: run_shielded(cluster.close()))
         if temporary is not None:
             cluster.processes.remove_at_end(temporary.root)
         await _connect(cluster, lease, stack)
         for name in (name for name, one in driver.companions.items() if one.start == "before"):
             await _start_companion(cluster, name, stack)
-        if isinstance(driver, ComposeDriver):
-            services = Services(cluster, driver, lease)
-            stack.push_async_callback(lambda: run_shielded(services.close()))
-            await services.start(partial(_boot, cluster) if boot else None)
+        if isinstance(cluster, ProjectCluster):
+            await cluster.boot(with_nodes=boot)
         elif boot:
             before_boot(cluster)
             await _boot_with_diagnosis(cluster)
@@ -262,10 +262,13 @@ async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
     """Create a network namespace for each node. The nodes keep the loopback addresses that they use without one."""
     network = Network(cluster.processes, cluster.run.root / "network", cluster.spec.seed)
     cluster.attach_network(network)
-    for place in cluster.places:
-        await network.add_node(place)
     if cluster.spec.clients:
         network.clients = await _links(cluster, lease)
+    if isinstance(cluster, ProjectCluster):
+        await cluster.connect()
+        return
+    for place in cluster.places:
+        await network.add_node(place)
 
 
 async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> Node:

@@ -162,7 +162,9 @@ class ScenarioCluster(RecordedCluster):
         elif name in self._fixed_keys:
             raise ValueError(f"the workload {name} already ran on this cluster, and its keys would collide")
         open_http, clients = self._surroundings.open_load_http, self.driver.clients
-        settings = registry.Settings(use="test", simulated=self.env == "sim", clients=clients, open_http=open_http)
+        settings = registry.Settings(
+            use="test", simulated=self.env == "sim", clients=clients, open_http=open_http, driver=self.driver
+        )
         workload = registry.create(name, settings, rate=rate, **arguments)
         if not arguments and isinstance(name, str) and name in registry.names():
             self._fixed_keys.append(name)

@@ -24,7 +24,7 @@ from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.base import Fault, Injection, choose_nodes, injected
 from seatrial.harness.faults.plan import build_fault
-from seatrial.harness.faults.targets import Role, Target, parse_target
+from seatrial.harness.faults.targets import Role, Target, parse_target, qualified
 from seatrial.history import StatusSample
 from seatrial.scenario.environment import DAMAGES, Environment, EnvironmentOps
 from seatrial.scenario.errors import NotSupported
@@ -105,6 +105,7 @@ class RecordedCluster(Cluster):
     # The other inherited methods, such as `start_all` and `partition`, call the recording methods below.
 
     machines = _shared("machines")
+    services = _shared("services")
     companions = _shared("companions")
     database_proxies = _shared("database_proxies")
     unexpected_exits = _shared("unexpected_exits")
@@ -150,6 +151,8 @@ class RecordedCluster(Cluster):
             ValueError: The fault, target or a setting does not exist.
             NotSupported: This cluster does not support the fault.
         """
+        if isinstance(at, str):
+            at = qualified(at, self.driver.named_nodes)
         target = (at,) if isinstance(at, int) else parse_target(at) if isinstance(at, str) else tuple(sorted(at))
         if isinstance(fault, str):
             fault = build_fault(fault, settings)

@@ -70,7 +70,26 @@ def test_unreadable_output_is_unknown_and_hides_no_failure(damaged, tmp_path):
 
 
 def test_records_without_line_breaks_are_not_mistaken_for_a_cut_one(tmp_path):
-    assert verdict_of(tmp_path, 2 * line("always", condition=False).strip()).validity is Validity.UNKNOWN
+    assert verdict_of(tmp_path, 2 * line("always", condition=False).strip()).validity is Validity.INVALID
+
+
+@pytest.mark.parametrize(("holds", "validity"), [(True, Validity.VALID), (False, Validity.INVALID)])
+def test_the_records_of_the_rust_and_cpp_sdks_are_read(holds, validity, tmp_path):
+    last = line("always", condition=holds, message="nan, inf")
+    last = last.replace('"hit"', '"numbers": [nan, -nan, -inf], "hit"')
+    verdict = verdict_of(tmp_path, line("always").strip() + last + "\n")
+    assert verdict.validity is validity
+    assert "nan, inf" in verdict.stats["held" if holds else "failed"]
+
+
+@pytest.mark.parametrize("written", ["", assertion_files.CPP_SDK + '}}}\n{"antithesis_as'])
+def test_records_that_the_cpp_sdk_did_not_flush_are_missed(written, tmp_path):
+    file = assertion_files.new_file(tmp_path, {})
+    file.write_text(written)
+    file.chmod(0o644)
+    assertion_files.discard_if_empty(file)
+    (found,) = assertion_files.read([file])
+    assert found.outcome == "unreadable" and "fflush" in found.name
 
 
 @pytest.mark.parametrize(

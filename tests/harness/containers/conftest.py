@@ -55,7 +55,10 @@ def layer_of(programs, trees, files, volumes):
         for name in volumes:
             add(name[1:], type=tarfile.DIRTYPE, uid=999, gid=998, mode=0o700)
         for name, text in files.items():
-            add(name, text)
+            if text.startswith("-> "):
+                add(name, type=tarfile.SYMTYPE, linkname=text[3:])
+            else:
+                add(name, text)
     return content.getvalue()
 
 
@@ -67,11 +70,11 @@ def build(tmp_path, monkeypatch):
         pytest.skip(reason)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
-    def build(name, programs=(), trees=(), files=None, **configuration):
+    def build(name, programs=(), trees=(), files=None, architecture=None, **configuration):
         need(*programs)
         layer = layer_of((*TOOLS, *programs), trees, ACCOUNTS | (files or {}), configuration.get("Volumes", ()))
         described = {
-            "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+            "architecture": architecture or {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
             "os": "linux",
             "config": configuration,
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},

@@ -45,46 +45,8 @@ COMMANDS = {
     + '[ "$(cat /seen/seed)$(redis-cli -h db1 get ready)$BUG" = init1none ] && holds=true\n'
     + "echo '" + json.dumps({"antithesis_assert": ASSERTION}).replace('"?"', "'$holds'")
     + "' > $ANTITHESIS_SDK_LOCAL_OUTPUT\n"
-    + "[ ! -e /tmp/serial ] && ! touch /settings/written",
+    + "[ ! -e /tmp/serial ] && touch /settings/written",
 }  # fmt: skip
-
-
-def services(**described):
-    return project.parse({"services": {name: {"image": "app", **fields} for name, fields in described.items()}})
-
-
-def after(name, condition="service_started"):
-    return {"depends_on": {name: {"condition": condition}}}
-
-
-@pytest.mark.parametrize(
-    ("described", "replicas"),
-    [
-        ({"n10": {}, "n9": {}, "init": {}, "client": {"image": "other"}}, ["n9", "n10"]),
-        ({"primary": {}, "secondary": {}, "proxy": {"image": "other"}}, ["primary", "secondary"]),
-        ({"app": {"image": "other", **after("db")}, "db": after("init", project.COMPLETED), "init": {}}, ["db"]),
-    ],
-)
-def test_the_replicas_are_inferred(described, replicas):
-    assert project.choose_replicas(services(**described), "") == replicas
-
-
-def test_the_user_can_choose_the_replicas():
-    assert project.choose_replicas(services(a1={}, a2={}, store={}), "store, a2") == ["store", "a2"]
-    with pytest.raises(ValueError, match="did you mean 'store'"):
-        project.choose_replicas(services(store={}), "stor")
-
-
-def test_every_unsupported_key_is_named():
-    with pytest.raises(ValueError, match=r"(?s)a: `build`.*image first.*a: `cap_add`.*b: `networks.ipv4_address`"):
-        services(a={"build": {}, "cap_add": []}, b={"networks": {"n": {"ipv4_address": "10.0.0.1"}}})
-
-
-def test_a_service_cannot_start_between_two_replicas():
-    described = services(a={}, job=after("a"), b=after("job"))
-    assert project.needed_first(described, ["b"]) == {"a", "job"}
-    with pytest.raises(ValueError, match="job cannot start between"):
-        project.needed_first(described, ["a", "b"])
 
 
 @pytest.mark.parametrize(("status", "validity"), [(0, Validity.VALID), (3, Validity.INVALID)])
@@ -139,6 +101,8 @@ def test_a_template_is_the_workload(bug, anomalies, seatrial, tmp_path):
         assert {"assertions", "commands (template)"} <= {checker["checker"] for checker in verdict["checkers"]}
     assert (tmp_path / "run/nodes/1/data/volumes/data/seed").exists() and not (tmp_path / "host").exists()
     assert (tmp_path / "run/nodes/2/container/changes/hooked").exists()
+    assert not (tmp_path / "settings/written").exists()
+    assert json.loads(done.stdout)["reached"]["services_without_faults"] == ["client"]
 
 
 @pytest.mark.slow

@@ -1,10 +1,12 @@
 """Layers are applied in order, and none can reach a file outside the image."""
 
+import gzip
 import io
 import tarfile
 from contextlib import suppress
 
 import pytest
+import zstandard
 
 from seatrial.harness.containers.layers import BadImage, RootFileSystem
 from seatrial.harness.containers.paths import Mounts
@@ -32,7 +34,7 @@ def test_a_whiteout_hides_only_the_lower_layers(tmp_path):
     lower = ["a/old", "a/sub/old", "b/gone", "b/kept", "c/replaced/file", "d/file"]
     upper = ["a/new", "a/sub/new", "a/.wh..wh..opq", "b/.wh.gone", "c/replaced", ".wh.d"]
     assert unpack(tmp_path, lower, upper) == {"a/new", "a/sub/new", "b/kept", "c/replaced"}
-    assert (tmp_path / "root/b/kept").stat().st_mode & 0o7777 == 0o700
+    assert (tmp_path / "root/b/kept").stat().st_mode & 0o7777 == 0o500
 
 
 def test_links_resolve_inside_the_image(tmp_path):
@@ -78,6 +80,30 @@ def test_the_limits_apply_to_all_layers_together(name, limit, tmp_path, monkeypa
 def test_a_huge_header_is_rejected(tmp_path):
     with pytest.raises(BadImage, match="header"):
         unpack(tmp_path, ["first", "a" * (2 << 20)])
+
+
+@pytest.mark.parametrize(
+    ("limit", "value", "entries"),
+    [
+        ("ENTRIES_MAX", 5, ["a/b/c/d/e/f"]),
+        ("DEPTH_MAX", 5, ["a/b/c/d/e/f"]),
+        ("DEPTH_MAX", 5, ["deep -> a/b/c/d/e", "deep/f"]),
+        ("ALL_HEADERS_BYTES_MAX", 500, [letter * 200 for letter in "abc"]),
+    ],
+)
+def test_implied_directories_depth_and_headers_are_limited(limit, value, entries, tmp_path, monkeypatch):
+    assert unpack(tmp_path / "within", entries)
+    monkeypatch.setattr(f"seatrial.harness.containers.layers.{limit}", value)
+    with pytest.raises(BadImage, match="exceed the limit"):
+        unpack(tmp_path / "beyond", entries)
+
+
+def test_a_zstd_layer_may_have_several_frames(tmp_path):
+    unpack(tmp_path, ["a/first", "hard => a/first", "last"])
+    plain = gzip.decompress((tmp_path / "layer").read_bytes())
+    (tmp_path / "layer").write_bytes(zstandard.compress(plain[:700]) + zstandard.compress(plain[700:]))
+    RootFileSystem(tmp_path / "other").apply(tmp_path / "layer")
+    assert [(tmp_path / "other" / name).read_text() for name in ("hard", "last")] == ["new", "new"]
 
 
 def test_a_path_belongs_to_the_innermost_volume():

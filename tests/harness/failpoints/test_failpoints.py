@@ -19,6 +19,7 @@ from seatrial.harness.spawn import spawn_cluster
 TESTDATA = Path(__file__).with_name("testdata")
 SYSTEMS = {
     "gofail": ("go", 'library = "gofail"\nport = "points"'),
+    "gofail at start": ("go", 'library = "gofail"\npoints = ["tick"]'),
     "pingcap": ("go", 'library = "pingcap"\nport = "points"\npoints = ["tick"]'),
     "fail-rs": ("cargo", 'library = "fail-rs"\nport = "peer"\npath = "/fail"\npoints = ["tick"]'),
     "fail-rs at start": ("cargo", 'library = "fail-rs"\npoints = ["tick"]'),
@@ -93,7 +94,7 @@ def inject(build, tmp_path):
 
 @real
 @pytest.mark.parametrize(
-    "system", [pytest.param(name, marks=[pytest.mark.nightly] * ("rs" in name)) for name in SYSTEMS]
+    "system", [pytest.param(name, marks=[pytest.mark.nightly] * ("rs" in name or "start" in name)) for name in SYSTEMS]
 )
 def test_each_action_takes_effect_at_a_reached_point_and_none_at_another(system, inject):
     reached = [

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 
 from seatrial.former_names import sync_renamed_methods
-from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups, links_of
+from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
 from seatrial.harness.cluster.driver_calls import encodable
@@ -231,18 +231,20 @@ class Cluster(NodeGroup):
         return []
 
     def all_links(self) -> tuple[Link, ...]:
-        return tuple(permutations(self.nodes, 2))
+        return tuple(permutations(self.all_nodes, 2))
 
     def links_of(self, node: int) -> tuple[Link, ...]:
         """Return every directed link to and from one node."""
-        return links_of(self.nodes, node)
+        return self.links_between([node])
 
     def links_between(self, *groups: Collection[int]) -> tuple[Link, ...]:
         """Return every directed link from a node in one of these groups to a node in another.
 
         Nodes that are in none of the groups form one more group.
         """
-        return links_between_groups(self.nodes, groups)
+        # A service that runs the workload reaches every side, unless it is named.
+        named = {node for group in groups for node in group}.intersection(self.driver.named_nodes.values())
+        return links_between_groups({*self.all_nodes, *named}, groups)
 
     def partition(self, *groups: Collection[int], mode: CutMode = "hold") -> LinkContext:
         """Cut all links between the groups. The remaining nodes form one more group.

@@ -205,6 +205,7 @@ class Driver:
     excused_assertions: Mapping[str, Sequence[str]] = {}
     failpoints: Failpoints | None = None
     node_count: int | None = None  # The number of nodes, if the system's description fixes it.
+    named_nodes: Mapping[str, int] = {}  # The node of each service of a Compose project, by name.
     container: Container | None = None  # Runs each node from an image, in its own network namespace.
 
     # `maintenance` names the operations that `maintain` supports, for the fault `maintenance` and `seatrial explore`.

@@ -66,6 +66,12 @@ class NodeExited(ClusterError):
         tail = "\n".join(f"  | {line}" for line in lines)
         super().__init__(f"{who} {self.how}; the end of its log:\n{tail or '  | (empty)'}")
 
+    def name_service(self, name: str) -> None:
+        """Add the name of the node's service to the messages."""
+        before, self.how = self.how, f"({name}) {self.how}"
+        self.summary = self.summary.replace(before, self.how, 1)
+        self.args = (str(self).replace(before, self.how, 1),)
+
     @staticmethod
     def describe_status(status: int) -> str:
         return f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"

@@ -50,6 +50,8 @@ class NodeGroup(ABC):
     """The lifecycle operations on a cluster's nodes. `unexpected_exits` lists unrequested exits, oldest first."""
 
     nodes: tuple[int, ...]
+    # The further fault targets of a Compose project. They are numbered after `nodes`, and have their own majorities.
+    services: tuple[int, ...] = ()
     unexpected_exits: list[NodeExited]
 
     @abstractmethod
@@ -120,9 +122,14 @@ class NodeGroup(ABC):
 
     # -- node state
 
+    @property
+    def all_nodes(self) -> tuple[int, ...]:
+        """The nodes, followed by the further services of a Compose project."""
+        return (*self.nodes, *self.services)
+
     def others(self, *nodes: int) -> list[int]:
         """Return all nodes except these."""
-        return [node for node in self.nodes if node not in nodes]
+        return [node for node in self.all_nodes if node not in nodes]
 
     def running(self) -> tuple[int, ...]:
         """Return the nodes that are up and not paused."""
@@ -159,7 +166,7 @@ class NodeGroup(ABC):
             NodeExited: The node exited during startup. The error includes the end of its log.
             DeadlineExceeded: The node was not ready in time.
         """
-        await _each(self.start(node, timeout) for node in self.nodes if self.node_state(node).state == "down")
+        await _each(self.start(node, timeout) for node in self.all_nodes if self.node_state(node).state == "down")
 
     async def kill_all(self) -> tuple[ExitReport, ...]:
         """Kill all nodes that are up, concurrently."""
@@ -172,7 +179,7 @@ class NodeGroup(ABC):
         await _each(self.pause(node) for node in self.running())
 
     async def resume_all(self) -> None:
-        await _each(self.resume(node) for node in self.nodes if self.node_state(node).state == "paused")
+        await _each(self.resume(node) for node in self.all_nodes if self.node_state(node).state == "paused")
 
     async def restart_all(self, timeout: float | None = None) -> None:
         """Terminate all nodes, then start all.
@@ -191,7 +198,7 @@ class NodeGroup(ABC):
         return [node for node in self.nodes if self.node_state(node).state != "down"]
 
     def _last_seen(self) -> dict[int, str]:
-        return {node: self._seen(node) for node in self.nodes}
+        return {node: self._seen(node) for node in self.all_nodes}
 
 
 async def _each(actions: Iterable[Awaitable[T]]) -> tuple[T, ...]:

@@ -21,6 +21,7 @@ from seatrial.inputs.addresses import parse_address
 # Source addresses of loopback connections are 127.0.0.1, so no ephemeral port ever collides inside the /24.
 LEASE_SLOT = 254
 LEASE_PORT = 7999
+CLIENT_SLOT = 150  # The proxies between clients and node i have the slot 150 + i.
 SLOT_MAX = 253
 CLAIMS = "127.63.255.254"  # An address that lies outside every leased network.
 ATTEMPTS_MAX = 200

@@ -1,1 +1,1 @@
-"""Runs a Compose project: its replicas as nodes, its other services beside them, and its test template."""
+"""Runs a Compose project: its services as fault targets, and its test template."""

@@ -1,36 +1,45 @@
-"""The driver of a Compose project. Its replicas are the nodes, and `services` runs the rest.
-
-Invariant: no container can write to the user's files. A writable mount is a volume in the run directory.
-"""
+"""The driver of a Compose project. Each service has a node number, and those that clients use come first."""
 
 from __future__ import annotations
 
-import asyncio
 import os
-from collections.abc import Iterable, Mapping, Sequence
+import re
+from collections.abc import Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Annotated, Any, Final
-from urllib.parse import quote
 
 import msgspec
 
-from seatrial.harness.cluster.driver import Container, Driver, NoAnswer, NotReady, accepts
+from seatrial.harness.cluster.driver import Container
+from seatrial.harness.cluster.ports import AddressLease
+from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.compose import project
-from seatrial.harness.compose.project import Mount
+from seatrial.harness.compose.addresses import Addresses
+from seatrial.harness.compose.cluster import ComposeCluster
+from seatrial.harness.compose.databases import Database, database_of
+from seatrial.harness.compose.groups import SETUP_WORD, groups_of, jobs_of, named_services
+from seatrial.harness.compose.service import exposed_ports
+from seatrial.harness.compose.templates import Templates, commands_in
 from seatrial.harness.containers import images
-from seatrial.harness.containers.container import incarnation_of, join_command, volume_of
+from seatrial.harness.containers.container import ServiceContainer
+from seatrial.harness.containers.layers import BadImage
+from seatrial.harness.local.projects import ProjectDriver
 from seatrial.harness.node import Node
 from seatrial.harness.packages.installer import announce
-from seatrial.harness.systems.toml_driver import output_of
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.workloads.template import Command
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.structs import parse_struct
 
 UNUSED_PORT: Final = 64999  # The harness requires a port `peer`, but faults reach every port of a network namespace.
-CHECK_PAUSE_S: Final = 0.25
+REPLICATION: Final = re.compile("replica|slave|sentinel", re.IGNORECASE)
+LOW_PORTS, LOW_PORTS_OFFSET = 1024, 62000
 
 
 class Options(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     replicas: str = ""
+    clients: str = ""
     images: str = ""
     template: str = ""
     http: Annotated[int, msgspec.Meta(ge=0, le=65535)] = 0
@@ -39,112 +48,164 @@ class Options(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     start_timeout: str | float = 120
 
 
-class ComposeDriver(Driver):
-    """A Compose project; options: replicas, images, template, http, kafka, failover_time, start_timeout."""
+class ComposeDriver(ProjectDriver):
+    """A Compose project; options: replicas, clients, images, template, http, kafka, failover_time, start_timeout.
+
+    Attributes:
+        groups: The groups of services that generated faults cover. Clients use the first.
+        replicas: The services of all those groups.
+    """
 
     links = "per_destination"
+    _cluster: ComposeCluster
 
     def __init__(self, file: Path, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(None, options)
         self.settings = settings = parse_struct(self.options, Options)
         self._here = file.resolve().parent
         self.name = self._here.name or file.stem
-        self.services = project.load(file)
-        self.replicas = project.choose_replicas(self.services, settings.replicas)
-        self.needed_first = project.needed_first(self.services, self.replicas)
-        self.node_count = len(self.replicas)
+        self.project = project.load(file)
+        self.services = self.project.services
+        self.addresses = Addresses(self.project)
+        self.jobs = jobs_of(self.services)
+        self.named_ports = {name: port for name, port in (("http", settings.http), ("kafka", settings.kafka)) if port}
+        self.groups = self._groups()
+        self.replicas = [name for group in self.groups for name in group]
+        self._names = list(dict.fromkeys([*self.replicas, *self.services]))
+        self.named_nodes = {name: node for node, name in enumerate(self._names, 1)}
+        self.node_count = len(self.groups[0])
         self.container = Container(image=self.image_of(self.replicas[0]))
         self.start_timeout = seconds(str(settings.start_timeout))
         self.failover_time = seconds(str(settings.failover_time)) or None
-        named = {name: port for name, port in (("http", settings.http), ("kafka", settings.kafka)) if port}
-        numbers = {port for name in self.replicas for port in self.services[name].tcp_ports()} - {*named.values()}
-        # The harness listens on the same ports on the host, where only root may use the low ones.
-        named |= {str(port): port for port in sorted(numbers) if port >= 1024 or os.geteuid() == 0}
-        self.ports, self.client_ports = {"peer": UNUSED_PORT, **named}, tuple(named)
-        self.default_workloads = ("log",) if "kafka" in named else ("kv",) if "http" in named else ("template",)
-        self._hooked: set[tuple[Path, str]] = set()
+        self.default_workloads = ("log",) if settings.kafka else ("kv",) if settings.http else ("template",)
+        self.databases = self._databases()
+        self._exposed = {name: [database.port] for name, database in self.databases.items()}
+        self._set_ports()
+
+    def _groups(self) -> list[list[str]]:
+        if chosen := named_services(self.services, self.settings.replicas):
+            return [chosen]
+        groups = groups_of(self.services, self.named_ports.values())
+        if chosen := named_services(self.services, self.settings.clients):
+            rest = [[name for name in group if name not in chosen] for group in groups]
+            return [chosen, *filter(None, rest)]
+        return groups
+
+    def _databases(self) -> dict[str, Database]:
+        """Return the databases that get a proxy. Replicas get none, because they must see each other's addresses."""
+        names = [name for name in self.services if name not in self.jobs and not SETUP_WORD.search(name)]
+        found = {name: database for name in names if (database := database_of(self.services[name]))}
+        peers = {name for group in groups_of(self.services) if len(group) > 1 for name in group}
+        peers |= {name for name in found if REPLICATION.search(f"{name} {self.services[name]}")}
+        replicated = {found[name] for name in peers.intersection(found)}
+        return {name: database for name, database in found.items() if database not in replicated}
+
+    def _set_ports(self) -> None:
+        ports = {label: self.on_host(port) for label, port in self.ports_of(self.replicas[0]).items()}
+        self.ports = {"peer": UNUSED_PORT, **ports}
+        self.client_ports = tuple(ports)
+
+    def ports_of(self, name: str) -> dict[str, int]:
+        """Return a service's ports in its container, by name. The services that clients use all have the same."""
+        for_clients = name in self.groups[0]
+        named = self.named_ports if for_clients else {}
+        numbers: set[int] = set()
+        for member in self.groups[0] if for_clients else [name]:
+            numbers.update(self.services[member].tcp_ports(), self._exposed.get(member, ()))
+        return named | {str(port): port for port in sorted(numbers.difference(named.values()))}
+
+    @staticmethod
+    def on_host(port: int) -> int:
+        """Return the number that a container's port has on the host, where only root may use the low ones."""
+        return port + LOW_PORTS_OFFSET if port < LOW_PORTS and os.geteuid() else port
+
+    def name_of(self, node: int) -> str:
+        return self._names[node - 1]
 
     def image_of(self, name: str) -> str:
-        return images.source_of(self.settings.images + self.services[name].image, self._here)
+        """Return skopeo's name for a service's image. One that Compose builds is taken from Docker."""
+        image = self.services[name].image
+        source = images.source_of(self.settings.images + image, self._here)
+        is_built = any(other.image == image and other.build is not None for other in self.services.values())
+        if is_built and source == f"docker://{image}":
+            source = f"docker-daemon:{image}"
+        if source == f"docker-daemon:{image}" and ":" not in image.rpartition("/")[2]:
+            return f"{source}:latest"
+        return source
+
+    def fetch(self, name: str) -> images.Image:
+        """Return a service's image. Raises BadImage."""
+        try:
+            return images.fetch(self.image_of(name))
+        except BadImage as error:
+            if self.services[name].build is None:
+                raise
+            raise BadImage(f"{error}; build it with `docker compose build`, or set --option images=PREFIX") from error
+
+    def commands_of(self, name: str) -> list[Command]:
+        return commands_in(name, self.services[name], self.fetch(name))
+
+    @cached_property
+    def workload_services(self) -> list[str]:
+        """The services that run the test template and are not replicas. This fetches images. Raises BadImage."""
+        replicated = [name for group in self.groups if len(group) > 1 for name in group if not SETUP_WORD.search(name)]
+        excluded = {*self.groups[0], *replicated, *self.jobs}
+        return [name for name in self.services if name not in excluded and self.commands_of(name)]
+
+    def service_groups(self) -> list[dict[int, str]]:
+        try:
+            spared = self.workload_services
+        except BadImage:  # `prepare_host` reports it.
+            spared = []
+        groups = [{self.named_nodes[name]: name for name in group if name not in spared} for group in self.groups[1:]]
+        return list(filter(None, groups))
 
     def prepare_host(self) -> None:
-        nodes = ", ".join(f"{name} (node {node})" for node, name in enumerate(self.replicas, 1))
-        others = ", ".join(name for name in self.services if name not in self.replicas) or "none"
-        announce(f"replicas: {nodes}; other services: {others}; to choose, use --option replicas=A,B,C")
-        self.image_digests = {image: images.fetch(image).digest for image in map(self.image_of, self.services)}
+        if self.project.ignored:
+            announce(f"warning: these Compose keys have no effect: {', '.join(self.project.ignored)}")
+        self.image_digests = {self.image_of(name): self.fetch(name).digest for name in self.services}
+        for name in self.services:
+            self._exposed.setdefault(name, []).extend(exposed_ports(self.fetch(name).configuration.exposed_ports or ()))
+        self._set_ports()
+        targets = [name for name in self.replicas if name not in self.workload_services]
+        nodes = ", ".join(f"{name} (node {self.named_nodes[name]})" for name in targets)
+        others = ", ".join(name for name in self.services if name not in targets) or "none"
+        announce(f"replicas: {nodes}; other services: {others}; clients use {', '.join(self.groups[0])}")
 
-    def container_of(self, node: Node) -> Container:
-        return self.container_for(self.replicas[node.id - 1], node.directory.parents[2])
+    def create_cluster(self, spec: ClusterSpec, run: RunDirectory, lease: AddressLease) -> ComposeCluster:
+        self._cluster = ComposeCluster(spec, self, run, lease)
+        return self._cluster
 
-    def container_for(self, name: str, run: Path) -> Container:
-        """Return the container of a service in the run directory `run`."""
+    def running_project(self) -> Templates:
+        return self._cluster.templates
+
+    def long_running(self) -> list[str]:
+        return [name for name, node in self.named_nodes.items() if not self._cluster.is_job(node)]
+
+    def container_of(self, node: Node) -> ServiceContainer:
+        """Return a service's container without its mounts, which belong to a run."""
+        name = self.name_of(node.id)
         service = self.services[name]
-        data, read_only, shared = [], {}, dict[str, str]()
-        for mount in service.volumes:
-            if self._is_input(mount):
-                read_only[mount.target] = mount.source
-            elif not mount.source or (owner := self._owner(mount)) == (name, mount.target):
-                data.append(mount.target)
-            else:
-                path = run / "volumes" / quote(mount.source, safe="")
-                if owner is not None:
-                    path = volume_of(run / "nodes" / str(self.replicas.index(owner[0]) + 1) / "data", owner[1])
-                (read_only if mount.read_only else shared)[mount.target] = str(path)
-        return Container(
+        return ServiceContainer(
             image=self.image_of(name),
             entrypoint=service.entrypoint,
-            user=service.user,
-            data=tuple(data),
-            read_only=read_only,
-            shared=shared,
+            user=service.user or self.fetch(name).configuration.user or "0",
+            groups=tuple(map(str, service.group_add)),
             hostname=service.hostname or name,
-            aliases=(name, *service.names()),
             working_dir=service.working_dir,
             stop_signal=service.stop_signal,
+            has_init=service.init,
+            has_input=service.stdin_open or service.tty,
+            is_read_only=service.read_only,
+            limits=service.limits(),
+            sysctls=service.sysctls,
         )
 
-    def _is_input(self, mount: Mount) -> bool:
-        """Return whether a mount gives the container existing files of the host, instead of a place for its data."""
-        source = Path(mount.source)
-        if mount.type != "bind" or not source.exists():
-            return False
-        if not source.is_dir() or (source.resolve().is_relative_to(self._here) and any(source.iterdir())):
-            return True
-        return not self._writers(mount, self.services)
-
-    def _writers(self, mount: Mount, among: Iterable[str]) -> list[tuple[str, str]]:
-        mounts = ((name, one) for name in among for one in self.services[name].volumes)
-        return [(name, one.target) for name, one in mounts if one.source == mount.source and not one.read_only]
-
-    def _owner(self, mount: Mount) -> tuple[str, str] | None:
-        """Return the only replica that writes to a volume, with its mount point. That node's disk faults affect it."""
-        writers = self._writers(mount, self.replicas)
-        return writers[0] if len({name for name, _ in writers}) == 1 else None
-
     def start(self, node: Node) -> Sequence[object]:
-        return self.services[self.replicas[node.id - 1]].command or ()
+        return self.services[self.name_of(node.id)].command or ()
 
     def environment(self, node: Node) -> Mapping[str, str]:
-        return self.services[self.replicas[node.id - 1]].variables()
+        return self.services[self.name_of(node.id)].variables()
 
     async def ready(self, node: Node) -> None:
-        service = self.services[name := self.replicas[node.id - 1]]
-        await self.check(name, node.directory, health=True)
-        ports = [] if service.health_command() else service.tcp_ports() or [self.settings.http, self.settings.kafka]
-        for address in [address for port in ports for address in node.ports.values() if address.port == port][:1]:
-            await accepts(address)
-
-    async def check(self, name: str, directory: Path, *, health: bool) -> None:
-        """Run a service's `post_start` commands once for each start, and then its health check. Raises NoAnswer."""
-        if (incarnation := incarnation_of(directory)) is None:
-            raise NoAnswer("the container has not started")
-        if (directory, incarnation) not in self._hooked:
-            for hook in self.services[name].post_start:
-                await output_of(join_command(directory, hook["command"]), {})
-            self._hooked.add((directory, incarnation))
-        if health and (command := self.services[name].health_command()):
-            try:
-                await output_of(join_command(directory, command), {})
-            except NoAnswer as error:
-                await asyncio.sleep(CHECK_PAUSE_S)  # The caller retries at once, and each check starts a process.
-                raise NotReady(f"the health check of {name} failed: {str(error).partition(' ')[2]}") from error
+        await self._cluster.readiness[node.id].ready()

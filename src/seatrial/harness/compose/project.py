@@ -1,80 +1,38 @@
-"""Reads a Compose file through `docker compose config`, and decides which of its services are replicas.
-
-Invariant: a key that would change how a service behaves is either honored or rejected by name.
-"""
+"""Reads a Compose file through `docker compose config`, and reduces its services to the keys of `Service`."""
 
 from __future__ import annotations
 
-import graphlib
 import json
+import os
 import re
 import shutil
 import subprocess
-from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from functools import cache
-from pathlib import Path
-from typing import Any, Final
+from pathlib import Path, PurePosixPath
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.harness.compose import keys
+from seatrial.harness.compose.service import Service
+
+Fields: TypeAlias = Mapping[str, Any]
 
 PARSE_S: Final = 60
-COMPLETED, HEALTHY = "service_completed_successfully", "service_healthy"
-# Seatrial reaps processes, collects logs and restarts nodes itself, and a container has one user and one group.
-IGNORED: Final = frozenset(
-    {"init", "group_add", "restart", "labels", "logging", "tty", "stdin_open", "pull_policy", "stop_grace_period"}
-    | {"platform", "env_file", "profiles"}
-)
+SERVICES_MAX: Final = 90
 INSTALL: Final = "Compose files require Docker Compose 2 (but no daemon): apt-get install docker-compose-plugin"
+DEFAULT_DIRECTORIES: Final = {"secrets": "/run/secrets", "configs": "/"}
+RESTART_CONDITIONS: Final = {"none": "no", "any": "always"}
 
 
-class Mount(msgspec.Struct, frozen=True):
-    type: str
-    target: str
-    source: str = ""
-    read_only: bool = False
+class Project(NamedTuple):
+    """A Compose project. `subnets` are those that its networks declare, and `ignored` lists keys without an effect."""
 
-
-class Service(msgspec.Struct, frozen=True):
-    """The supported keys of a service, in the long syntax."""
-
-    image: str
-    command: tuple[str, ...] | None = None
-    entrypoint: tuple[str, ...] | None = None
-    environment: dict[str, str | None] = {}
-    hostname: str = ""
-    container_name: str = ""
-    user: str = ""
-    working_dir: str = ""
-    stop_signal: str = ""
-    depends_on: dict[str, dict[str, Any]] = {}
-    ports: tuple[dict[str, Any], ...] = ()
-    expose: tuple[str | int, ...] = ()
-    volumes: tuple[Mount, ...] = ()
-    networks: dict[str, dict[str, Any] | None] = {}
-    healthcheck: dict[str, Any] = {}
-    post_start: tuple[dict[str, Any], ...] = ()
-
-    def names(self) -> tuple[str, ...]:
-        aliases = [alias for network in self.networks.values() for alias in (network or {}).get("aliases", ())]
-        return tuple(filter(None, (self.hostname, self.container_name, *aliases)))
-
-    def variables(self) -> dict[str, str]:
-        return {name: value for name, value in self.environment.items() if value is not None}
-
-    def tcp_ports(self) -> list[int]:
-        """Return the ports in the container that are published, or else those that are exposed."""
-        published = [int(port["target"]) for port in self.ports if port.get("protocol", "tcp") == "tcp"]
-        exposed = [str(port).removesuffix("/tcp") for port in self.expose]
-        return published or [int(port) for port in exposed if port.isdecimal()]
-
-    def health_command(self) -> tuple[str, ...]:
-        kind, *words = self.healthcheck.get("test") or ["NONE"]
-        if kind == "NONE" or self.healthcheck.get("disable"):
-            return ()
-        return ("/bin/sh", "-c", *words) if kind == "CMD-SHELL" else tuple(words)
+    name: str
+    services: dict[str, Service]
+    subnets: dict[str, str]
+    ignored: list[str]
 
 
 @cache
@@ -88,82 +46,131 @@ def parser() -> tuple[str, ...] | None:
     return None
 
 
-def load(file: Path) -> dict[str, Service]:
-    """Return the services of a Compose file by name. Raises ValueError with all unsupported keys."""
+def load(file: Path) -> Project:
+    """Read a Compose file. Raises ValueError with all unsupported keys."""
     if not file.is_file():
         raise ValueError(f"there is no Compose file {file}")
     try:
-        if (command := parser()) is None:
-            raise ValueError(INSTALL)
-        argv = [*command, "--file", str(file), "--project-name", "seatrial", "config", "--format", "json"]
-        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", timeout=PARSE_S)
-        if done.returncode:
-            raise ValueError(done.stderr.strip()[-1000:])
         # The output is a Compose file again, with its escapes.
-        return parse(json.loads(done.stdout.replace("$$", "$")))
+        project = json.loads(_config(file, "--format", "json").replace("$$", "$"))
+        variables = dict(os.environ)
+        sources = [one for kind in DEFAULT_DIRECTORIES for one in (project.get(kind) or {}).values()]
+        if {source.get("environment") for source in sources} - {None, *variables}:  # It may be set in .env.
+            lines = _config(file, "--environment").splitlines()
+            variables = dict(line.partition("=")[::2] for line in lines) | variables
+        return parse(project, variables)
     except (OSError, subprocess.TimeoutExpired, ValueError) as error:
         raise ValueError(f"{file}: {error}") from error
 
 
-def parse(project: Mapping[str, Any]) -> dict[str, Service]:
-    """Return the services in the output of `docker compose config`. Raises ValueError."""
-    services = project.get("services") or {}
-    problems = [f"{name}: {problem}" for name, service in services.items() for problem in _unsupported(service)]
-    for name, volume in (project.get("volumes") or {}).items():
-        if volume and (volume.get("external") or volume.get("driver_opts")):
-            problems.append(f"the volume {name} is external or has a driver, which is not supported")
-    if problems or not services:
-        raise ValueError("\n  ".join(problems) or "there is no service")
+def _config(file: Path, *options: str) -> str:
+    if (command := parser()) is None:
+        raise ValueError(INSTALL)
+    # Compose derives the project's name from its directory, which may have no valid character.
+    name = [] if re.search("[a-zA-Z0-9]", file.absolute().parent.name) else ["--project-name", "seatrial"]
+    argv = [*command, "--file", str(file), *name, "config", *options]
+    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", timeout=PARSE_S)
+    if done.returncode:
+        raise ValueError(done.stderr.strip()[-1000:])
+    return done.stdout
+
+
+def parse(project: Fields, variables: Mapping[str, str] = os.environ) -> Project:
+    """Convert the output of `docker compose config`. `variables` may hold secrets. Raises ValueError."""
+    described = project.get("services") or {}
+    if problems := [f"{name}: {problem}" for name, fields in described.items() for problem in keys.problems(fields)]:
+        raise ValueError("\n  ".join(problems))
+    if not 1 <= (count := sum(map(_scale, described.values()))) <= SERVICES_MAX:
+        raise ValueError(
+            f"there are {count} containers; the limit is {SERVICES_MAX}" if count else "there is no service"
+        )
+    services: dict[str, Service] = {}
+    for name in described:
+        try:
+            service = msgspec.convert(_reduced(project, name, variables), Service)
+        except ValueError as error:
+            raise ValueError(f"{name}: {error}") from error
+        services |= dict.fromkeys(_instances(name, described), service)
+    if len(services) < count:
+        raise ValueError("an instance of a scaled service has the name of another service; rename one of them")
     # Sort numbers by their value, so that the tenth replica is node 10.
     names = sorted(services, key=lambda name: re.sub(r"\d+", lambda number: number[0].zfill(9), name))
-    return {name: msgspec.convert(services[name], Service) for name in names}
+    ignored = {key for fields in described.values() for key in keys.without_effect(fields)}
+    for name, volume in (project.get("volumes") or {}).items():
+        if volume and (volume.get("external") or (volume.get("driver_opts") and not _bound_directory(volume))):
+            ignored.add(f"volumes.{name} (it starts empty)")
+    ordered = {name: services[name] for name in names}
+    return Project(project.get("name", ""), ordered, dict(_subnets(project)), sorted(ignored))
 
 
-def _unsupported(service: Mapping[str, Any]) -> Iterator[str]:
-    for key in service:
-        if key == "build":
-            yield "`build` is not supported; build the image first, and name it with `image`"
-        elif key not in Service.__struct_fields__ and key not in IGNORED and not key.startswith("x-"):
-            yield f"`{key}` is not supported"
-    for network in (service.get("networks") or {}).values():
-        yield from (f"`networks.{key}` is not supported" for key in network or () if key != "aliases")
-    for hook in service.get("post_start", ()):
-        yield from (f"`post_start.{key}` is not supported" for key in hook if key != "command")
-    for mount in service.get("volumes", ()):
-        if mount["type"] not in ("bind", "volume") or (mount.get("volume") or {}).get("subpath"):
-            yield f"the mount at {mount['target']} is not supported; use a volume or a bind mount"
+def _scale(fields: Fields) -> int:
+    return max(0, int(fields.get("scale", (fields.get("deploy") or {}).get("replicas", 1))))
 
 
-def choose_replicas(services: Mapping[str, Service], given: str) -> list[str]:
-    """Return the services in the comma-separated list `given`, or else the largest group of similar ones.
-
-    Services are similar if they share an image and differ in name only by a number, or failing that, share an image.
-    Raises ValueError.
-    """
-    if names := list(dict.fromkeys(name.strip() for name in given.split(",") if name.strip())):
-        for name in (name for name in names if name not in services):
-            raise ValueError(f"replicas: {unknown_name_message('service', name, services)}")
-        return names
-    awaited = [pair for service in services.values() for pair in service.depends_on.items()]
-    jobs, needed = {name for name, how in awaited if how["condition"] == COMPLETED}, {name for name, _ in awaited}
-    largest: list[str] = []
-    for by_name in (True, False):
-        groups = defaultdict(list)
-        for name in (name for name in services if name not in jobs):
-            groups[services[name].image, re.sub(r"\d+", "", name) if by_name else ""].append(name)
-        largest = max(groups.values(), key=lambda group: (len(group), not needed.isdisjoint(group)))
-        if len(largest) > 1:
-            break
-    return largest
+def _instances(name: str, described: Fields) -> list[str]:
+    count = _scale(described[name]) if name in described else 0
+    return [name] if count == 1 else [f"{name}-{number}" for number in range(1, count + 1)]
 
 
-def needed_first(services: Mapping[str, Service], replicas: list[str]) -> set[str]:
-    """Return the other services that must start before the replicas. Raises ValueError if that is impossible."""
-    graph = {name: {*service.depends_on} & services.keys() for name, service in services.items()}
-    needed = set(replicas)
-    for name in reversed(list(graphlib.TopologicalSorter(graph).static_order())):
-        if name in needed:
-            needed |= graph[name]
-            if name not in replicas and (between := graph[name].intersection(replicas)):
-                raise ValueError(f"{name} cannot start between {min(between)} and another replica, which start at once")
-    return needed.difference(replicas)
+def _reduced(project: Fields, name: str, variables: Mapping[str, str]) -> Fields:
+    """Return a service's fields without references to the rest of the project."""
+    described = project["services"]
+    fields = dict(described[name])
+    fields["has_generated_name"] = "image" not in fields
+    fields.setdefault("image", f"{project.get('name')}-{name}")
+    fields["scaled_from"] = name if _scale(fields) > 1 else ""
+    awaited = fields.get("depends_on", {}).items()
+    fields["depends_on"] = {instance: how for other, how in awaited for instance in _instances(other, described)}
+    fields["volumes"] = [*_volumes(project, name), *_files(project, fields, variables)]
+    fields["ulimits"] = {key: value for key, value in fields.get("ulimits", {}).items() if keys.is_limit(key)}
+    fields["sysctls"] = {key: value for key, value in fields.get("sysctls", {}).items() if keys.is_network_setting(key)}
+    if policy := (fields.get("deploy") or {}).get("restart_policy"):
+        condition = policy.get("condition", "any")
+        fields["restart"] = RESTART_CONDITIONS.get(condition, condition)
+        if condition == "on-failure":
+            fields["restart"] += f":{policy.get('max_attempts', 0)}"
+    return fields
+
+
+def _volumes(project: Fields, name: str) -> Iterator[Fields]:
+    fields = project["services"][name]
+    for entry in fields.get("volumes_from", ()):
+        other, _, mode = entry.partition(":")
+        if not project["services"].get(other, {}).get("volumes"):
+            raise ValueError(f"`volumes_from: {entry}` requires a service of this file that lists its volumes")
+        yield from ({**mount, "read_only": True} if mode == "ro" else mount for mount in _volumes(project, other))
+    for mount in fields.get("volumes", ()):
+        if directory := _bound_directory((project.get("volumes") or {}).get(mount.get("source")) or {}):
+            yield {**mount, "type": "bind", "source": directory}
+        elif mount["type"] == "volume" and _scale(fields) == 1:  # `volumes_from` can share an anonymous volume.
+            yield {"source": f"{name}:{mount['target']}", **mount}
+        else:
+            yield mount
+
+
+def _bound_directory(volume: Fields) -> str | None:
+    options = volume.get("driver_opts") or {}
+    return options.get("device") if "bind" in options.get("o", "") else None
+
+
+def _files(project: Fields, fields: Fields, variables: Mapping[str, str]) -> Iterator[Fields]:
+    """Yield the mounts of a service's secrets and configs."""
+    for kind, directory in DEFAULT_DIRECTORIES.items():
+        for use in fields.get(kind, ()):
+            source = project[kind][use["source"]]
+            mount = {"target": str(PurePosixPath(directory, use.get("target") or use["source"])), "read_only": True}
+            mode = use.get("mode", 0o444)
+            content = source.get("content", variables.get(source.get("environment", "")))
+            if "file" in source:
+                yield {**mount, "type": "file", "source": source["file"]}
+            elif content is not None:
+                number = int(mode, 8) if isinstance(mode, str) else mode
+                yield {**mount, "type": "content", "source": content, "mode": number}
+            else:
+                raise ValueError(f"{kind}: {use['source']} is external, or its variable is not set; give it a `file`")
+
+
+def _subnets(project: Fields) -> Iterator[tuple[str, str]]:
+    for name, network in (project.get("networks") or {}).items():
+        ipam = (network or {}).get("ipam") or {}
+        yield from ((name, pool["subnet"]) for pool in ipam.get("config") or () if "." in pool.get("subnet", ""))

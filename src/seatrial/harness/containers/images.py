@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import platform
 import re
 import shutil
 import subprocess
@@ -27,7 +28,16 @@ ARCHIVES: Final = ("docker-archive:", "oci-archive:", "oci:", "dir:")  # The tra
 TRANSPORTS: Final = ("docker://", "docker-daemon:", "containers-storage:", *ARCHIVES)
 LOOPBACK: Final = re.compile(r"docker://(localhost|127(\.\d{1,3}){3})(:\d+)?/")
 REMOTE: Final = re.compile(r"(?P<name>docker://.*?)(:[\w.-]+)?(@(?P<digest>sha256:[0-9a-f]{64}))?")
+ARCHIVE_SUFFIXES: Final = (".tar", ".tar.gz", ".tgz", ".tar.zst", ".tar.xz", ".tar.bz2")
+# The architectures whose programs a machine runs, its own first.
+ARCHITECTURES: Final = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
+FORMAT: Final = 2  # The version of an unpacked image's directory.
 RESOLVE_S, PULL_S = 120, 3600
+
+
+class HealthCheck(msgspec.Struct, frozen=True, rename="pascal"):
+    test: tuple[str, ...] | None = None
+    timeout: int = 0  # in nanoseconds
 
 
 class Configuration(msgspec.Struct, frozen=True, rename="pascal"):
@@ -40,10 +50,12 @@ class Configuration(msgspec.Struct, frozen=True, rename="pascal"):
     volumes: dict[str, object] | None = None
     working_dir: str | None = None
     stop_signal: str | None = None
+    exposed_ports: dict[str, object] | None = None
+    healthcheck: HealthCheck | None = None
 
 
 class Image(msgspec.Struct, frozen=True):
-    """An unpacked image. `owners` has the user and group of each directory that does not belong to root."""
+    """An unpacked image. `owners` has the user and group of each file that does not belong to root."""
 
     digest: str
     configuration: Configuration
@@ -68,7 +80,7 @@ def unavailable() -> str | None:
 
 def source_of(reference: str, beside: Path) -> str:
     """Return skopeo's name for an image. A path in the reference is relative to the directory `beside`."""
-    if reference.endswith(".tar") and not reference.startswith(TRANSPORTS):
+    if reference.endswith(ARCHIVE_SUFFIXES) and not reference.startswith(TRANSPORTS):
         reference = f"docker-archive:{reference}"
     if reference.startswith(ARCHIVES):
         transport, _, rest = reference.partition(":")
@@ -77,7 +89,7 @@ def source_of(reference: str, beside: Path) -> str:
 
 
 def _directory(digest: str) -> Path:
-    return cache_directory() / "images" / digest.replace(":", "-")
+    return cache_directory() / "images" / f"{digest.replace(':', '-')}.{FORMAT}"
 
 
 @cache
@@ -111,12 +123,20 @@ def _unpack(digest: str, blobs: Path, directory: Path) -> None:
         return blobs / Path(descriptor["digest"].partition(":")[2]).name
 
     manifest = json.loads((blobs / "manifest.json").read_bytes())
-    configuration = json.loads(blob(manifest["config"]).read_bytes()).get("config") or {}
+    described = json.loads(blob(manifest["config"]).read_bytes())
+    _require_platform(described.get("os") or "linux", described.get("architecture"))
+    configuration = described.get("config") or {}
     files = RootFileSystem(directory / "root")
     for layer in manifest["layers"]:
         files.apply(blob(layer))
     image = Image(digest, msgspec.convert(configuration, Configuration), files.owners)
     (directory / "image.json").write_bytes(msgspec.json.encode(image))
+
+
+def _require_platform(system: str, architecture: str | None) -> None:
+    native = ARCHITECTURES.get(platform.machine(), (platform.machine(),))
+    if system != "linux" or (architecture and architecture not in native):
+        raise BadImage(f"it is for {system}/{architecture}, but this host's architecture is linux/{native[0]}")
 
 
 def _skopeo(source: str, timeout: float, *arguments: str) -> str:

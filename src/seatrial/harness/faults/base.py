@@ -29,7 +29,7 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
@@ -157,7 +157,7 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         Returns:
             The reason why it does not, or None if it does.
         """
-        if len(cluster.nodes) < self.nodes_min:
+        if len(cluster.all_nodes) < self.nodes_min:
             return f"{self.name} needs at least {self.nodes_min} nodes; the cluster has {len(cluster.nodes)}"
         return cluster.unsupported_reason(self.needs) if self.needs else None
 
@@ -204,6 +204,8 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             return
         if effect is not None and effect.description:
             injection.description = effect.description
+        if names := [name for name, node in cluster.driver.named_nodes.items() if node in targets]:
+            injection.description += f" [{', '.join(names)}]"
         begun.set_result(effect)
         await over.wait()
         try:
@@ -316,12 +318,15 @@ async def choose_nodes(
     `target` is either a tuple of ids or a selector, such as the leader. `room` limits how many nodes a selector may
     choose. Raises NoTarget if an id is unknown or no node matches.
     """
+    if isinstance(target, Role):
+        target = (await node_with(target, cluster),)
     if isinstance(target, tuple):
-        if unknown := sorted(set(target) - set(cluster.nodes)):
+        for name, node in cluster.driver.named_nodes.items():
+            if node in target and node not in cluster.all_nodes and cluster.node_state(node).state == "down":
+                raise CannotRunHere(f"the service {name} has completed")
+        if unknown := sorted(set(target) - {*cluster.nodes, *cluster.driver.named_nodes.values()}):
             raise NoTarget(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")
         return target
-    if isinstance(target, Role):
-        return (await node_with(target, cluster),)
     leader, running = None, cluster.running()
     if target in NEED_LEADER:
         try:

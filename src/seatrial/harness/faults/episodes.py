@@ -7,7 +7,7 @@ Invariant: the random draws keep their order, because the trials that release 0.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -50,6 +50,7 @@ class Setting:
         duration_range_us: The shortest and the longest duration of a fault.
         snapshot_transfer: The pattern of the line that a node logs when it starts to receive a snapshot, if known.
         survives_on_all_nodes: Those of `TOTAL_CRASHES` that may hit a majority or all of the nodes at once.
+        service_groups: The further groups of a Compose project. Each has the names of its services by their nodes.
     """
 
     nodes: int
@@ -57,6 +58,7 @@ class Setting:
     tells_leader: bool = True
     snapshot_transfer: str = ""
     survives_on_all_nodes: Collection[str] = TOTAL_CRASHES
+    service_groups: Sequence[Mapping[int, str]] = ()
 
     @property
     def failover_us(self) -> int:

@@ -174,8 +174,11 @@ class _Target:
         parts = [(await asyncio.to_thread(path.read_bytes))[start:] for path, start in self._log_starts.items()]
         log = b"".join(parts).decode(errors="replace")
         text = self._fault.logged_text()
-        panicked, handled = _marker("panic", point) in log, bool(text) and text in log
-        counted.update(Counter(panics=panicked, logged_hits=handled or (_marker("hit", point) in log)) + Counter())
+        panicked = _marker("panic", point) in log
+        handled = bool(text) and text in log
+        # gofail ignores the argument of `print`, and prints the name of the point.
+        printed = _marker("hit", point) in log or f"failpoint print: {point}\n" in log
+        counted.update(Counter(panics=panicked, logged_hits=handled or printed) + Counter())
         # A thread's panic may leave the process running, but not in a state in which it is expected to work.
         if (panicked or not is_clear) and cluster.node_state(node).state != "down":
             await cluster.kill(node)

@@ -20,6 +20,7 @@ from seatrial.harness.cluster.cluster import Cluster, CutMode, LinkContext
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.links import LinkFault
 from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, node_names
+from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.faults.targets import Target
 
 SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
@@ -61,11 +62,23 @@ class Cut(NetworkFault):
 
 
 class Partition(Cut):
-    """Split the cluster in two, with the targets on one side and all other nodes on the other."""
+    """Split the cluster in two, with the targets on one side and all other nodes on the other.
+
+    If `peer` names a service of a Compose project, the targets are cut off from that service only.
+    """
 
     targets: ClassVar[tuple[Target, ...]] = SIDES
+    peer: str = ""
+
+    def unavailable(self, cluster: Cluster) -> str | None:
+        return unknown_service(self.peer, cluster.driver) if self.peer else super().unavailable(cluster)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        if self.peer:
+            peer = cluster.driver.named_nodes[self.peer]
+            links = [link for node in targets if node != peer for link in ((node, peer), (peer, node))]
+            description = f"partition {node_names(targets)} from {self.peer} ({self.mode})"
+            return description, cluster.cut_links(links, mode=self.mode)
         rest = node_names(cluster.others(*targets))
         return f"partition {node_names(targets)} from {rest} ({self.mode})", cluster.partition(targets, mode=self.mode)
 
@@ -245,7 +258,7 @@ class MajoritiesRing(Cut):
     over_budget: ClassVar[bool] = True
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        ring = list(cluster.nodes)
+        ring = list(cluster.nodes if len(cluster.nodes) >= self.nodes_min else cluster.all_nodes)
         rng.shuffle(ring)
         description = f"ring of majorities {' - '.join(map(str, ring))} ({self.mode})"
         return description, cluster.cut_links(links_across_ring(ring), mode=self.mode)

@@ -8,7 +8,7 @@ Invariant: a fault that was requested with a target always has that target.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Final
@@ -18,6 +18,7 @@ from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.episodes import CRASHES, OUTAGES, Composer, Episode, Setting
 from seatrial.harness.faults.plan import SECOND_US, Choice, PlannedFault, require_support
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.service_groups import alone, moved, suits_services
 from seatrial.harness.faults.targets import Target
 
 ABRUPT_CRASHES: Final = ("kill", "power-failure", "ext4-power-failure")
@@ -45,7 +46,7 @@ class Obligation:
 
 def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> list[Obligation]:
     """Return the obligations, the strongest first. Raises ValueError if the cluster does not support a fault."""
-    require_support(choices, setting.nodes, setting.tells_leader)
+    require_support(choices, setting.nodes + sum(map(len, setting.service_groups)), setting.tells_leader)
     closing = next((choice for choice in map(Choice, CLOSING_KINDS) if choice in choices), None)
     ranked: list[tuple[Rank, int, Obligation]] = []
     for number, choice in enumerate(dict.fromkeys(choices)):
@@ -56,7 +57,27 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
             rank = _rank(place, faults[0], closes=choice == closing and place == len(tests) - 1)
             episode = with_power_cuts(composer.episode([replace(fault, obligation=name) for fault in faults]))
             ranked.append((rank, place, Obligation(name, rank, episode)))
+    for group in setting.service_groups:
+        ranked += [(one.rank, place, one) for place, one in _of_services(group, choices, setting, seed)]
     return [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
+
+
+def _of_services(
+    group: Mapping[int, str], choices: Sequence[Choice], setting: Setting, seed: int
+) -> Iterator[tuple[int, Obligation]]:
+    """Yield the obligations of a further group of services, each with its place among those of its kind."""
+    nodes = list(group)
+    setting = alone(setting, nodes)
+    choices = list(filter(suits_services, dict.fromkeys(choices)))
+    rng = Rng(seed).child(f"services/{nodes[0]}")
+    composer = Composer(choices, setting, rng)
+    for number, choice in enumerate(choices):
+        for place, (_, faults) in enumerate(_tests_of(choice, setting, composer, rng)):
+            episode = moved(with_power_cuts(composer.episode(faults)), nodes, rng)
+            targets = [group[int(node)] for node in episode.faults[0].target]
+            name = f"{by_name(choice.kind).name} of {'+'.join(targets)}"
+            episode = replace(episode, faults=[replace(fault, obligation=name) for fault in episode.faults])
+            yield place, Obligation(name, Rank.OTHER if number or place else Rank.FIRST, episode)
 
 
 def with_power_cuts(episode: Episode) -> Episode:

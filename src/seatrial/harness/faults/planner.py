@@ -16,6 +16,7 @@ from seatrial.env import Rng
 from seatrial.harness.faults.episodes import Composer, Episode, Setting, end_us
 from seatrial.harness.faults.obligations import ABRUPT_CRASHES, Rank, obligations_of, with_power_cuts
 from seatrial.harness.faults.plan import FIRST_AT_US, Choice, FaultPlan, PlannedFault, require_support
+from seatrial.harness.faults.service_groups import alone, moved, suits_services
 
 MISFITS_MAX: Final = 12  # A plan is full once this many random episodes were too long for it.
 PARTNER_CHANCE: Final = 0.5  # The probability that a random episode may use a second kind of fault.
@@ -67,6 +68,9 @@ def _random_episodes(
 
 def _episode_with(choice: Choice, choices: Sequence[Choice], setting: Setting, rng: Rng) -> Episode:
     """Return a random episode that includes this requested fault."""
+    if setting.service_groups and suits_services(choice) and (group := list(rng.choice([{}, *setting.service_groups]))):
+        suitable = list(filter(suits_services, choices))
+        return moved(_episode_with(choice, suitable, alone(setting, group), rng), group, rng)
     may_hit_all = choice in map(Choice, ABRUPT_CRASHES) and setting.may_crash_all(choice.kind)
     used = [choice, rng.choice(choices)] if rng.chance(PARTNER_CHANCE) else [choice]
     if Choice("power-failure") in used and Choice("kill") in choices:

@@ -6,12 +6,21 @@ import asyncio
 from typing import Final
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.status import agreed_leader, of_group
 from seatrial.harness.faults.targets import Role
+from seatrial.inputs.suggestions import unknown_name_message
 
 TIMEOUT_S: Final = 5.0  # long enough for an election
 RETRY_S: Final = 0.1
+
+
+def unknown_service(name: str, driver: Driver) -> str | None:
+    """Return an error message unless the system has a service with this name."""
+    if not driver.named_nodes:
+        return f"there is no service {name!r}, because {driver.name} is not a Compose project"
+    return None if name in driver.named_nodes else unknown_name_message("service", name, driver.named_nodes)
 
 
 async def node_with(role: Role, cluster: Cluster) -> int:
@@ -19,6 +28,10 @@ async def node_with(role: Role, cluster: Cluster) -> int:
 
     A consumer group has a coordinator even before its first member joins.
     """
+    if role.startswith("service:"):
+        if reason := unknown_service(role.removeprefix("service:"), cluster.driver):
+            raise CannotRunHere(reason)
+        return cluster.driver.named_nodes[role.removeprefix("service:")]
     # Imported here, because aiokafka is slow to import and most runs do not need it.
     from seatrial.harness.workloads.kafka.lookups import LookupFailed, UnknownPartition, find_coordinator, find_leader
 

@@ -5,6 +5,7 @@ Invariant: the same inputs give the same nodes, and only running nodes are selec
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -28,9 +29,14 @@ class Target(StrEnum):
 
 
 class Role(str):
-    """The node that currently has a role: `leader:TOPIC/PARTITION` or `coordinator:GROUP`."""
+    """The node that currently has a role: `leader:TOPIC/PARTITION`, `coordinator:GROUP` or `service:NAME`."""
 
     __slots__ = ()
+
+
+def qualified(word: str, services: Collection[str]) -> str:
+    """Return the target `service:NAME` for the bare name of a service, and any other word unchanged."""
+    return f"service:{word}" if word in services and word not in list(Target) else word
 
 
 def parse_target(word: object, more: str = "") -> Target | Role:
@@ -42,7 +48,7 @@ def parse_target(word: object, more: str = "") -> Target | Role:
     if word in list(Target):
         return Target(str(word))
     kind, _, name = str(word).partition(":")
-    if kind in ("leader", "coordinator") and name:
+    if kind in ("leader", "coordinator", "service") and name:
         return Role(word)
     raise ValueError(
         unknown_name_message("target", word, Target, more=f", leader:TOPIC/PARTITION, coordinator:GROUP{more}")

@@ -28,7 +28,7 @@ from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.local.bypass import has_foreign_listener
 from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.local.netns.client import Network
-from seatrial.harness.local.nodes import ANSWER_S, Nodes, http_client
+from seatrial.harness.local.nodes import ANSWER_S, SIGNAL_TIMEOUT_S, Nodes, http_client
 from seatrial.harness.local.process_tree import family
 from seatrial.harness.node import Node
 from seatrial.harness.rundir import RunDirectory
@@ -67,9 +67,26 @@ class ProcessCluster(Nodes, Cluster):
             stack.callback(self._local.close)
             stack.push_async_callback(super().close)
             await cancellation.cancel_or_abandon(self._restarts.values())
+            await self._reclaim_files()
             if self._local.images is not None:  # before directories are removed
                 await self.processes.kill_all()
                 await self._local.images.close()
+
+    async def _reclaim_files(self) -> None:
+        """Stop the containers, and make the files of their users removable."""
+        if self.network is None or not self.driver.container:
+            return
+        with suppress(ClusterError):  # The exit of the network's process has been reported.
+            for node in self._nodes:
+                if self._pid(node):
+                    await Nodes._end(self, node, signal.SIGKILL, SIGNAL_TIMEOUT_S)
+            for name in ("nodes", "volumes", "companions"):
+                await self.network.reclaim(self.run.root / name)
+
+    async def wipe(self, node: int) -> None:
+        if self.network is not None and self.driver.container and not self._pid(node):
+            await self.network.reclaim(self.data_directory(node))
+        await super().wipe(node)
 
     def crashes(self) -> list[NodeExited]:
         """Return the crashes. If the seccomp supervisor crashed, omit the later ones, which its absence caused."""

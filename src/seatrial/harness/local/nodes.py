@@ -91,7 +91,6 @@ class Nodes(NodeGroup):
     def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, Node]) -> None:
         self.spec = spec
         self.driver = driver
-        self.service_names: dict[str, str] = {}  # The addresses of containers that are not nodes.
         self.next_environment: dict[int, Mapping[str, str]] = {}
         self.run = run
         self.nodes = tuple(sorted(places))
@@ -265,10 +264,10 @@ class Nodes(NodeGroup):
         with suppress(OSError):  # A failure is harmless, because only the report reads this file.
             self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
         this.assertion_file = self.new_assertion_file(logs)
-        added = {**self.next_environment.pop(node, {}), assertion_files.VARIABLE: str(this.assertion_file)}
+        added = {**self.next_environment.pop(node, {}), **assertion_files.variables(this.assertion_file)}
         command = command._replace(environment={**command.environment, **added})
-        if container := self.driver.container_of(this.place):
-            command = self._in_container(this, container, command)
+        if has_container := self.driver.container_of(this.place) is not None:
+            command = self._in_container(this, command)
         argv, inherited = self._local.wrap(node, command.argv)
         process = self.spawn_tree(
             self.processes,
@@ -277,7 +276,7 @@ class Nodes(NodeGroup):
             environment=clean_environment(command.environment),
             logs=logs,
             inherited=inherited,
-            namespace=self._namespace(node),
+            namespace=() if has_container else self._namespace(node),  # A container enters them itself.
         )
         this.process = process
         this.incarnation += 1
@@ -286,22 +285,33 @@ class Nodes(NodeGroup):
         await self._until_ready(this, process, timeout or self.driver.start_timeout or self._start_timeout)
         this.starting = False
 
-    def host_names(self) -> dict[str, str]:
-        """Return the address of each name by which containers know each other."""
-        names = dict(self.service_names)
+    def host_names(self, viewer: int) -> list[tuple[str, str]]:
+        """Return the names that the container of the node `viewer` can resolve, each with its address."""
+        names: dict[str, str] = {}
         for place in self.places:
             container, host = self.driver.container_of(place), next(iter(place.ports.values())).host
             given = (container.hostname, *container.aliases) if container else ()
             names |= dict.fromkeys(filter(None, (*given, f"node{place.id}")), host)
-        return names
+        return list(names.items())
 
-    def _in_container(self, this: _Node, container: Container, command: Command) -> Command:
+    def _container(self, place: Node) -> Container:
+        container = self.driver.container_of(place)
+        assert container is not None
+        return structs.replace(container, hostname=container.hostname or f"node{place.id}")
+
+    def _in_container(self, this: _Node, command: Command) -> Command:
         """Return the command that runs the node's own command in its container. Raises CannotRunHere."""
-        container = structs.replace(container, hostname=container.hostname or f"node{this.place.id}")
         try:
+            container = self._container(this.place)
             this.stop_signal = stop_signal(container)
-            hosts, shared = self.host_names(), [this.assertion_file.parent]
-            argv = create_command(container, *command, this.place.directory, hosts=hosts, shared=shared)
+            argv = create_command(
+                container,
+                *command,
+                this.place.directory,
+                hosts=self.host_names(this.place.id),
+                network=self._namespace(this.place.id),
+                shared=[this.assertion_file.parent],
+            )
         except (OSError, ValueError) as error:
             raise CannotRunHere(f"node {this.place.id} cannot be started: {error}") from error
         return Command(tuple(argv), {})
@@ -311,8 +321,11 @@ class Nodes(NodeGroup):
         file = assertion_files.new_file(logs, self.driver.excused_assertions)
         if self.driver.unprivileged and not self.driver.container and os.geteuid() == 0:
             os.chown(file, NOBODY, NOBODY)
-        if file not in self.assertion_files:  # The name of a file that stayed empty is used again.
-            self.assertion_files.append(file)
+            os.chown(file.parent, NOBODY, NOBODY)
+        if self.driver.container:
+            assertion_files.open_to_all_users(file)
+        # The name of a file that stayed empty is used again.
+        self.assertion_files += sorted({file, file.with_name(assertion_files.SHARED)}.difference(self.assertion_files))
         return file
 
     async def _check_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:

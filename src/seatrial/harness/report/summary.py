@@ -115,6 +115,7 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
     longest_read_outage_s: float | None = None
     longest_write_outage_s: float | None = None
     messages_per_operation: float | None = None
+    services_without_faults: tuple[str, ...] = ()
     reactions: tuple[Reaction, ...] = ()
 
     def describe(self) -> str:

@@ -138,6 +138,8 @@ def _faults(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         reactions = f"caused an election or client errors: {summary.reached.describe_reactions()}"
         parts.append(Paragraph(" ", reactions, keep=1, rank=9))
         parts.append(Paragraph("reached", summary.reached.describe(), keep=2))
+    if services := summary.reached.services_without_faults:
+        parts.append(Paragraph("services", f"no fault reached {', '.join(services)}"))
     if (messages := summary.reached.messages_per_operation) is not None:
         parts.append(Paragraph("traffic", f"{messages:g} messages per operation"))
     if summary.tunables:

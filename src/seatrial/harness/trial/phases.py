@@ -234,7 +234,9 @@ def _essential(trial: Trial, driver: Driver, plan: FaultPlan) -> set[int] | None
     numbers = {number for number, fault in enumerate(plan.faults) if fault.obligation}
     if not numbers:
         return None
-    return set() if omitted_obligations(trial, driver, plan.faults) else numbers
+    if not omitted_obligations(trial, driver, plan.faults):
+        return numbers
+    return numbers if len(driver.named_nodes) > trial.nodes else set()  # Every group of services gets its turn.
 
 
 def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:

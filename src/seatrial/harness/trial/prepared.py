@@ -13,6 +13,7 @@ from seatrial.harness.cluster.machine_faults import NEEDS, WITHOUT_SITES, simula
 from seatrial.harness.exact.machines import exact_lacks
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.local.machine_faults import machine_lacks
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.sizing import plan_for, workloads_of
@@ -79,12 +80,15 @@ def _require_possible(plan: FaultPlan, trial: Trial, driver: Driver) -> None:
     for fault in plan.faults:
         if trial.environment != "exact" and any(trigger.site for trigger in fault.triggers):
             raise BadTrial(f"{fault.kind}: {WITHOUT_SITES}")
+        role, _, name = str(fault.target).partition(":")
+        if role == "service" and (reason := unknown_service(name, driver)):
+            raise BadTrial(f"{fault.kind}: {reason}")
         for need in sorted(fault.requirements):
             if reason := lacks(trial, driver, need):
                 raise BadTrial(f"{fault.kind}: {reason}")
     # A user-defined fault may add nodes, so the node numbers cannot be checked if the plan has one.
     if not any(plugins.is_reference(fault.kind) for fault in plan.faults):
-        plan.require_nodes(trial.nodes)
+        plan.require_nodes(len(driver.named_nodes) or trial.nodes)
 
 
 def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) -> None:

@@ -17,11 +17,12 @@ from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
+from seatrial.harness.faults.targets import qualified
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.earlier_releases import upgraded
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared, lacks
-from seatrial.harness.trial.sizing import sized, tuned
+from seatrial.harness.trial.sizing import setting_of, sized, tuned
 from seatrial.inputs import plugins
 
 # Every release has written these keys into each trial that it stored.
@@ -125,13 +126,14 @@ def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
     if trial.faults != (ALL_KINDS,):
         for word in {ALL_KINDS, NO_KINDS}.intersection(trial.faults):
             raise BadTrial(f"--faults {','.join(trial.faults)}: {word} cannot be combined with other faults")
-        return trial.faults
+        parts = (fault.partition(":") for fault in trial.faults)
+        return tuple(kind + colon + qualified(target, driver.named_nodes) for kind, colon, target in parts)
     # Packet faults are excluded, so that a seed has the same plan in every environment with real processes.
     has = {"links", *({"messages"} if trial.system == "own" else ())}
     has |= {need for need in (*NEEDS, "clients", "companions") if lacks(trial, driver, need) is None}
     if trial.system != "own":  # The plans of the built-in server stay the same in every release.
         has |= {need for need in DRIVER_NEEDS if lacks(trial, driver, need) is None}
-    return every_kind(nodes=trial.nodes, has=has)
+    return every_kind(nodes=trial.nodes + sum(map(len, setting_of(trial, driver).service_groups)), has=has)
 
 
 def describe_plan(prepared: Prepared) -> Iterator[str]:

@@ -16,6 +16,7 @@ from seatrial.harness.faults.obligations import Rank, obligations_of
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds, wide_pace
 from seatrial.harness.faults.planner import generate_episodes, plan_of_release_0_2
 from seatrial.harness.faults.sequential import generate
+from seatrial.harness.local.projects import ProjectDriver
 from seatrial.harness.trial.model import Generated, Trial
 from seatrial.harness.trial.settings import option_text
 from seatrial.harness.workloads.base import Workload
@@ -86,7 +87,7 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     names = ",".join(trial.workloads)
     isolated = trial.system not in (*systems.DRIVERS, *systems.BUILT_IN)
     workloads = by_names(
-        names, read_from=trial.read_from, client=trial.client, clients=driver.clients, isolated=isolated
+        names, read_from=trial.read_from, client=trial.client, clients=driver.clients, isolated=isolated, driver=driver
     )
     check_at_level(workloads, trial.consistency)
     return workloads
@@ -105,6 +106,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         tells_leader=driver.tells_leader,
         snapshot_transfer=driver.log_events.get("snapshot-transfer", ""),
         survives_on_all_nodes=driver.survives_on_all_nodes,
+        service_groups=driver.service_groups() if isinstance(driver, ProjectDriver) else (),
     )
 
 
@@ -132,7 +134,7 @@ def _duration_ranges(trial: Trial, driver: Driver) -> list[tuple[float, float] |
     if trial.fault_duration_s is not None:
         return [trial.fault_duration_s]
     best = None
-    if driver.failover_time and trial.nodes > 1:
+    if driver.failover_time and max(trial.nodes, len(driver.named_nodes)) > 1:
         best = (SHORTEST_S, round(max(SHORTEST_S, FAILOVERS * driver.failover_time), 3))
     longest_s = (best or DEFAULT_RANGE_S)[1]
     limits_s = SHORTER_S if len(trial.faults) > len(OUTAGES) else SHORTER_S[:-1]

@@ -22,6 +22,7 @@ from seatrial.harness.explain.sentence import explanations
 from seatrial.harness.explain.timing import kinds_at
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.local.projects import unreached_services
 from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.earned import ASSUMPTIONS, Claims
@@ -125,6 +126,8 @@ def with_system(
     verdict |= {"program": driver.program_path} if driver.program_path else {}
     if pattern := driver.log_events.get("snapshot-installed"):
         verdict["reached"]["snapshots_installed"] = count_log_lines(run, evidence.nodes, pattern)
+    if evidence.faults and (unreached := unreached_services(driver, evidence.faults)):
+        verdict["reached"]["services_without_faults"] = unreached
     if isinstance(driver, RoutedDriver) and (operations := verdict["stats"]["operations"]):
         verdict["reached"]["messages_per_operation"] = round(sum(driver.messages.values()) / operations, 2)
     return verdict | {"versions": versions, "documented": _documented(driver, verdicts, evidence)}

@@ -146,6 +146,7 @@ class Settings:
         isolated: Whether librdkafka runs in a child process, because the system may send answers that crash it.
         client: The value of `--client`, which takes precedence over `clients`.
         clients: The client classes that come with the system under test, by workload name.
+        driver: The system's driver, which supplies the commands of a test template.
         open_http: A function that opens an HTTP client, in place of httpx's.
     """
 
@@ -155,6 +156,7 @@ class Settings:
     read_from: ReadFrom = "leader"
     client: str | None = None
     clients: Clients = field(default_factory=dict)
+    driver: object = None
     open_http: Callable[[], Any] | None = None
 
     def client_of(self, name: str) -> type[Client] | None:
@@ -202,6 +204,8 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
         chosen["read_from"] = settings.read_from
     if "--client" in row.options:
         chosen |= {"kind": settings.client_of(str(name)), "threads": not settings.simulated}
+    if row.make is TemplateWorkload:
+        chosen["driver"] = settings.driver
     workload: Workload = row.make(**chosen | arguments)
     if settings.isolated and row.make is LogWorkload and chosen.get("threads", True):
         return IsolatedWorkload(workload)

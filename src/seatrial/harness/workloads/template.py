@@ -8,8 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from seatrial.checkers.base import Checker, Evidence, Verdict
 from seatrial.checkers.findings import Findings
@@ -24,7 +23,6 @@ NAME: Final = "template"
 FIRST, ANYTIME, EVENTUALLY, FINALLY = "first_", "anytime_", "eventually_", "finally_"
 PARALLEL, SERIAL, SINGLETON = "parallel_driver_", "serial_driver_", "singleton_driver_"
 FIRST_S: Final = 300.0
-projects: dict[Path, Project] = {}  # The running projects, by the directory of their first node.
 
 
 class Command(NamedTuple):
@@ -51,6 +49,13 @@ class Project(Protocol):
     async def run(self, command: Command) -> Completion: ...
 
 
+@runtime_checkable
+class HasProject(Protocol):
+    """A driver whose cluster can run test templates."""
+
+    def running_project(self) -> Project: ...
+
+
 class TemplateWorkload:
     """The workload, which is also its own generator and client, because all clients share the running commands."""
 
@@ -58,8 +63,10 @@ class TemplateWorkload:
     _project: Project
     _rng: Rng
 
-    def __init__(self, clients: int = 4, rate: float = 4.0) -> None:
-        self.clients, self.rate = clients, rate
+    def __init__(self, clients: int = 4, rate: float = 4.0, driver: object = None) -> None:
+        self.clients = clients
+        self.rate = rate
+        self._driver = driver
         self._commands: dict[str | None, Command] = {}
         self._drivers: list[Command] = []  # Those that may be started again.
         self._next: Command | None = None
@@ -72,13 +79,16 @@ class TemplateWorkload:
         return [command for command in self._commands.values() if command.name.startswith(prefixes)]
 
     async def setup(self, endpoints: Sequence[Node], *, timeout: float) -> None:
-        if (project := projects.get(endpoints[0].directory)) is None:
+        if not isinstance(self._driver, HasProject):
             raise Unsupported("the workload template requires a Compose project: use --compose FILE")
-        self._project, self._commands = project, {command.key: command for command in project.commands()}
-        if not (drivers := self._named(PARALLEL, SERIAL, SINGLETON)):
-            raise Unsupported(f"no command of the test template starts with {PARALLEL}, {SERIAL} or {SINGLETON}")
-        chosen = project.rng.choice(drivers)
-        self._drivers = [chosen] if chosen.name.startswith(SINGLETON) else self._named(PARALLEL, SERIAL)
+        project = self._project = self._driver.running_project()
+        self._commands = {command.key: command for command in project.commands()}
+        if drivers := self._named(PARALLEL, SERIAL, SINGLETON):
+            chosen = project.rng.choice(drivers)
+            self._drivers = [chosen] if chosen.name.startswith(SINGLETON) else self._named(PARALLEL, SERIAL)
+        elif not self._named(ANYTIME):
+            prefixes = f"{PARALLEL}, {SERIAL}, {SINGLETON} or {ANYTIME}"
+            raise Unsupported(f"no command of the test template starts with {prefixes}")
         await project.wait_for_setup()
         if firsts := self._named(FIRST):
             first = project.rng.choice(firsts)
@@ -95,7 +105,8 @@ class TemplateWorkload:
 
     def next(self, client: int) -> Request | None:
         anytime = self._named(ANYTIME)
-        if anytime and client == self.clients - 1 and (client or self._rng.choice((True, False))):
+        is_its_turn = client == self.clients - 1 and (client or self._rng.choice((True, False)))
+        if anytime and is_its_turn:
             return self._request(self._rng.choice(anytime))
         if not self._drivers:
             return None

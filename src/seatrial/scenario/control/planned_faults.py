@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.local.projects import unreached_services
 from seatrial.harness.trial.fault_effects import missing_effect
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.sizing import plan_for
@@ -118,6 +119,8 @@ class PlannedFaults:
         counts = ", ".join(f"{kind} {bit.get(kind, 0)}/{injected.get(kind, 0)}" for kind in self.kinds)
         lines = [f"faults that took effect: {counts}"]
         lines += [missing_effect(kind, events, if_absent=" before the end") for kind in self.kinds]
+        if services := unreached_services(self._cluster.driver, events):
+            lines.append(f"no fault reached {', '.join(services)}")
         return [line for line in (*lines, self.error) if line]
 
 

@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import os
 import socket
 import subprocess
 import sys
+import time
+from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import cache
-from itertools import permutations
+from itertools import permutations, product
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,11 +25,12 @@ from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.local.netns.daemon import DESCRIPTORS_MAX, MESSAGE_BYTES
 from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.local.process import Processes
-from seatrial.harness.node import Node
+from seatrial.harness.node import Address, Node
 from seatrial.inputs.cancellation import run_shielded
 
 NAME: Final = "the network"
 COMMAND: Final = (sys.executable, "-m", "seatrial.harness.local.netns")
+FRONTS: Final = 128  # A node's second address belongs to a namespace whose number is higher by this much.
 ANSWER_S = 30.0  # it normally responds within milliseconds, but the host may be busy
 
 
@@ -49,7 +53,10 @@ class Network:
         self.cuts = Cuts()
         self.clients: Links | None = None
         self._namespaces: dict[int, list[int]] = {}
+        self._fronts: dict[int, int] = {}
         self._faults = 0
+        self._active: Counter[Link] = Counter()
+        self._healed_at: dict[Link, float] = {}
         self._asking = asyncio.Lock()
         self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.settimeout(ANSWER_S)
@@ -77,13 +84,33 @@ class Network:
 
     async def add_node(self, node: Node) -> None:
         """Create a namespace for a node and its ports. Raises ClusterError."""
-        own = [at for at in node.ports.values() if at.host == node.address().host]  # A companion may run elsewhere.
-        with contextlib.ExitStack() as stack:
-            entrances = [stack.enter_context(_bound_socket(str(address))) for address in own]
-            _, given = await self._ask(
-                {"add": node.id, "address": node.address().host}, [entrance.fileno() for entrance in entrances]
-            )
-        self._namespaces[node.id] = given
+        host = node.address().host
+        await self.add_host(node.id, [host])
+        for address in dict.fromkeys(node.ports.values()):
+            if address.host == host:  # A companion may run elsewhere.
+                await self.forward(address, node.id, address)
+
+    async def add_host(self, node: int, addresses: Sequence[str]) -> None:
+        """Create a namespace with these addresses, which only the other namespaces can reach. Raises ClusterError."""
+        _, self._namespaces[node] = await self._ask({"add": node, "addresses": addresses})
+
+    async def forward(self, outside: Address, node: int, inside: Address) -> None:
+        """Forward the connections to an address of the host into a node's namespace. Raises ClusterError."""
+        with _bound_socket(str(outside)) as entrance:
+            await self._ask({"forward": node, "port": inside.port, "to": inside.host}, [entrance.fileno()])
+
+    async def divert(self, node: int, front: Address, path: Path) -> None:
+        """Give a node's port a second address, whose connections go to a Unix socket. Raises ClusterError.
+
+        The faults of the node's links also apply to that address.
+        """
+        number = self._fronts[node] = FRONTS + node
+        await self._ask({"divert": node, "port": front.port, "to": str(path), "front": number, "address": front.host})
+
+    async def reclaim(self, directory: Path) -> None:
+        """Give the files of a stopped container's users to the caller. Raises ClusterError."""
+        if directory.exists():
+            await self._ask({"reclaim": str(directory)})
 
     # -- links
 
@@ -112,17 +139,31 @@ class Network:
         number, fault = self._faults, LinkFault(kind, tuple(links))
         if kind in SEVERING:
             self.cuts.add(links)
+        self._active.update(links)
+        paths = [path for link in links for path in self._paths(link)]
         try:
-            await self._ask({"apply": number, "kind": kind, "attributes": dict(attributes), "links": links})
+            await self._ask({"apply": number, "kind": kind, "attributes": dict(attributes), "links": paths})
             yield fault
         finally:
+            self._active.subtract(links)
+            self._healed_at |= dict.fromkeys(links, time.monotonic())
             try:
                 answer, _ = await self._ask({"undo": number})
             finally:
                 if kind in SEVERING:
                     self.cuts.remove(links)
             for link in links:
-                count(fault, link, answer["counted"].get(f"{link[0]}->{link[1]}", {}))
+                for source, target in self._paths(link):
+                    count(fault, link, answer["counted"].get(f"{source}->{target}", {}))
+
+    def _paths(self, link: Link) -> list[Link]:
+        """Return the pairs of namespaces between which the packets of a link travel."""
+        sources, targets = (sorted({node, self._fronts.get(node, node)}) for node in link)
+        return list(product(sources, targets))
+
+    def healthy_s(self, link: Link) -> float:
+        """Return for how long a link has had no fault."""
+        return 0 if self._active[link] else time.monotonic() - self._healed_at.get(link, -math.inf)
 
     async def clean(self) -> None:
         """Remove all faults from all links."""

@@ -19,7 +19,8 @@ from typing import Any
 
 from seatrial.harness.local.netns.netlink import Listeners, Netlink
 from seatrial.harness.local.netns.packet_relay import PacketRelay
-from seatrial.harness.local.netns.port_forwarder import PortForwarder
+from seatrial.harness.local.netns.port_forwarder import Entrance, PortForwarder
+from seatrial.harness.local.netns.subordinate_ids import reclaim
 from seatrial.harness.local.netns.unshare import enter, explained, new_network, own_network
 from seatrial.inputs.process_lifetime import die_with_parent
 
@@ -49,18 +50,18 @@ def _tried() -> int:
         own_network()
         here = os.open("/proc/self/ns/net", os.O_RDONLY)
         relay = PacketRelay(0)
-        _add_node(relay, here, 1, "127.64.0.1")[1].ports()
+        _add_node(relay, here, 1, ["127.64.0.1"])[1].ports()
     except OSError as error:
         print(explained(error))
     return 0
 
 
-def _add_node(relay: PacketRelay, here: int, node: int, address: str) -> tuple[int, Listeners]:
+def _add_node(relay: PacketRelay, here: int, node: int, addresses: Sequence[str]) -> tuple[int, Listeners]:
     """Create a node's namespace, return to the namespace `here`, and connect the two."""
     namespace = new_network()
     netlink, listeners = Netlink(), Listeners()
     enter(here)
-    relay.add_node(node, address, namespace, netlink)
+    relay.add_node(node, addresses, namespace, netlink)
     return namespace, listeners
 
 
@@ -111,23 +112,37 @@ class _Network:
     def _obey(self, request: dict[str, Any], entrances: Sequence[int], given: list[int]) -> dict[str, Any]:
         """Execute a request from the harness and return the response.
 
-        `entrances` are the descriptors that came with the request: the sockets on which clients will connect to a new
+        `entrances` are the descriptors that came with the request: the sockets on which clients will connect to a
         node. Descriptors to send with the response are appended to `given`.
         """
         match request:
-            case {"add": node, "address": address}:
-                namespace, listeners = _add_node(self._relay, self._here, node, address)
-                socket.send_fds(self._to_forwarder, [b"room"], [namespace, listeners.fileno(), *entrances])
+            case {"add": node, "addresses": addresses}:
+                namespace, listeners = _add_node(self._relay, self._here, node, addresses)
+                self._tell_forwarder([node], [namespace, listeners.fileno()])
                 given += [namespace] if self._user < 0 else [namespace, self._user]
+            case {"forward": node, "port": port, "to": address}:
+                self._tell_forwarder([node, port, address], entrances)
+            case {"divert": node, "port": port, "to": path, "front": front, "address": address}:
+                enter(_add_node(self._relay, self._here, front, [address])[0])
+                with socket.socket() as entrance:
+                    enter(self._here)
+                    entrance.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    entrance.bind((address, port))
+                    self._tell_forwarder([node, port, path], [entrance.fileno()])
             case {"apply": fault, "kind": kind, "attributes": attributes, "links": links}:
                 self._relay.apply(fault, kind, attributes, [(source, target) for source, target in links])
             case {"undo": fault}:
                 return {"counted": self._relay.undo(fault)}
+            case {"reclaim": directory}:
+                reclaim(directory)
             case {"clean": True}:
                 self._relay.clean()
             case _:
                 raise ValueError(f"unknown request: {request}")
         return {}
+
+    def _tell_forwarder(self, order: Sequence[object], descriptors: Sequence[int]) -> None:
+        socket.send_fds(self._to_forwarder, [json.dumps(order).encode()], descriptors)
 
 
 def _serve_forwarder(orders: socket.socket) -> None:
@@ -140,8 +155,11 @@ def _serve_forwarder(orders: socket.socket) -> None:
         message, descriptors, _, _ = socket.recv_fds(orders, MESSAGE_BYTES, DESCRIPTORS_MAX)
         if not message:
             os._exit(0)
-        namespace, listeners, *outside = descriptors
-        forwarder.add(namespace, Listeners(listeners), [socket.socket(fileno=entrance) for entrance in outside])
+        match json.loads(message), descriptors:
+            case [node], [namespace, listeners]:
+                forwarder.add_node(node, namespace, Listeners(listeners))
+            case [node, port, destination], [entrance]:
+                forwarder.add_entrance(node, Entrance(socket.socket(fileno=entrance), port, destination))
 
     forwarder.follow(orders, select.EPOLLIN, take)
     while True:

@@ -22,6 +22,7 @@ _UP = 1
 _PERMANENT, _STATIC, _OF_MASTER = 0x80, 0x40, 4
 _LISTEN_STATE = 1 << 10
 _ROUTE_LOCALNET = 26
+_NEW_ROUTE, _MAIN_TABLE, _BY_ADMINISTRATOR, _ON_LINK, _UNICAST = 24, 254, 4, 253, 1
 _ANSWER_BYTES = 1 << 16
 
 
@@ -74,6 +75,11 @@ class Netlink:
         body = struct.pack("=BBBBi", socket.AF_INET, prefix, 0, 0, index) + _attribute(2, packed)
         self._ask(_NEW_ADDRESS, _CREATE | _REPLACE, body + _attribute(1, packed))
         self.switch_on(interface)
+
+    def set_default_route(self, interface: int) -> None:
+        """Treat every address as a neighbor on this interface. Many programs find their own address by this route."""
+        body = struct.pack("=8BI", socket.AF_INET, 0, 0, 0, _MAIN_TABLE, _BY_ADMINISTRATOR, _ON_LINK, _UNICAST, 0)
+        self._ask(_NEW_ROUTE, _CREATE | _REPLACE, body + _number(4, interface))
 
     def set_neighbour(self, interface: int, address: str, mac: bytes) -> None:
         """Set the MAC address that receives packets for this IP address."""

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.env import Rng
 from seatrial.harness.local.netns.netlink import Netlink
-from seatrial.harness.local.netns.packet_rules import HEAD_BYTES, RULES, Rule, nodes_of
+from seatrial.harness.local.netns.packet_rules import HEAD_BYTES, RULES, Rule, addresses_of
 
 Link: TypeAlias = tuple[int, int]
 
@@ -44,9 +44,9 @@ def _packet_socket(interface: str, protocol: int) -> socket.socket:
 
 
 class _End(NamedTuple):
-    """The address and interface of one node, and the sockets through which the relay configures and reaches it."""
+    """The addresses and interface of one node, and the sockets through which the relay configures and reaches it."""
 
-    address: str
+    addresses: Sequence[str]
     interface: int
     netlink: Netlink  # in the node's namespace
     out: socket.socket  # sends packets to the node
@@ -65,13 +65,14 @@ class PacketRelay:
         self.socket = _packet_socket(END, _ALL_PROTOCOLS)
         self._rng = Rng(seed)
         self._ends: dict[int, _End] = {}
+        self._nodes: dict[bytes, int] = {}  # by address
         self._rules: defaultdict[Link, list[Rule]] = defaultdict(list)
         self._faults: dict[int, list[tuple[Link, Rule]]] = {}
         self._waiting: list[tuple[float, int, Link, bytes]] = []
         self._numbers = itertools.count()
 
-    def add_node(self, node: int, address: str, namespace: int, netlink: Netlink) -> None:
-        """Connect a new node's network namespace to the bridge, and assign `address` to the node.
+    def add_node(self, node: int, addresses: Sequence[str], namespace: int, netlink: Netlink) -> None:
+        """Connect a new node's network namespace to the bridge, and assign `addresses` to the node.
 
         `netlink` must have been created inside that namespace. Call this method from the relay's namespace.
         """
@@ -79,12 +80,17 @@ class PacketRelay:
         self._netlink.add_pair(name, "eth0", bridge=self._bridge, peer_mac=mac_of(node), namespace=namespace)
         self._netlink.set_port(self._netlink.index_of(name), mac_of(node))
         netlink.set_up("lo", "127.0.0.1", 10)  # the rest of 127.0.0.0/8 belongs to other nodes
-        netlink.set_up("eth0", address, 24)
-        end = _End(address, netlink.index_of("eth0"), netlink, _packet_socket(name, 0))
-        for other, its in self._ends.items():
-            end.netlink.set_neighbour(end.interface, its.address, mac_of(other))
-            its.netlink.set_neighbour(its.interface, address, mac_of(node))
-        self._ends[node] = end
+        for address in addresses:
+            netlink.set_up("eth0", address, 24)
+            self._nodes[socket.inet_aton(address)] = node
+        interface = netlink.index_of("eth0")
+        if not addresses[0].startswith("127."):
+            netlink.set_default_route(interface)  # The bridge has no uplink, so no packet leaves it.
+        others = list(self._ends)
+        self._ends[node] = _End(addresses, interface, netlink, _packet_socket(name, 0))
+        for other in others:
+            self._lead((node, other), mac_of(other))
+            self._lead((other, node), mac_of(node))
 
     # -- faults
 
@@ -124,7 +130,7 @@ class PacketRelay:
         for packet in kept:
             self._pass(link, packet, later, now)
         for packet in sent:
-            self._send(nodes_of(packet)[1], packet)
+            self._send(self._link_of(packet)[1], packet)
         if not rules:
             # Send the queued packets first, because new ones will bypass the relay.
             early = sorted(entry for entry in self._waiting if entry[2] == link)
@@ -136,7 +142,12 @@ class PacketRelay:
 
     def _lead(self, link: Link, mac: bytes) -> None:
         source, target = self._ends[link[0]], self._ends[link[1]]
-        source.netlink.set_neighbour(source.interface, target.address, mac)
+        for address in target.addresses:
+            source.netlink.set_neighbour(source.interface, address, mac)
+
+    def _link_of(self, packet: bytes) -> Link:
+        source, target = addresses_of(packet)
+        return self._nodes.get(source, 0), self._nodes.get(target, 0)
 
     # -- packets
 
@@ -149,14 +160,14 @@ class PacketRelay:
             except BlockingIOError:
                 return
             if packet[HEAD_BYTES : HEAD_BYTES + 6] == MAC:
-                link = nodes_of(packet)
+                link = self._link_of(packet)
                 self._pass(link, packet, self._rules[link], now)
 
     def _pass(self, link: Link, packet: bytes, rules: Sequence[Rule], now: float) -> None:
         times: Sequence[float] = (now,)
         for rule in rules:
             for answer in rule.answers(packet):
-                self._send(nodes_of(answer)[1], answer)
+                self._send(self._link_of(answer)[1], answer)
             times = [later for at in times for later in rule.times(packet, at)]
         for at in times:
             if at <= now:

@@ -41,9 +41,9 @@ class Segment(NamedTuple):
         return (*ends[0], *ends[1])
 
 
-def nodes_of(packet: bytes) -> tuple[int, int]:
-    """Return the sender and the receiver. The last byte of a node's address is its number."""
-    return packet[IP + 15], packet[IP + 19]
+def addresses_of(packet: bytes) -> tuple[bytes, bytes]:
+    """Return the IP addresses of the sender and the receiver."""
+    return packet[IP + 12 : IP + 16], packet[IP + 16 : IP + 20]
 
 
 def segment_of(packet: bytes) -> Segment | None:
@@ -54,7 +54,7 @@ def segment_of(packet: bytes) -> Segment | None:
     sent, to, sequence, acknowledged, offset, flags, *_ = _TCP_HEADER.unpack_from(packet, at)
     end = IP + int.from_bytes(packet[IP + 2 : IP + 4])
     length = end - at - (offset >> 4) * 4 + bool(flags & SYN) + bool(flags & FIN)
-    source, target = packet[IP + 12 : IP + 16], packet[IP + 16 : IP + 20]
+    source, target = addresses_of(packet)
     return Segment(source, target, sent, to, sequence, acknowledged, flags, length)
 
 

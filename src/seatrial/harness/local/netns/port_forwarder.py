@@ -1,4 +1,4 @@
-"""Forwards outside clients' connections to the nodes in their namespaces, at the same addresses as the nodes use.
+"""Forwards outside clients' connections to the nodes in their namespaces.
 
 A socket stays in the namespace in which it was created. Clients connect to sockets that were created outside, and their
 data is relayed to sockets created inside the node's namespace. An address accepts connections exactly while the node
@@ -11,11 +11,11 @@ import errno
 import select
 import socket
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic
-from typing import Final
+from typing import Final, NamedTuple
 
 from seatrial.harness.local.netns.netlink import Listeners
 from seatrial.harness.local.netns.unshare import enter
@@ -29,14 +29,22 @@ _RESET_AT_CLOSE: Final = struct.pack("ii", 1, 0)
 Ready = Callable[[], None]
 
 
+class Entrance(NamedTuple):
+    """A bound socket that accepts connections while a node listens on `port`."""
+
+    file: socket.socket
+    port: int
+    destination: str  # The node's address, or the path of a Unix socket that gets the connections instead.
+
+
 @dataclass
 class _Room:
     """The forwarding state of one node."""
 
     namespace: int
     listeners: Listeners
-    entrances: dict[int, socket.socket]  # For each port, the socket outside the namespace on which clients connect.
-    open: set[int] = field(default_factory=set)
+    entrances: list[Entrance] = field(default_factory=list)
+    open: set[Entrance] = field(default_factory=set)
     look_at: float = 0.0
     pause: float = LOOK_S
 
@@ -47,15 +55,14 @@ class PortForwarder:
     def __init__(self) -> None:
         self._epoll = select.epoll()
         self._ready: dict[int, Ready] = {}
-        self._rooms: list[_Room] = []
+        self._rooms: dict[int, _Room] = {}
 
-    def add(self, namespace: int, listeners: Listeners, entrances: Sequence[socket.socket]) -> None:
-        """Start to forward connections into a node's network namespace.
+    def add_node(self, node: int, namespace: int, listeners: Listeners) -> None:
+        """Register a node's network namespace. `listeners` reports the ports on which the node listens."""
+        self._rooms[node] = _Room(namespace, listeners)
 
-        `listeners` reports the ports on which the node listens. `entrances` are the sockets on which clients will
-        connect. They were created outside the namespace, and are bound to the node's addresses.
-        """
-        self._rooms.append(_Room(namespace, listeners, {entrance.getsockname()[1]: entrance for entrance in entrances}))
+    def add_entrance(self, node: int, entrance: Entrance) -> None:
+        self._rooms[node].entrances.append(entrance)
 
     def follow(self, file: socket.socket, mask: int, ready: Ready = lambda: None) -> None:
         """Call `ready` for the file's events in `mask`. A mask of 0 stops watching it."""
@@ -71,42 +78,44 @@ class PortForwarder:
 
     def step(self) -> None:
         """Wait for events and handle them."""
-        next_look = min((room.look_at for room in self._rooms), default=monotonic() + LOOK_S_MAX)
+        next_look = min((room.look_at for room in self._rooms.values()), default=monotonic() + LOOK_S_MAX)
         for number, _ in self._epoll.poll(max(0.0, next_look - monotonic())):
             if ready := self._ready.get(number):
                 ready()
         now = monotonic()
-        for room in self._rooms:
+        for room in self._rooms.values():
             if room.look_at <= now:
                 self._sync_ports(room)
                 room.look_at = now + room.pause
 
     def _sync_ports(self, room: _Room) -> None:
         """Open and close the forwarded ports, so that each accepts connections only while the node listens on it."""
-        wanted = room.listeners.ports() & room.entrances.keys()
+        ports = room.listeners.ports()
+        wanted = {entrance for entrance in room.entrances if entrance.port in ports}
         room.pause = LOOK_S if wanted != room.open else min(room.pause * LOOK_GROWTH, LOOK_S_MAX)
-        for port in wanted - room.open:
-            entrance = room.entrances[port]
-            entrance.listen(BACKLOG)
-            entrance.setblocking(False)
-            self.follow(entrance, select.EPOLLIN, partial(self._accept, room, port))
-        for port in room.open - wanted:
-            self.follow(room.entrances[port], 0)
-            room.entrances[port].shutdown(socket.SHUT_RDWR)  # The socket stays bound, but refuses connections.
+        for entrance in wanted - room.open:
+            entrance.file.listen(BACKLOG)
+            entrance.file.setblocking(False)
+            self.follow(entrance.file, select.EPOLLIN, partial(self._accept, room, entrance))
+        for entrance in room.open - wanted:
+            self.follow(entrance.file, 0)
+            entrance.file.shutdown(socket.SHUT_RDWR)  # The socket stays bound, but refuses connections.
         room.open = wanted
 
-    def _accept(self, room: _Room, port: int) -> None:
+    def _accept(self, room: _Room, entrance: Entrance) -> None:
         try:
-            outside, _ = room.entrances[port].accept()
+            outside, _ = entrance.file.accept()
         except OSError:  # the client left, or too many files are open
             return
-        address = outside.getsockname()
+        is_path = entrance.destination.startswith("/")
         enter(room.namespace)
-        inside = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+        inside = socket.socket(socket.AF_UNIX if is_path else socket.AF_INET, socket.SOCK_STREAM)
         for end in (outside, inside):
             end.setblocking(False)
-            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        _Relay(self, room, _End(outside), _End(inside)).connect(address)
+            if end.family == socket.AF_INET:
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        relay = _Relay(self, room, _End(outside), _End(inside))
+        relay.connect(entrance.destination if is_path else (entrance.destination, entrance.port))
 
 
 @dataclass
@@ -128,7 +137,7 @@ class _Relay:
     outside: _End
     inside: _End
 
-    def connect(self, address: tuple[str, int]) -> None:
+    def connect(self, address: tuple[str, int] | str) -> None:
         if self.inside.file.connect_ex(address) in (0, errno.EINPROGRESS):
             self.forwarder.follow(self.inside.file, select.EPOLLOUT, self._connected)
         else:

@@ -10,6 +10,7 @@ from typing import Final
 
 from seatrial.harness.local.linux.host import call_libc
 from seatrial.harness.local.netns.netlink import Netlink
+from seatrial.harness.local.netns.subordinate_ids import mapped_afterwards
 
 _NEW_USER, _NEW_NETWORK, _NEW_MOUNTS = 0x10000000, 0x40000000, 0x20000
 _ONE_WAY = 0x84000  # MS_REC | MS_SLAVE
@@ -46,11 +47,8 @@ def own_network() -> int:
         Netlink().switch_on("lo")  # a container's root may create a network but not configure it
         return -1
     except PermissionError:
-        user, group = os.getuid(), os.getgid()
-        call_libc("unshare", _NEW_USER | _NEW_NETWORK)
-    # Keep the same user and group IDs, because some programs refuse to run as root.
-    for file, line in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
-        Path(f"/proc/self/{file}").write_text(line)
+        with mapped_afterwards():
+            call_libc("unshare", _NEW_USER | _NEW_NETWORK)
     return os.open("/proc/self/ns/user", os.O_RDONLY | os.O_CLOEXEC)
 
 
