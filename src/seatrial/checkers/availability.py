@@ -6,14 +6,15 @@ which no client was trying. Recovery is the time from injecting or healing a fau
 operation that started after that. Gaps are also measured for the reads and for the writes of each service, so that
 one cannot hide an outage of the other.
 
-Only the fault phase counts. Gaps make the verdict INVALID only if a limit is set. A gap that exceeds the limit only
-because of time in which the harness was stalled gives UNKNOWN.
+Only gaps that begin in the fault phase count, and one that is open at its end lasts until a request succeeds.
+Gaps make the verdict INVALID only if a limit is set. A gap that exceeds the limit only because of time in which the
+harness was stalled gives UNKNOWN.
 """
 
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -70,6 +71,13 @@ class _Service:
         self.active.append((self.active[-1] if self.active else 0) + change)
         self.completions.append(completion)
 
+    def end_after(self, end_ns: int) -> int:
+        """Return the end of the gap that is open at `end_ns`, the end of the fault phase."""
+        return max(end_ns, self.times[-1])
+
+    def has_recovered_after(self, end_ns: int) -> bool:
+        return bool(self.acknowledged) and self.acknowledged[-1] > end_ns
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Availability:
@@ -91,17 +99,19 @@ class Availability:
                 return Verdict.skipped(self.name, "the commands of the test template outlasted the faults")
             return Findings(self.name).verdict({}, doubt="nothing to check: no operation was acknowledged")
         windows = connected_windows(evidence.faults, end_ns)
-        gaps = {part: _longest(_all_gaps(service, windows)) for part, service in parts.items()}
+        gaps = {part: _longest(_all_gaps(service, evidence.faults, end_ns)) for part, service in parts.items()}
         by_service = dict.fromkeys(sorted(services), 0.0)
         outages: dict[Access | None, float] = {}
         for (name, access), gap in gaps.items():
             by_service[name] = max(by_service[name], 0.0 if gap is None else gap.seconds)
-            longest_s = max(gap.seconds for gap in _gaps(parts[name, access], (0, end_ns)))
+            longest_s = max(
+                gap.seconds for gap in _gaps(parts[name, access], (0, parts[name, access].end_after(end_ns)))
+            )
             outages[access] = max(outages.get(access, 0.0), longest_s)
         recoveries = _recoveries(evidence.faults, services)
         measured = [row["recovery_s"] for row in recoveries if row["recovery_s"] is not None]
         stats = {
-            "acknowledged": sum(len(service.acknowledged) for service in services.values()),
+            "acknowledged": sum(bisect_right(service.acknowledged, end_ns) for service in services.values()),
             "connected_s": sum(end - start for start, end in windows) / _NANOSECONDS,
             "gap_max_s": max(by_service.values()),
             "gap_max_by_service_s": by_service,
@@ -118,7 +128,7 @@ class Availability:
             if longest is None or limit is None or longest.seconds <= limit or name in anomalies:
                 continue
             what = "nothing" if access is None else f"no {access}"
-            too_long = (gap for gap in _all_gaps(parts[name, access], windows) if gap.seconds > limit)
+            too_long = (gap for gap in _all_gaps(parts[name, access], evidence.faults, end_ns) if gap.seconds > limit)
             if proven := _longest(gap for gap in too_long if gap.seconds - stood_still_s(gap) > limit):
                 anomalies[name] = _unavailable(name, what, proven, limit)
             else:
@@ -144,13 +154,16 @@ def _services(history: History, end_ns: int) -> dict[tuple[str, Access | None], 
     """Return the timelines of each service's reads, of its writes, and of all its operations (under None)."""
     services: dict[tuple[str, Access | None], _Service] = defaultdict(_Service)
     for op, invoked in history.answered():
-        if op.time_ns > end_ns:
+        is_late = op.time_ns > end_ns
+        if is_late and all(service.has_recovered_after(end_ns) for service in services.values()):
             break
         request = op if op.type is OpType.INVOKE else invoked
         if request is None or request.f in _TAKE_NO_MAJORITY:
             continue
         name = _service_of(request)
         for access in dict.fromkeys((None, access_of(request))):
+            if is_late and ((name, access) not in services or services[name, access].has_recovered_after(end_ns)):
+                continue
             service = services[name, access]
             if op is request:
                 service.add_step(op.time_ns, 1)
@@ -180,7 +193,8 @@ def _stood_still_s(gap: Gap, standstills: Sequence[Standstill]) -> float:
     return sum(min(still.end_ns, gap.end_ns) - max(still.time_ns, gap.start_ns) for still in within) / _NANOSECONDS
 
 
-def _all_gaps(service: _Service, windows: Sequence[tuple[int, int]]) -> Iterator[Gap]:
+def _all_gaps(service: _Service, faults: Iterable[FaultEvent], end_ns: int) -> Iterator[Gap]:
+    windows = connected_windows(faults, service.end_after(end_ns))
     return (gap for window in windows for gap in _gaps(service, window))
 
 

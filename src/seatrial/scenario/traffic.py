@@ -20,7 +20,9 @@ from statistics import median
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
+from seatrial.harness.trial.audit import audit_recovery
 from seatrial.harness.trial.checking import Checks
+from seatrial.harness.trial.convergence import with_wait_named
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.runner import run_final, run_workload
@@ -32,6 +34,7 @@ from seatrial.scenario.run_records import Records
 from seatrial.scenario.waiting import TIMEOUT_S
 
 FINAL_TIMEOUT_S = 30.0
+LONGER_WAIT = "raise the timeout of assert_valid if the system is only slow"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +68,7 @@ class Traffic:
         self._endpoints: Sequence[Endpoint] = ()
         self._records = records
         self._rng = rng
+        self._audit: Verdict | None = None
         self._stop = asyncio.Event()
         self._load: list[asyncio.Future[None]] = []
         self.began_ns = records.now_ns()
@@ -141,15 +145,50 @@ class Traffic:
     async def assert_valid(self, timeout: float = FINAL_TIMEOUT_S) -> None:
         """Stop the workloads, make their final reads on every node, and run their checkers. Heal the cluster first.
 
+        If all faults are healed, each node must then accept and show fresh values for the keys of `kv` and `set`.
+
+        Args:
+            timeout: The seconds for which failing requests are repeated, and replicas may take to converge.
+
         Raises:
             CheckFailed: A verdict is not VALID.
             Unavailable: A final read did not complete.
         """
         await self.stop()
+        if self._audit is None:  # An audit overwrites keys, and its writes are not in the history.
+            await self._read_finally(timeout)
+        evidence = self._records.evidence(tuple(one.node for one in self._endpoints), self._assertions())
+        verdicts = Checks(Checks.of(None, self._workloads).history).judge(evidence)
+        self._demand_valid([with_wait_named(verdict, timeout, LONGER_WAIT) for verdict in verdicts])
+        if self._audit is None and self._has_healed():
+            shards = len({sample.group for sample in self._records.statuses})
+            rng = self._rng.child("audit")
+            self._audit = await audit_recovery(
+                self._workloads, self._endpoints, rng=rng, timeout=timeout, advice=LONGER_WAIT, shards=shards
+            )
+        if self._audit is not None:
+            self._demand_valid([self._audit])
+
+    def _demand_valid(self, verdicts: Sequence[Verdict]) -> None:
+        __tracebackhide__ = True
+        self._records.verdicts += verdicts
+        demand_valid(verdicts)
+
+    def _has_healed(self) -> bool:
+        """Return whether no fault is active."""
+        latest = {event.id: event.type for event in self._records.faults}
+        return "inject" not in latest.values()
+
+    async def _read_finally(self, timeout: float) -> None:
         for workload in self._workloads:
             rng = self._rng.child(f"final {workload.name}")
             outcome = await run_final(
-                workload, self._endpoints, record=self._records.recorder, rng=rng, timeout=timeout
+                workload,
+                self._endpoints,
+                record=self._records.recorder,
+                rng=rng,
+                timeout=timeout,
+                convergence_timeout=timeout,
             )
             if outcome.missing:
                 request, why = outcome.missing[0]
@@ -158,10 +197,6 @@ class Traffic:
                     f"{timeout:g} s, e.g. {request.f} of {request.key} on node {request.node}: {why}",
                     definite=True,
                 )
-        evidence = self._records.evidence(tuple(one.node for one in self._endpoints), self._assertions())
-        verdicts = Checks(Checks.of(None, self._workloads).history).judge(evidence)
-        self._records.verdicts += verdicts
-        demand_valid(verdicts)
 
     # -- running
 

@@ -189,3 +189,23 @@ def test_a_run_without_an_acknowledgement_is_unknown():
 def test_faults_that_had_no_time_are_not_missed_if_the_run_ended_early():
     evidence = Evidence(history=history(*load(range(3))))
     assert_unknown(check_assumptions(claims_of(TRIAL, ended_early=True), evidence, ["ended after 3 s"]), "ended after")
+
+
+def test_a_response_that_the_client_could_not_parse_is_not_harmless():
+    garbled = (3.7, "read", "kv.0", None, "unparsable response: mine.py:9: ValueError", None)
+    assert_unknown(judged([*load(), garbled]), "the client could not parse the response to 1 read (op 17: ")
+
+
+def test_omitted_obligations_are_named():
+    verdict = judged(omitted=["kill of a follower"])
+    assert verdict.validity is Validity.VALID and verdict.reason.startswith("not tested: kill of a follower")
+
+
+@pytest.mark.parametrize(("back", "validity"), [(14, Validity.VALID), (28, Validity.INVALID)])
+def test_an_outage_lasts_until_a_request_succeeds_even_after_the_fault_phase(back, validity):
+    def failing(seconds):
+        return load(seconds, write="fail", read="fail")
+
+    ops = history(*load(range(12)), *failing(range(12, back)), *load([back]), *failing(range(back + 1, 60)))
+    (verdict,) = Checks.of(None, gap_max_s=5).judge(Evidence(history=ops, faults=BOTH, duration_ns=13 * SECOND))
+    assert (verdict.validity, verdict.stats["outage_max_s"]) == (validity, pytest.approx(back - 12))

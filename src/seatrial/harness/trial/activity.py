@@ -30,6 +30,7 @@ class Activity:
         self._writing: set[int] = set()  # the clients that have a write in flight
         self._written = asyncio.Event()
         self._last_keys: deque[str] = deque(maxlen=LAST_WRITES)
+        self._refused_keys: deque[str] = deque(maxlen=LAST_WRITES)
         self._keys_at_risk: list[str] = []
         # The next two are by node. None stands for the whole cluster.
         self._has_served: set[int | None] = {None}
@@ -44,6 +45,8 @@ class Activity:
         if op.type is OpType.OK and op.client in self._writing:
             self._last_keys.append(op.key or "")
             self._written.set()
+        elif op.client in self._writing:
+            self._refused_keys.append(op.key or "")
         self._writing.discard(op.client)
         for place in (None, op.node):
             if op.type is OpType.OK:
@@ -71,6 +74,10 @@ class Activity:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):
                 await self._written.wait()
+
+    def refused_keys(self, prefix: str) -> list[str]:
+        """Return the keys below this prefix of the latest writes that were not acknowledged."""
+        return sorted({key for key in self._refused_keys if key.startswith(prefix)} - {prefix})
 
     def take_keys(self) -> list[str]:
         """Return the keys that were written last, now and before each fault since the previous call."""

@@ -33,6 +33,7 @@ from seatrial.harness.trial.earned import Claims, check_assumptions
 from seatrial.harness.trial.failover import untested_failover
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.harness.workloads.unreadable import unparsable_reads
 from seatrial.history import StatusSample
 
 FULL = tuple(os.strerror(number).lower() for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
@@ -98,6 +99,8 @@ class Checks:
         """
         in_system = [Assertions()] if evidence.assertions else []
         verdicts = [*run_checkers([*self.history, *self.cluster, *in_system], evidence), *more]
+        if claims is not None and claims.audit is not None:
+            verdicts.append(claims.audit)
         stores = {
             checker.workload: checker.prefix
             for checker, verdict in zip(self.history, verdicts, strict=False)
@@ -108,7 +111,7 @@ class Checks:
         }
         verdicts = discount_harness_outages(verdicts, evidence)
         unfinished = [*unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
-        if claims is None and not (stores or unfinished):
+        if claims is None and not (stores or unfinished or unparsable_reads(evidence.history)):
             return verdicts
         remarks = [text for text in (untested_failover(evidence), assisted_recovery(evidence)) if text]
         assumptions = check_assumptions(replace(claims or Claims(), stores=stores), evidence, unfinished, remarks)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
+from seatrial.checkers.base import Verdict
 from seatrial.harness.cluster.status import StatusByNode, disagreement
 
 PAUSE_S: Final = 0.2
@@ -14,6 +15,7 @@ PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 0.8
 # Digests are taken one after the other. At one applied index, a difference that is seen this often is real.
 DIFFERENCES_MAX: Final = 3
+AFTER_A_WAIT: Final = ("diverged", "replica-stuck")  # the anomalies that a longer wait might have avoided
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,3 +56,13 @@ def difference_of(statuses: StatusByNode) -> Difference | None:
             digests.setdefault(status.group, {})[status.node] = status.digest
     different = (f"group {name}: {each}" for name, each in digests.items() if len(set(each.values())) > 1)
     return next((Difference(text, in_state=True) for text in different), None)
+
+
+def with_wait_named(verdict: Verdict, timeout: float, advice: str) -> Verdict:
+    """Add the length of the wait for convergence, and the `advice` on raising it, to the anomalies that rest on it."""
+    remark = f" (the wait was {timeout:g} s: {advice})"
+    anomalies = [
+        replace(anomaly, message=anomaly.message + remark) if anomaly.name in AFTER_A_WAIT else anomaly
+        for anomaly in verdict.anomalies
+    ]
+    return replace(verdict, anomalies=tuple(anomalies))

@@ -15,8 +15,11 @@ from typing import Final
 from seatrial.checkers.access import is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.harness.cluster.links import NO_TRAFFIC
+from seatrial.harness.trial.fault_effects import missing_effect
 from seatrial.harness.trial.recovery import LONGER_WAIT, Recovery
-from seatrial.history import FaultEvent, History, Json, Op, OpType
+from seatrial.harness.workloads.unreadable import unparsable_reads
+from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
+from seatrial.inputs.wording import plural
 
 ASSUMPTIONS: Final = "assumptions"
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
@@ -41,6 +44,7 @@ class Claims:
         bypasses: The traffic between nodes that was seen outside the proxies.
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
         omitted: The obligations of a generated plan that the run did not meet.
+        audit: The verdict of the audit of the recovery, which covers the workloads named in `audited`.
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
@@ -49,6 +53,8 @@ class Claims:
     bypasses: Sequence[str] = ()
     unserved: str = ""
     omitted: Sequence[str] = ()
+    audit: Verdict | None = None
+    audited: Sequence[str] = ()
 
 
 def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -59,13 +65,13 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
     for kind, obstacle in claims.kinds.items():
         events = [event for event in evidence.faults if event.fault == kind]
         effective = [event for event in events if event.type == "heal" and event.bit and event.id in began_ns]
-        if not any(event.type == "inject" for event in events):
-            reasons = {obstacle, *(event.reason or "" for event in events)} - {""}
-            yield f"no {kind} was injected: {', and '.join(sorted(reasons)) or 'use a longer --duration'}"
-        elif not effective and kind not in excused:
-            note = next(filter(None, ((event.evidence or {}).get("note") for event in events)), "")
-            yield f"no {kind} had an observable effect: {note or 'use a longer --fault-duration, or omit it'}"
-        elif effective and all(_is_mostly_idle(idle, began_ns[heal.id], heal.time_ns) for heal in effective):
+        reasons = {obstacle, *(event.reason or "" for event in events)} - {""}
+        why = ", and ".join(sorted(reasons)) or "use a longer --duration"
+        advice = "use a longer --fault-duration, or omit it"
+        if missing := missing_effect(kind, events, if_absent=f": {why}", if_ineffective=advice):
+            if kind not in excused:
+                yield missing
+        elif all(_is_mostly_idle(idle, began_ns[heal.id], heal.time_ns) for heal in effective):
             yield f"the clients were idle during every {kind}: use --load-shape steady, and keep the workload sending"
 
 
@@ -81,7 +87,7 @@ def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
         return
     healed_ns = max((event.time_ns for event in evidence.faults if event.type == "heal"), default=None)
     first_ns = min((event.time_ns for event in evidence.faults if event.type == "inject"), default=None)
-    recovery = Recovery(healed_ns or 0, first_ns)
+    recovery = Recovery(healed_ns or 0, first_ns, claims.audited)
     for op in evidence.history:
         recovery.add(op)
     when = "" if healed_ns is None else " after the last fault"
@@ -109,23 +115,46 @@ def checkers_could_fail(claims: Claims, evidence: Evidence) -> Iterator[str]:
             yield f"no read of {workload} returned a written value: check that the client reads and writes real data"
 
 
+def responses_were_understood(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """The user's client parsed every response to a read. One that it did not may have held a wrong value."""
+    if reads := unparsable_reads(evidence.history):
+        yield (
+            f"the client could not parse the response to {plural(len(reads), 'read')} ({reads[0].place}: "
+            f"{reads[0].error!s:.200}): if the system may respond so, make the client raise Failed"
+        )
+
+
 def harness_kept_up(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """The harness was running for at least half of the time, and no method of the user's blocked it for long."""
-    last_ns = max(evidence.duration_ns, evidence.standstills[-1].end_ns if evidence.standstills else 0)
-    whole_ns = max(last_ns, evidence.history[-1].time_ns if len(evidence.history) else 0)
-    is_blocked = any(still.place and still.end_ns - still.time_ns > BLOCKED_NS_MAX for still in evidence.standstills)
+    standstills = evidence.standstills
+    if not standstills:
+        return
+    last_op_ns = evidence.history[-1].time_ns if len(evidence.history) else 0
+    whole_ns = max(evidence.duration_ns, standstills[-1].end_ns, last_op_ns)
+    longest_call_ns = max((still.end_ns - still.time_ns for still in standstills if still.place), default=0)
     for end_ns in (whole_ns, evidence.duration_ns):
-        places: Counter[str | None] = Counter()
-        for still in evidence.standstills:
-            if still.place or still.end_ns - still.time_ns > BUSY_NS_MAX:
-                places[still.place] += max(0, min(still.end_ns, end_ns) - still.time_ns)
-        if is_blocked or places.total() > max(STALLED_SHARE_MAX * end_ns, STALLED_NS_MIN):
-            time = f"for {places.total() / 1e9:.0f} of {end_ns / 1e9:.0f} s"
-            if place := next((place for place, _ in places.most_common() if place), None):
-                yield f"{place} blocked the harness {time}: use asyncio.to_thread, or write the method as a plain `def`"
-            else:
-                yield f"the harness was suspended or starved of CPU {time}: use a lower --rate or a less busy host"
+        stalled_ns = _stalled_by_place(standstills, end_ns)
+        allowed_ns = max(STALLED_SHARE_MAX * end_ns, STALLED_NS_MIN)
+        if longest_call_ns > BLOCKED_NS_MAX or stalled_ns.total() > allowed_ns:
+            yield _describe_stalls(stalled_ns, end_ns)
             return
+
+
+def _stalled_by_place(standstills: Sequence[Standstill], end_ns: int) -> Counter[str | None]:
+    """Return the time before `end_ns` that the harness lost in each method of the user's, and elsewhere (None)."""
+    stalled_ns: Counter[str | None] = Counter()
+    for still in standstills:
+        if still.place or still.end_ns - still.time_ns > BUSY_NS_MAX:
+            stalled_ns[still.place] += max(0, min(still.end_ns, end_ns) - still.time_ns)
+    return stalled_ns
+
+
+def _describe_stalls(stalled_ns: Counter[str | None], end_ns: int) -> str:
+    time = f"for {stalled_ns.total() / 1e9:.0f} of {end_ns / 1e9:.0f} s"
+    methods = [place for place, _ in stalled_ns.most_common() if place]
+    if methods:
+        return f"{methods[0]} blocked the harness {time}: use asyncio.to_thread, or write the method as a plain `def`"
+    return f"the harness was suspended or starved of CPU {time}: use a lower --rate or a less busy host"
 
 
 RULES: Final[Sequence[Callable[[Claims, Evidence], Iterator[str]]]] = (
@@ -133,6 +162,7 @@ RULES: Final[Sequence[Callable[[Claims, Evidence], Iterator[str]]]] = (
     network_was_covered,
     system_recovered,
     checkers_could_fail,
+    responses_were_understood,
     harness_kept_up,
 )
 

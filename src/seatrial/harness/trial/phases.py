@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
@@ -25,8 +25,9 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.node import through_client_proxies
 from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.trial import final_phase
+from seatrial.harness.trial.audit import auditable
 from seatrial.harness.trial.collected import Collected as Collected
-from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.loop_watchdog import take_users_method
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.quiet_check import QuietCheck, convergence_timeout
@@ -35,7 +36,7 @@ from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.harness.workloads.runner import run_final, run_workload
+from seatrial.harness.workloads.runner import run_workload
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.plugins import BadExtension
@@ -50,10 +51,6 @@ LEADER_TIMEOUT_S = 20.0
 SETUP_TIMEOUT_S = 30.0
 SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
 BLOCKED_S_MAX = 15.0
-# The timeout for final reads and status after a violation. The verdict is known, and the cluster may never respond.
-AFTER_VIOLATION_S = 10.0
-FINAL_READS_S = 30.0  # The final reads get this much longer than the convergence of the replicas.
-OVERDUE_NODE_S = 8.0  # The extra time that a node gets after it has already exceeded its start timeout.
 WITHOUT_NODE_S = 4.0  # The time for all final reads if a node has crashed and cannot be restarted.
 PROGRESS_INTERVAL_S = 0.5
 MESSAGES_INTERVAL_S = 0.5
@@ -147,6 +144,7 @@ async def carry_out(
         recorder = Recorder(clock, lambda op: _record_op(collected, sinks, op), keep=not sinks.are_only_copy)
         poll = StatusPoll(cluster, sinks.status, recorder.now_ns, keep=not sinks.are_only_copy)
         collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch, in_files=sinks.are_only_copy)
+        collected.recovery.audited = [workload.name for workload in auditable(workloads)]
         begun(collected)
         background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
@@ -170,6 +168,7 @@ async def carry_out(
             poll=poll,
             rng=rng,
             timeout=convergence_timeout(trial, cluster.driver),
+            announce=audience.phase,
             stops_load=trial.load_shape != "steady",
         )
         if probes is not None:
@@ -180,12 +179,14 @@ async def carry_out(
             background.append(asyncio.ensure_future(watch.run(collected.give_up)))
         await _until(trial, _nemesis(trial, plan, quiet, sinks), load, collected)
         collected.faults_ns = collected.faults_ns or recorder.now_ns()
+        if plan.faults:
+            audience.phase("waiting for recovery")
         await _await_recovery(quiet, load)
         await _probe(probes, collected)
         stop.set()
         await asyncio.gather(*load, return_exceptions=True)
         collected.unfinished.extend(_broken(load))
-        await _unless_node_lost(_finish(quiet, audience), collected)
+        await _unless_node_lost(final_phase.finish(quiet), collected)
         collected.crashes.extend(cluster.crashes())
         collected.unfinished.extend([*_broken(background), *_missed_traffic(cluster, collected.faults)])
         return collected
@@ -403,51 +404,6 @@ async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collec
     finally:
         await cancel_and_wait([task])
     collected.watch.scan()
-
-
-async def _finish(quiet: QuietCheck, audience: Audience) -> None:
-    """Run the last phase of a trial, after all faults are healed.
-
-    Wait for the replicas to converge, perform the final reads, and collect a digest of each replica's state.
-    """
-    cluster = quiet.cluster
-    collected = quiet.collected
-    audience.phase("waiting for consensus")
-    overdue = cluster.overdue_nodes()
-    timeout = OVERDUE_NODE_S if overdue else quiet.timeout
-    try:  # Wait even after a violation, because reading a replica too early would produce false anomalies.
-        if not (collected.lost_nodes() or collected.diverged):
-            await cluster.wait_for_consensus(timeout)
-    except DeadlineExceeded as error:
-        collected.unfinished.append(str(error))
-        if collected.watch is not None:
-            collected.watch.written_off.update(overdue)
-    audience.phase("final reads")
-    for workload in quiet.workloads:
-        try:
-            outcome = await run_final(
-                workload,
-                quiet.endpoints,
-                record=collected.recorder,
-                rng=quiet.rng.child(f"final {workload.name}"),
-                timeout=min(AFTER_VIOLATION_S, quiet.timeout)
-                if collected.unfinished
-                else quiet.timeout + FINAL_READS_S,
-                convergence_timeout=quiet.timeout,
-            )
-        except BadExtension as error:
-            if str(error) not in collected.unfinished:
-                collected.unfinished.append(str(error))
-            continue
-        if outcome.missing:
-            request, why = outcome.missing[0]
-            collected.unfinished.append(
-                f"{len(outcome.missing)} final reads of {workload.name} got no response, e.g. {request.f} of "
-                f"{request.key} on node {request.node}: {why}"
-            )
-    # If the replicas do not converge, the checkers will see that the last samples differ.
-    timeout = AFTER_VIOLATION_S if collected.violated else quiet.timeout
-    await converged(quiet.statuses, 0 if collected.diverged else timeout)
 
 
 async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:

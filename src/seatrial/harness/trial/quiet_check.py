@@ -1,7 +1,7 @@
 """Checks a healed cluster after each episode, before later writes or restarts can repair it and hide a bug.
 
 The load stops, the replicas must agree, and the episode's last acknowledged writes are read back from every node. Those
-reads are part of the history, so the checkers judge them.
+reads are part of the history, so the checkers judge them. Each node must then accept a write.
 
 Invariant: if the replicas do not agree, the clients stay quiet, so that the checkers see the replicas as they are.
 """
@@ -9,7 +9,8 @@ Invariant: if the replicas do not agree, the clients stay quiet, so that the che
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -19,6 +20,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.nemesis import Observer
+from seatrial.harness.trial.audit import Audit, auditable
 from seatrial.harness.trial.collected import Collected
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.model import Trial
@@ -38,6 +40,7 @@ SILENT_S: Final = (
 WARM_UP_S: Final = 0.3  # The load runs at least this long between a check and the next episode.
 READ_BACK_S: Final = 1.0
 READS_MAX: Final = 20  # for each workload and node
+ANNOUNCE_AFTER_S: Final = 5.0
 POLL_S: Final = 0.05
 
 
@@ -58,6 +61,7 @@ class QuietCheck(Observer):
     poll: StatusPoll
     rng: Rng
     timeout: float
+    announce: Callable[[str], None]  # receives the name of each phase
     stops_load: bool = True
 
     def __post_init__(self) -> None:
@@ -82,17 +86,30 @@ class QuietCheck(Observer):
         self._retire_keys()
         # Clients that are sending continue until the outage is over, because it could not be measured without them.
         if not self.collected.shape.is_quiet(self._now()):
-            await self._require_writes()
+            with self._announced_if_long("waiting for recovery"):
+                await self._require_writes()
         if self.stops_load:
-            await self.check()
+            with self._announced_if_long("waiting for the replicas to agree and accept writes"):
+                await self.check()
         if self.collected.unfinished:
             self.collected.faults_ns = healed_ns
 
+    @contextmanager
+    def _announced_if_long(self, phase: str) -> Iterator[None]:
+        timer = asyncio.get_running_loop().call_later(ANNOUNCE_AFTER_S, self.announce, phase)
+        try:
+            yield
+        finally:
+            timer.cancel()
+        if self._now() >= timer.when() and not self.collected.unfinished:
+            self.announce("under faults")
+
     async def _require_writes(self) -> None:
         for part, error in (await self.await_recovery(between_episodes=True)).items():
+            keys = ", ".join(self.collected.activity.refused_keys(f"{part.service}."))
             self.collected.give_up(
-                f"no write of {part.service} was acknowledged within {self.timeout:g} s after {self._last_fault()} "
-                f"(last error: {error}): see the system's logs, and {LONGER_WAIT}"
+                f"no write of {keys or part.service} was acknowledged within {self.timeout:g} s after "
+                f"{self._last_fault()} (last error: {error}): see the system's logs, and {LONGER_WAIT}"
             )
 
     async def await_recovery(self, *, between_episodes: bool = False) -> dict[Part, str]:
@@ -125,15 +142,18 @@ class QuietCheck(Observer):
         try:
             if self._can_check() and await self._drained() and await self._replicas_agree():
                 await self._read_back()
+                await self._write_through_each_node()
+        except BadExtension as error:
+            collected.unfinished.append(str(error))
+            collected.enough.set()
         finally:
             if not collected.diverged:
                 collected.shape.resume()
             self._warm_at = self._now() + WARM_UP_S
 
     def _retire_keys(self) -> None:
-        for workload in self.workloads:
-            if isinstance(workload, KvWorkload):
-                workload.retire_written_keys()
+        for workload in auditable(self.workloads):
+            workload.registers.retire_written_keys()
 
     def _can_check(self) -> bool:
         """Return false if the run has already failed, or a node has crashed or does not start."""
@@ -175,12 +195,16 @@ class QuietCheck(Observer):
         for workload in self.workloads:
             reads = self._reads_of(workload, keys)[-READS_MAX * len(self.endpoints) :]
             rng = self.rng.child(f"quiet {workload.name} {recorder.events}")
-            try:
-                await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
-            except BadExtension as error:
-                self.collected.unfinished.append(str(error))
+            await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
+
+    async def _write_through_each_node(self) -> None:
+        for workload in auditable(self.workloads)[:1]:
+            rng = self.rng.child(f"audit {len(self.collected.faults)} {self.collected.recorder.events}")
+            audit = Audit(workload, self.endpoints, rng, self.timeout, LONGER_WAIT)
+            await audit.check_spare_keys()
+            for refusal in audit.refusals:
+                self.collected.unfinished.append(f"after {self._last_fault()}, {refusal}")
                 self.collected.enough.set()
-                return
 
     def _reads_of(self, workload: Workload, keys: Sequence[str]) -> Sequence[Request]:
         if isinstance(workload, Converging) and workload.needs_quiet:

@@ -3,13 +3,14 @@
 A run uses this to keep the load going until the system has recovered, and the judge to confirm that it did.
 
 Many systems accept writes only at their leader. But if several nodes accepted every write before the first fault, each
-of them must accept writes again.
+of them must accept writes again. That is only a heuristic, for the workloads that `audit` does not support.
 """
 
 from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -41,10 +42,11 @@ class Progress:
 class Recovery:
     """Counts only operations that start at or after `since_ns`. The first fault began at `first_fault_ns`.
 
-    A run in progress updates both times.
+    A run in progress updates both times. Single nodes are not followed for the workloads named in `audited`.
     """
 
-    def __init__(self, since_ns: int = 0, first_fault_ns: int | None = None) -> None:
+    def __init__(self, since_ns: int = 0, first_fault_ns: int | None = None, audited: Collection[str] = ()) -> None:
+        self.audited = audited
         self.since_ns = since_ns
         self.first_fault_ns = first_fault_ns
         self.parts: defaultdict[Part, Progress] = defaultdict(Progress)
@@ -94,6 +96,8 @@ class Recovery:
 
     def _must_accept(self, part: Part) -> bool:
         """Return whether this node and another one accepted every write of the service before the first fault."""
+        if part.service in self.audited:
+            return False
         writers = [one for one, accepted in self._accepted_all.items() if accepted and one.service == part.service]
         return part in writers and len(writers) > 1
 

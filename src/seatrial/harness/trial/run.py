@@ -30,6 +30,7 @@ from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, w
 from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial import loop_watchdog
 from seatrial.harness.trial.checking import Checks, verdict_of_exits
+from seatrial.harness.trial.convergence import with_wait_named
 from seatrial.harness.trial.crash_watch import CrashWatch
 from seatrial.harness.trial.log_sizes import sampling_logs
 from seatrial.harness.trial.model import Trial
@@ -37,6 +38,8 @@ from seatrial.harness.trial.online_check import checked_online
 from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
 from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.probes import Probes
+from seatrial.harness.trial.quiet_check import convergence_timeout
+from seatrial.harness.trial.recovery import LONGER_WAIT
 from seatrial.harness.trial.sizing import omitted_obligations, with_generated
 from seatrial.harness.trial.verdict import claims_of, document, nearly_full, with_system, write
 from seatrial.harness.workloads.base import Endpoint, Workload
@@ -186,6 +189,7 @@ def conclude(
         more=[verdict_of_exits(collected.crashes), *more],
         unfinished=collected.unfinished,
     )
+    verdicts = [with_wait_named(one, convergence_timeout(trial, cluster.driver), LONGER_WAIT) for one in verdicts]
     if merge(verdicts) is Validity.UNKNOWN and (full := nearly_full(run)):
         reason = "; ".join(filter(None, [verdicts[-1].reason, full]))
         verdicts[-1] = replace(verdicts[-1], validity=Validity.UNKNOWN, reason=reason)

@@ -66,7 +66,7 @@ async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout:
                     answer = await http.put(url, content=b"0", headers=headers)
                 except httpx.HTTPError:
                     continue
-                if answer.status_code < 500:
+                if answer.status_code < 500 and not answer.is_redirect:
                     return answer.status_code >= 400
             await asyncio.sleep(RETRY_S)
     return False

@@ -6,7 +6,9 @@ the write that it saw.
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import KW_ONLY, dataclass
+from itertools import pairwise
 
 from seatrial.env import Rng
 from seatrial.harness.program import NOT_SUPPORTED
@@ -15,6 +17,9 @@ from seatrial.history import Json, OpType
 
 READ, WRITE = 0.4, 0.45  # The fractions of reads and writes. The remaining operations are compare-and-sets.
 OUTAGE = 3  # consecutive failed operations that count as an outage
+# If this many writes in a row succeed while they alternate between nodes, the system does not have a single writer.
+STREAK = 16
+SPARE_KEYS_FROM = 1_000_000_000  # Keys end in a number, and some clients rely on that.
 
 
 @dataclass(slots=True)
@@ -23,6 +28,8 @@ class _Key:
     operations: int = 0
     latest: Json = None  # the last value that a client saw or wrote; it may be stale
     written: Json = None  # the value of the last acknowledged write
+    is_refused: bool = False  # whether the last write was not acknowledged
+    uncertain: tuple[Json, ...] = ()  # the values of the writes whose outcome is unknown
 
 
 @dataclass
@@ -53,6 +60,9 @@ class RegisterGenerator:
         self._written: _Key | None = None  # the key of the last acknowledged write
         self._unanswered = 0  # consecutive failures
         self._values = 0
+        self._spare_keys = 0
+        self._streak: deque[int | None] = deque(maxlen=STREAK)  # the nodes of the writes since the last failed one
+        self.has_several_writers = False  # whether several nodes have accepted writes at the same time
         self._keys: dict[str, _Key] = {}
         self._active = [self._new_key() for _ in range(self.active)]
 
@@ -64,6 +74,22 @@ class RegisterGenerator:
     def last_written(self, key: str | None) -> Json:
         """Return the value of the key's last acknowledged write, or None if there is none."""
         return self._keys[key].written if key in self._keys else None
+
+    def may_take_effect(self, key: str | None, value: Json) -> bool:
+        """Return whether a write of this value to the key had an unknown outcome."""
+        return key in self._keys and value in self._keys[key].uncertain
+
+    def sample(self, count: int, rng: Rng) -> list[str]:
+        """Return up to `count` keys: the latest ones that refused a write, the latest others, and random ones."""
+        refused = [key.name for key in self._keys.values() if key.is_refused]
+        latest = [*refused[-(count // 4) :], *self.keys[-(count // 4) :]]
+        others = rng.sample(self.keys, min(count, len(self._keys)))
+        return list(dict.fromkeys([*latest, *others]))[:count]
+
+    def spare_key(self) -> str:
+        """Return a new key that no request of this generator will use."""
+        self._spare_keys += 1
+        return f"{self.prefix}{SPARE_KEYS_FROM + self._spare_keys}"
 
     def retire_written_keys(self) -> None:
         """Move on to new keys, so that no later write repairs those that have been written."""
@@ -89,6 +115,8 @@ class RegisterGenerator:
     def completed(self, request: Request, completion: Completion) -> None:
         if request.f == "cas" and (completion.error or "").partition(":")[0] == f"error {NOT_SUPPORTED}":
             self.has_cas = False
+        if request.f != "read" and request.key in self._keys:
+            self._note_write(self._keys[request.key], request, completion)
         answered = completion.type is OpType.OK or completion.error == "mismatch"
         self._unanswered = 0 if answered else self._unanswered + 1
         if completion.type is OpType.OK and request.key in self._keys:
@@ -98,6 +126,19 @@ class RegisterGenerator:
                 self._written, key.written = key, key.latest
         elif self.sets_aside and self._unanswered == OUTAGE and self._written is not None:
             self._written.operations = self.per_key
+
+    def _note_write(self, key: _Key, request: Request, completion: Completion) -> None:
+        if completion.type is OpType.INFO:
+            key.uncertain += (request.value[1] if request.f == "cas" else request.value,)
+        if request.f != "write":  # A compare-and-set can fail on a healthy node.
+            return
+        key.is_refused = completion.type is not OpType.OK
+        if key.is_refused:
+            self._streak.clear()
+        elif not self.has_several_writers:
+            self._streak.append(completion.node)
+            changes = sum(one != other for one, other in pairwise(self._streak))
+            self.has_several_writers = len(self._streak) == STREAK and changes >= STREAK // 4
 
     def _pick(self) -> _Key:
         place = self.rng.integer(0, len(self._active) - 1)

@@ -22,6 +22,7 @@ from seatrial.harness.workloads.http_outcomes import REFUSALS, after_exception, 
 from seatrial.harness.workloads.kv_api import NO_VERSION
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.payload import Payload
+from seatrial.harness.workloads.redirects import Exchanges
 from seatrial.history import Json, OpType
 
 SERVER_TIMEOUT_MS = 1200  # sent to the server; shorter than the client's timeout so that its error arrives
@@ -118,7 +119,7 @@ class KvClient:
         at = self._nodes.pick(request.node)
         try:
             response = await kv_api.send(
-                self._http,
+                Exchanges(self._http, self._nodes.endpoints),
                 method,
                 f"{at.http}",
                 request.key or "",

@@ -34,6 +34,7 @@ from seatrial.harness.workloads.user_workload import everywhere, integer, prepar
 from seatrial.history import Json, OpType
 
 PREFIX = "kv."
+READS_PER_HIDDEN_NODE = 3
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
 
@@ -126,15 +127,18 @@ class KvWorkload:
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         return self.reads_of(self._generator.keys if self._generator is not None else (), endpoints)
 
-    def retire_written_keys(self) -> None:
-        """Leave the registers that have been written as they are until the final reads."""
-        if self._generator is not None:
-            self._generator.retire_written_keys()
+    @property
+    def registers(self) -> RegisterGenerator:
+        """The keys and values that the clients have used."""
+        assert self._generator is not None, "the workload must have started"
+        return self._generator
 
     def reads_of(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         """Return the requests that read these keys from every node."""
         places = self._places(endpoints)
         any_node = self.kind is not None and self.kind.any_node
+        if any_node and self.needs_quiet:  # Replicas that the client hides can be compared only by reading repeatedly.
+            return [Request("read", key) for key in keys for _ in range(READS_PER_HIDDEN_NODE * len(places))]
         return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]
 
     def checkers(self) -> Sequence[Checker]:

@@ -28,6 +28,10 @@ class NodeChoice:
         self._current = (rng.choice(list(endpoints)) if start is None else endpoints[start % len(endpoints)]).node
         self._home = None if start is None else self._current
 
+    @property
+    def endpoints(self) -> Sequence[Endpoint]:
+        return tuple(self._endpoints.values())
+
     def pick(self, pinned: int | None) -> Endpoint:
         """Return the endpoint of the node with the id `pinned`, or of the client's current node if `pinned` is None."""
         node, self._current = self._current, self._home or self._current

@@ -38,10 +38,12 @@ class FinalOutcome:
     """The result of the reads at the end of a run.
 
     `complete` is the number of reads that succeeded. `missing` holds each of the other reads with its last error.
+    `disagree` is whether two reads of one register returned different numbers, or a number and no value.
     """
 
     complete: int
     missing: tuple[tuple[Request, str], ...] = ()
+    disagree: bool = False
 
 
 async def run_workload(
@@ -188,7 +190,7 @@ async def run_final(
     # Numbers from `clients` upward identify final readers.
     clients = [workload.client(endpoints, workload.clients + n, rng.child(f"final {n}")) for n in range(len(readers))]
     await asyncio.gather(*map(reads.perform_all, clients, readers))
-    return FinalOutcome(complete=total - len(reads.missing), missing=tuple(reads.missing))
+    return FinalOutcome(complete=total - len(reads.missing), missing=tuple(reads.missing), disagree=reads.disagree)
 
 
 async def _quiet_period(
@@ -224,6 +226,8 @@ class _FinalReads:
 
     def __init__(self, record: Recorder, timeout: float) -> None:
         self.missing: list[tuple[Request, str]] = []
+        self.disagree = False
+        self._first_values: dict[str | None, int | None] = {}
         self._record = record
         self._timeout = timeout
         self._now = asyncio.get_running_loop().time
@@ -251,6 +255,8 @@ class _FinalReads:
                 continue
             if completion.type is OpType.OK:
                 self._deadline = self._now() + self._timeout
+                if isinstance(completion.value, int | None):
+                    self.disagree |= self._first_values.setdefault(request.key, completion.value) != completion.value
                 return
             errors += 1
             last = completion.error or completion.type.value

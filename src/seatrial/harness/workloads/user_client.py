@@ -26,10 +26,12 @@ from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.env import Rng
 from seatrial.harness.node import Node
-from seatrial.harness.program import ProgramFailed
+from seatrial.harness.program import ErrorReply, ProgramFailed
 from seatrial.harness.workloads.base import Completion, Endpoint, Request
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.node_choice import NodeChoice
+from seatrial.harness.workloads.redirects import Exchanges
+from seatrial.harness.workloads.unreadable import UNPARSABLE, Parsing, parsing_of
 from seatrial.history import Json, OpType
 from seatrial.inputs import cancellation, plugins
 
@@ -65,7 +67,7 @@ class Client:
     Attributes:
         node: The node to connect to.
         nodes: All nodes, for bootstrap lists.
-        http: An httpx client.
+        http: An httpx client. It follows redirects between the nodes.
         session_state: A dict that the connections of one logical client share, for example for a session token.
         served_by: A method can set this to the id of the node that served its operation, which the history records.
     """
@@ -143,9 +145,9 @@ class Session:
                 await self.reconnect()
             return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node)
         except Exception as error:
-            text = (
-                f"no answer within {self.kind.timeout:g} s" if isinstance(error, TimeoutError) else plugins.where(error)
-            )
+            text = self._describe(error)
+            if reads and begun and await self._was_unparsable(error, connection, request):
+                text = UNPARSABLE + text
             kind = OpType.FAIL if reads or not begun else OpType.INFO
             await self.reconnect()
             return Completion(type=kind, error=text if begun else f"not connected: {text}", node=node)
@@ -156,6 +158,26 @@ class Session:
         if request.f == "cas" and answer is False:
             return Completion(type=OpType.FAIL, error=MISMATCH, node=node)
         return self.answered(request, answer, node=node, reads=reads)
+
+    def _describe(self, error: Exception) -> str:
+        if isinstance(error, TimeoutError):
+            return f"no answer within {self.kind.timeout:g} s"
+        return str(error) if isinstance(error, ErrorReply) else plugins.where(error)
+
+    async def _was_unparsable(self, error: Exception, connection: _Connection, read: Request) -> bool:
+        """Return whether a read raised `error` because the client could not parse a whole response.
+
+        In doubt, the read is repeated. If it then succeeds, the client was not parsing the end of its connection.
+        """
+        parsing = parsing_of(error, self.kind, connection.exchanges.last)
+        if parsing is not Parsing.SUSPECT:
+            return parsing is Parsing.FAILED
+        try:
+            async with asyncio.timeout(self.kind.timeout):
+                await connection.call(method_of(read), arguments_of(read))
+        except Exception:
+            return False
+        return True
 
     def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
         """Convert `answer`, the return value of the user's client method, to an `ok` completion.
@@ -234,6 +256,8 @@ class _Connection:
 
     def __init__(self, client: Client, *, threads: bool) -> None:
         self.client = client
+        self.exchanges = Exchanges(client.http, client.nodes)
+        client.http.request = self.exchanges.request  # The methods `get`, `put` and so on call it too.
         self._threads = threads
         self._thread: CallThread | None = None
         self._context = copy_context()  # context variables set in `open` are visible to other methods
@@ -243,6 +267,7 @@ class _Connection:
         if method is None:
             raise TypeError(f"{type(self.client).__name__} has no method {name}")
         self.client.served_by = None
+        self.exchanges.last = None
         return await self.run(method, arguments)
 
     async def run(self, function: Callable[..., Any], arguments: Sequence[Any]) -> Any:

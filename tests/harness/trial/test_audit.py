@@ -1,0 +1,179 @@
+"""The audit of the recovery, against replicas in memory and in virtual time."""
+
+import asyncio
+import itertools
+from dataclasses import replace
+
+import pytest
+
+from seatrial.api import Client, Failed
+from seatrial.checkers.base import Validity
+from seatrial.env import RealClock, Rng
+from seatrial.harness.node import Node
+from seatrial.harness.trial.audit import Audit, audit_recovery
+from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.lean_http import LeanHttp
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import run_workload
+from seatrial.history import OpType
+from seatrial.sim import simulate
+
+NODES = [Node(id=node) for node in (1, 2, 3)]
+TIMEOUT = 4
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+class Store:
+    """Three replicas. A test replaces its functions to change how they behave."""
+
+    def __init__(self, **behavior):
+        self.replicas = {node.id: {} for node in NODES}
+        self.accepts = self.answers = lambda node, key: True
+        self.delay = lambda writer, replica: 0
+        self.written, self.read = [], []
+        self.healed_at = 0
+        vars(self).update(behavior)
+
+    def client(self, hides_nodes):
+        store, turns = self, itertools.cycle(self.replicas)
+
+        class Registers(Client):
+            any_node = hides_nodes
+
+            async def read(self, key):
+                node = next(turns) if hides_nodes else self.node.id
+                if not store.answers(node, key):
+                    raise Failed("loading")
+                store.read.append((node, key))
+                return store.replicas[node].get(key)
+
+            async def write(self, key, value):
+                node = next(turns) if hides_nodes else self.node.id
+                if not store.accepts(node, key):
+                    raise Failed("read-only")
+                store.written.append((node, key))
+                for other, replica in store.replicas.items():
+                    if delay := store.delay(node, other):
+                        asyncio.get_running_loop().call_later(delay, replica.__setitem__, key, value)
+                    else:
+                        replica[key] = value
+
+        return Registers
+
+
+def audited(store=None, *, consistency="linearizable", hides_nodes=False, keys=4, shards=1, act=None, **later):
+    """Run a short load, change the store's behavior to `later`, and return the verdict of the audit."""
+    store = store or Store()
+
+    async def main(_):
+        kind = store.client(hides_nodes)
+        workload = KvWorkload(kind=kind, open_http=LeanHttp, consistency=consistency, active=keys, reads=0)
+        stop = asyncio.Event()
+        asyncio.get_running_loop().call_later(0.1, stop.set)
+        await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop)
+        vars(store).update(later, written=[], read=[], healed_at=now())
+        if act is not None and (result := await act(workload)) is not None:
+            return result
+        verdict = await audit_recovery([workload], NODES, rng=Rng(1), timeout=TIMEOUT, advice="wait", shards=shards)
+        return replace(verdict, stats={**verdict.stats, "seconds": now() - store.healed_at})
+
+    return simulate(main, seed=1).value
+
+
+def test_each_key_is_written_through_each_node_and_read_from_each_without_a_wait():
+    store = Store()
+    verdict = audited(store)
+    pairs = [(node, f"kv.{key}") for node in (1, 2, 3) for key in range(4)]
+    assert sorted(store.written) == sorted(store.read) == pairs
+    assert (verdict.validity, verdict.stats["keys"], verdict.stats["requests"]) == (Validity.VALID, 4, 24)
+    assert verdict.stats["seconds"] < 0.01
+
+
+@pytest.mark.parametrize(("keys", "shards", "sampled"), [(1, 1, 3), (60, 1, 24), (60, 5, 40)])
+def test_the_sample_is_bounded_and_grows_with_the_nodes_and_shards(keys, shards, sampled):
+    assert audited(keys=keys, shards=shards).stats["keys"] == sampled
+
+
+@pytest.mark.parametrize(
+    ("behavior", "reason"),
+    [
+        ({"accepts": lambda node, key: node != 2}, "node 2 accepted no write of kv."),
+        ({"accepts": lambda node, key: node == 2}, "nodes 1 and 3 accepted no write of kv."),
+        ({"accepts": lambda node, key: (node, key) != (3, "kv.1")}, "node 3 accepted no write of kv.1 for 4 s"),
+        ({"accepts": lambda node, key: key != "kv.2"}, "no node accepted a write of kv.2 for 4 s"),
+        ({"answers": lambda node, key: (node, key) != (1, "kv.3")}, "node 1 answered no read of kv.3 for 4 s"),
+    ],
+)
+def test_a_node_or_key_that_refuses_is_named(behavior, reason):
+    verdict = audited(**behavior)
+    assert verdict.validity is Validity.UNKNOWN
+    assert verdict.reason.startswith(reason) and "; " not in verdict.reason
+    assert TIMEOUT <= verdict.stats["seconds"] < TIMEOUT + 2
+
+
+def test_a_refusal_names_a_few_keys_and_the_error():
+    reason = audited(keys=9, accepts=lambda node, key: False).reason
+    assert reason.count("kv.") == 6 and " and 3 more " in reason and "(last error: read-only)" in reason
+
+
+def test_a_node_may_refuse_until_the_timeout():
+    store = Store()
+    verdict = audited(store, accepts=lambda node, key: node != 2 or now() > store.healed_at + TIMEOUT - 0.1)
+    assert verdict.validity is Validity.VALID
+
+
+@pytest.mark.parametrize(("writers", "validity"), [({3}, Validity.VALID), ({2, 3}, Validity.UNKNOWN)])
+def test_one_node_is_enough_only_in_a_system_with_a_single_writer(writers, validity):
+    store = Store(accepts=lambda node, key: node == 1)
+    assert audited(store, accepts=lambda node, key: node in writers).validity is validity
+
+
+@pytest.mark.parametrize("hides_nodes", [False, True])
+@pytest.mark.parametrize(("delay", "validity"), [(TIMEOUT - 0.1, Validity.VALID), (99, Validity.INVALID)])
+def test_under_eventual_consistency_a_fresh_value_must_become_visible_in_time(delay, validity, hides_nodes):
+    verdict = audited(consistency="eventual", hides_nodes=hides_nodes, delay=lambda _, node: delay * (node == 3))
+    assert verdict.validity is validity
+    assert all(anomaly.message.endswith("4 s later (wait)") for anomaly in verdict.anomalies)
+
+
+@pytest.mark.parametrize("link", itertools.product((1, 2, 3), repeat=2))
+def test_under_linearizability_it_must_be_visible_at_once_over_every_link(link):
+    anomaly, *_ = audited(delay=lambda *nodes: 0.01 * (nodes == link)).anomalies
+    assert (anomaly.name, anomaly.detail["written_through"], anomaly.node) == ("invisible-write", *link)
+    assert f"but node {link[1]} returned {anomaly.detail['read']} afterwards" in anomaly.message
+
+
+@pytest.mark.parametrize(
+    ("outcome", "times", "validity"),
+    [(OpType.INFO, 1, Validity.VALID), (OpType.INFO, 99, Validity.INVALID), (OpType.FAIL, 1, Validity.INVALID)],
+)
+def test_a_write_with_an_unknown_outcome_may_overtake_the_fresh_value_once(outcome, times, validity):
+    store, arrivals = Store(), iter(range(times))
+
+    async def time_out(workload):
+        workload.registers.completed(Request("write", "kv.0", -1), Completion(type=outcome))
+
+    def arrive_late(node, key):
+        if key == "kv.0" and next(arrivals, None) is not None:
+            for replica in store.replicas.values():
+                replica[key] = -1
+        return True
+
+    assert audited(store, act=time_out, answers=arrive_late).validity is validity
+
+
+@pytest.mark.parametrize("refusing", [(), (2,)])
+def test_the_audit_between_episodes_leaves_the_keys_in_use_alone(refusing):
+    async def check(workload):
+        audit = Audit(workload, NODES, Rng(1), TIMEOUT, "wait")
+        await audit.check_spare_keys()
+        return audit.refusals, set(workload.registers.keys)
+
+    store = Store()
+    refusals, in_use = audited(store, act=check, accepts=lambda node, key: node not in refusing)
+    assert len(refusals) == len(refusing)
+    assert store.written and in_use.isdisjoint(key for _, key in store.written)
