@@ -76,7 +76,7 @@ class Journal:
         try:
             self.file.write(encode([self.term, self.vote, first, entries]))
             self.file.flush()
-            if BUG != "data-outside-directory":
+            if BUG not in ("data-outside-directory", "never-syncs"):
                 os.fsync(self.file.fileno())
         except OSError as error:
             print(f"cannot write the journal: {error}", flush=True)
@@ -185,6 +185,7 @@ class Replica:
         self.heard, self.change, self.tasks = time.monotonic(), asyncio.Event(), set()
         self.stuck = RESTARTED and BUG in ("never-catches-up", "stuck-without-status")
         self.someone_restarted = RESTARTED
+        self.was_deposed = False
 
     def spawn(self, coroutine):
         self.tasks.add(task := asyncio.create_task(coroutine))
@@ -207,6 +208,7 @@ class Replica:
     def observe(self, message):
         self.someone_restarted |= message["restarted"]
         if message["term"] > self.disk.term:
+            self.was_deposed |= self.leader == ID
             self.disk.term, self.disk.vote, self.leader = message["term"], None, None
             self.disk.save()
 
@@ -353,6 +355,10 @@ class Replica:
             return {"error": "recovering"}
         if RESTARTED and BUG == "one-node-read-only-after-restart" and request["f"] != "read":
             return {"refused": "recovering"}
+        if BUG == "read-only-after-partition" and self.was_deposed and request["f"] != "read":
+            return {"refused": "deposed"}
+        if BUG == "leader-only" and self.leader != ID and request["f"] != "read":
+            return {"refused": "not the leader"}
         server = SHARD_OWNER if is_in_shard(request) else self.leader
         if server is None:
             return {"refused": "no leader"}

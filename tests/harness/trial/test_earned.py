@@ -8,8 +8,9 @@ from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.checkers.registry import by_model
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.checking import Checks
-from seatrial.harness.trial.earned import Claims, check_assumptions
+from seatrial.harness.trial.earned import Claims, check_assumptions, excused_kinds
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.recovery import Recovery
 from seatrial.harness.trial.verdict import claims_of
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import FaultEvent, History, Op, OpType, Standstill
@@ -209,3 +210,21 @@ def test_an_outage_lasts_until_a_request_succeeds_even_after_the_fault_phase(bac
     ops = history(*load(range(12)), *failing(range(12, back)), *load([back]), *failing(range(back + 1, 60)))
     (verdict,) = Checks.of(None, gap_max_s=5).judge(Evidence(history=ops, faults=BOTH, duration_ns=13 * SECOND))
     assert (verdict.validity, verdict.stats["outage_max_s"]) == (validity, pytest.approx(back - 12))
+
+
+@pytest.mark.parametrize(("begin", "outcome"), [(13, OpType.INFO), (11, OpType.OK)])
+def test_neither_a_timeout_nor_a_request_from_before_the_heal_shows_recovery(begin, outcome):
+    recovery = Recovery(12 * SECOND)
+    request = Op(index=0, time_ns=begin * SECOND, client=0, type=OpType.INVOKE, f="write", key="kv.0")
+    recovery.add(request)
+    assert recovery.missing() == {("kv", "write", None): "no response"}
+    recovery.add(replace(request, time_ns=14 * SECOND, type=outcome, error="timed out"))
+    assert recovery.missing() == {("kv", "write", None): "timed out" if outcome is OpType.INFO else None}
+
+
+def test_a_kind_is_not_excused_if_only_some_of_its_faults_found_the_resource_unused():
+    claims = Claims(kinds=dict.fromkeys(FAULTS, ""))
+    unused = fault("slow-disk", 0, bit=False, unused="no sync")
+    assert excused_kinds(claims, unused) == {"slow-disk": "no sync"}
+    assert not excused_kinds(claims, [*fault("slow-disk", 1, bit=False), *unused])
+    assert not excused_kinds(claims, [*fault("slow-disk", 1), *unused])

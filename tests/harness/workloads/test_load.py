@@ -117,7 +117,7 @@ def test_a_quiet_period_outlasts_its_fault_but_yields_to_one_that_needs_clients(
 def test_a_varied_load_pauses_and_bursts_and_a_steady_one_does_neither(tmp_path):
     def starts(shape):
         options = f"--env sim --workload kv --clients 2 --rate 10 --faults kill --duration 40s --load-shape {shape}"
-        history = run(tmp_path / shape, options)
+        history = run(tmp_path / shape, f"{options} --planner 1")
         return [op["time_ns"] / 1e9 for op in history if op["type"] == "invoke" and "node" not in op], history
 
     def idle_s(history):
