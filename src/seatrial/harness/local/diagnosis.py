@@ -163,7 +163,7 @@ def with_diagnosis(cluster: ProcessCluster, error: Exception) -> str:
     exited = bool(cluster.unexpected_exits)  # The other nodes were then interrupted before they listened.
     findings = sharing_findings(cluster) + ([] if exited else port_findings(cluster))
     if any(finding.weight is Weight.CONFLICT for finding in findings):
-        findings = [finding for finding in findings if finding.weight is not Weight.INCIDENTAL]
+        findings = [finding for finding in findings if finding.weight is Weight.CONFLICT]
     causes = [finding.text for finding in strongest(findings)]
     if not cluster.has_packets and _IN_USE.search(str(error)):
         causes = [f"all nodes share one host, so each must listen on {{peer_host}} and declared ports, or {USE_NETNS}"]
