@@ -31,7 +31,7 @@ def run(directory, options):
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ("--clients 0", "--clients 0: give a number from 1 to 506"),
+        ("--clients 0", "--clients 0: give a number from 1 to 256"),
         ("--rate fast", "--rate 'fast': give a number"),
         ("--rate 0", "--rate '0': give a number"),
         ("--value-size 1GB", "--value-size '1GB': give a number of bytes"),

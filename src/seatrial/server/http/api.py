@@ -315,7 +315,7 @@ def _session(request: Request) -> Session:
         return None
     name = (client or "").encode()
     if not 0 < len(name) <= 255 or sequence is None or not sequence.isdigit() or not 0 < int(sequence) < 1 << 63:
-        raise BadRequest("Seatrial-Client-Id (1 to 505 bytes) and Seatrial-Sequence (1, 2, 3, …) must be sent together")
+        raise BadRequest("Seatrial-Client-Id (1 to 255 bytes) and Seatrial-Sequence (1, 2, 3, …) must be sent together")
     return name, int(sequence)
 
 

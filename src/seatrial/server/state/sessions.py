@@ -21,7 +21,7 @@ FIRST_SEQUENCE: Final = 1
 
 
 class Session(NamedTuple):
-    """A command's client id (1 to 505 bytes) and sequence number. Numbers start at 1, and a retry reuses its number."""
+    """A command's client id (1 to 255 bytes) and sequence number. Numbers start at 1, and a retry reuses its number."""
 
     client_id: bytes
     sequence: int
