@@ -20,6 +20,7 @@ from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error
 from seatrial.harness.trial.settings import BadTrial, parse_duration, parse_options, words
 from seatrial.info_commands import catalogue, docs, examples, schema
 from seatrial.inputs.click_commands import Argument, Json, Option, command_of
+from seatrial.record_commands import AllowBundle, AllowCode, Verbose, check, debug, report, view
 from seatrial.server_commands import members, serve, sim
 
 # The headings of `run --help`. The options that are not listed come last.
@@ -36,19 +37,11 @@ App = Annotated[
     list[str] | None,
     Option(help="A shell command that runs your application, named app, app2 and so on as a target; repeatable."),
 ]
-AllowCode = Annotated[
-    bool,
-    Option(
-        "--allow-code",
-        help="Allow loading the user-defined Python code, such as drivers and checkers, that the run used.",
-    ),
-]
-AllowBundle = Annotated[bool, Option("--allow-code", help="Allow replaying a bundle from another user or host.")]
+
 Compose = Annotated[Path | None, Option(help="A Compose file to run instead of --system. Its replicas are the nodes.")]
 SystemBinary = Annotated[
     Path | None, Option(help="Your own build of a named system: its program, or the directory of its jars.")
 ]
-Verbose = Annotated[bool, Option("--verbose", help="Print all details, instead of a summary that fits the screen.")]
 
 
 def main() -> NoReturn:
@@ -507,152 +500,6 @@ def _topic(text: str) -> tuple[str, int]:
     return name, int(partitions or 1)
 
 
-def view(
-    run_directory: Annotated[Path, Argument(help="The directory of a finished or active run.")],
-    listen: Annotated[str, Option(help="The HOST:PORT at which to serve the web page.")] = "127.0.0.1:8475",
-    listen_token: Annotated[
-        str, Option(help="The access token that the web page requires. Open the page as ADDRESS#TOKEN.")
-    ] = "",
-) -> int:
-    """Replay a run in a browser.
-
-    The page shows nodes, links, faults, throughput and latency at any point in time.
-
-    Example:
-
-    \b
-        seatrial view runs/my-run
-    """
-    from seatrial.harness.rundir import RunDirectory
-    from seatrial.harness.view.replay import view_command
-
-    try:
-        return view_command(RunDirectory(run_directory), listen, listen_token)
-    except (ValueError, FileNotFoundError) as error:
-        raise BadTrial(str(error)) from error
-
-
-def debug(
-    run_directory: Annotated[Path, Argument(help="The directory of a finished run with --env exact.")],
-    gdb_arguments: Annotated[list[str] | None, Argument(help="Arguments for gdb, after --.")] = None,
-    *,
-    node: Annotated[int | None, Option(help="The node to debug. Default: the one that served the operation.")] = None,
-    at: Annotated[
-        str | None, Option(help="A time such as 4.2s, or an operation's number. Default: the first anomaly.")
-    ] = None,
-    process: Annotated[str | None, Option(help="The node's process: its ID, or a part of its command.")] = None,
-    core: Annotated[bool, Option("--core", help="Write core files instead of starting gdb.")] = False,
-    messages: Annotated[
-        bool, Option("--messages", help="Only write the messages and system calls, up to --at or the end.")
-    ] = False,
-    out: Annotated[Path | None, Option(help="The directory for the files. Default: a new one under runs/.")] = None,
-    allow_code: AllowBundle = False,
-) -> int:
-    """Replay a run up to a moment, and open a node in gdb.
-
-    Example:
-
-    \b
-        seatrial debug runs/my-run --node 2 --at 4.2s
-    """
-    from seatrial.harness.trial.exact_debug import DebugOptions, debug_command
-
-    options = DebugOptions(
-        node=node,
-        at=at,
-        process=process,
-        core=core,
-        messages=messages,
-        out=out,
-        allow_code=allow_code,
-        gdb_arguments=gdb_arguments or (),
-    )
-    return debug_command(run_directory, options)
-
-
-def check(
-    history: Annotated[Path, Argument(help="A history file or a run directory. Jepsen's formats are supported.")],
-    *,
-    time_limit: Annotated[
-        str | None,
-        Option(help="Report UNKNOWN if the check, including reading the file, takes longer than this, e.g. 30s."),
-    ] = None,
-    memory_limit: Annotated[
-        str | None, Option(help="Report UNKNOWN if the check needs more memory than this, e.g. 2GB.")
-    ] = None,
-    model: Annotated[
-        str | None,
-        Option(
-            "--model",
-            "--checker",
-            help="The model to check against: a name from `seatrial list checkers`, or FILE.py:NAME. Default: kv "
-            "for a file, and the run's own checkers for a run directory.",
-        ),
-    ] = None,
-    allow_code: AllowCode = False,
-    report: Annotated[
-        Path | None,
-        Option(help="Also write an HTML report, to this file or to check-report.html.", if_bare="check-report.html"),
-    ] = None,
-    consistency: Annotated[
-        str | None,
-        Option(
-            help="The level to check: sequential, sessions or eventual for registers, or an isolation level for "
-            "transactions, such as serializable, snapshot-isolation or read-committed."
-        ),
-    ] = None,
-    initial: Annotated[
-        str | None, Option(help="The value that registers or counters start with, or the total of a bank, as JSON.")
-    ] = None,
-    durability: Annotated[
-        bool, Option("--durability", help="Also require that the last read of each key has every acknowledged write.")
-    ] = False,
-    verbose: Verbose = False,
-    json: Json = False,
-) -> int:
-    """Check a recorded history for consistency violations.
-
-    Examples:
-
-    \b
-        seatrial check history.edn --model cas-register
-        seatrial check runs/my-run
-    """
-    from seatrial.harness.commands.check_command import check_command
-
-    return check_command(
-        history,
-        model=model,
-        allow_code=allow_code,
-        report=report,
-        json=json,
-        consistency=consistency,
-        initial=initial,
-        durability=durability,
-        verbose=verbose,
-        time_limit_s=None if time_limit is None else parse_duration(time_limit),
-        memory_limit_bytes=None if memory_limit is None else _size(memory_limit),
-    )
-
-
-def report(
-    run_directory: Annotated[Path, Argument(help="The directory of a finished or interrupted run.")],
-    *,
-    allow_code: AllowCode = False,
-    json: Json = False,
-) -> int:
-    """Regenerate a run's HTML report and print its path.
-
-    Example:
-
-    \b
-        seatrial report runs/my-run
-    """
-    from seatrial.harness.commands.check_command import report_command
-
-    return report_command(run_directory, allow_code=allow_code, json=json)
-
-
 def doctor(
     *,
     system: Annotated[
@@ -715,15 +562,6 @@ def zoo(
 def proxy() -> int:
     """Run the Toxiproxy-compatible proxy on its own."""
     raise AssertionError("the `proxy` command must be handled by the launcher, not by this function")
-
-
-def _size(text: str) -> int:
-    from seatrial.inputs.sizes import size_bytes
-
-    try:
-        return size_bytes(text)
-    except ValueError as error:
-        raise BadTrial(f"--memory-limit: {error}") from None
 
 
 def _system_options(system: str, options: list[str] | None, binary: Path | None) -> dict[str, str]:
