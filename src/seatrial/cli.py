@@ -17,16 +17,17 @@ import click
 
 from seatrial import __version__
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
-from seatrial.harness.trial.settings import BadTrial, parse_duration, parse_options, words
+from seatrial.harness.trial.settings import BadTrial, key_and_value, parse_duration, parse_options, words
 from seatrial.info_commands import catalogue, docs, examples, schema
-from seatrial.inputs.click_commands import Argument, Json, Option, command_of
+from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
 from seatrial.record_commands import AllowBundle, AllowCode, Verbose, check, debug, report, view
+from seatrial.search_command import search
 from seatrial.server_commands import members, serve, sim
 
 # The headings of `run --help`. The options that are not listed come last.
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
-    "The system": "compose system_version system_binary option client consistency",
+    "The system": "compose system_version system_binary upgrade_from option client consistency",
     "Output": "dry_run out verbose json junit view no_bundle allow_code",
     "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
@@ -39,9 +40,6 @@ App = Annotated[
 ]
 
 Compose = Annotated[Path | None, Option(help="A Compose file to run instead of --system. Its replicas are the nodes.")]
-SystemBinary = Annotated[
-    Path | None, Option(help="Your own build of a named system: its program, or the directory of its jars.")
-]
 
 
 def main() -> NoReturn:
@@ -86,7 +84,7 @@ def command_line() -> click.Group:
         help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
         commands=[
             command_of(run, sections=RUN_SECTIONS),
-            *(command_of(function) for function in (explore, sim, up, view, debug, check, report)),
+            *(command_of(function) for function in (search, explore, sim, up, view, debug, check, report)),
             command_of(catalogue, "list"),
             # The last two exist only for `--help`. The launcher handles them before this module is imported.
             *(command_of(function) for function in (doctor, zoo, docs, examples, schema, members, serve, proxy)),
@@ -109,6 +107,7 @@ def run(
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
+    upgrade_from: UpgradeFrom = None,
     compose: Compose = None,
     etcd_version: Annotated[str | None, Option(help="Short for --system-version with --system etcd.")] = None,
     nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
@@ -128,7 +127,8 @@ def run(
     rate: Annotated[
         str | None,
         Option(
-            help="Operations per second of each workload, or max for no limit. Default: 60 to 300 for most workloads."
+            help="Operations per second of each workload, or max for no limit. Default: 60 to 300 for most workloads, "
+            "and 20 with --env exact."
         ),
     ] = None,
     value_size: Annotated[str | None, Option(help="Pad each written value to this size, e.g. 4KiB.")] = None,
@@ -136,7 +136,8 @@ def run(
         str | None,
         Option(
             help="How the request rate changes: steady keeps it constant; varied adds bursts and quiet periods "
-            "around faults. Default: varied if the system declares its failover time or --fault-duration is "
+            "around faults; bursts sends requests only around faults. "
+            "Default: varied if the system declares its failover time or --fault-duration is "
             "given."
         ),
     ] = None,
@@ -235,10 +236,10 @@ def run(
     changes |= {} if etcd_version is None else {"system": "etcd", "version": system_version or etcd_version}
     changes |= {} if compose is None else {"system": compose_system(compose, system or etcd_version)}
     changes |= {} if plan is None else {"plan": read_plan(plan)}
-    changes |= {} if option is None else {"options": dict(map(_key_and_value, option))}
+    changes |= {} if option is None else {"options": dict(map(key_and_value, option))}
     changes |= {"bundle": False} if no_bundle else {}
     stored = None if trial_file is None else read_trial(trial_file, changes, allow_code=allow_code)
-    trial = resolve(changes, stored, system_binary)
+    trial = resolve(changes, stored, system_binary, upgrade_from)
     if until is not None and not dry_run:
         from seatrial.harness.trial.exact_debug import until_command
 
@@ -567,11 +568,4 @@ def proxy() -> int:
 def _system_options(system: str, options: list[str] | None, binary: Path | None) -> dict[str, str]:
     from seatrial.harness.trial.resolver import with_binary
 
-    return with_binary(system, dict(map(_key_and_value, options or [])), binary)
-
-
-def _key_and_value(text: str) -> tuple[str, str]:
-    key, equals, value = text.partition("=")
-    if not equals or not key:
-        raise BadTrial(f"--option {text!r}: write KEY=VALUE")
-    return key, value
+    return with_binary(system, dict(map(key_and_value, options or [])), binary)

@@ -25,7 +25,8 @@ MAY_IMPORT = {
     "exit_status": "inputs.terminal",
     "__main__": "launcher",
     "launcher": "cli server harness.proxy",
-    "cli": "scenario info_commands record_commands server_commands harness",
+    "cli": "scenario info_commands record_commands search_command server_commands harness",
+    "search_command": "harness",
     "info_commands": "harness",
     "record_commands": "harness",
     "server_commands": "simtest harness server",
@@ -65,6 +66,8 @@ MAY_IMPORT = {
     "harness.systems",
     "harness.spawn": "harness.cluster harness.local harness.node harness.packages harness.proxy "
     "harness.registry harness.rundir harness.systems",
+    "harness.search": "harness.cluster harness.exact harness.explore harness.faults harness.record_file "
+    "harness.registry harness.rundir harness.trial checkers",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "
     "harness.systems sim.shim",

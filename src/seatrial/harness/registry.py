@@ -19,7 +19,7 @@ from seatrial.harness.containers import images
 from seatrial.harness.containers.layers import BadImage
 from seatrial.harness.maelstrom.driver import MaelstromDriver
 from seatrial.harness.packages import installer
-from seatrial.harness.systems import companions, programs
+from seatrial.harness.systems import companions, older_build, programs
 from seatrial.harness.systems.etcd import EtcdDriver
 from seatrial.harness.systems.own_server import OwnDriver
 from seatrial.harness.systems.toml_driver import TomlDriver
@@ -110,10 +110,16 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
 
     Raises ValueError. For an unknown name, the message lists the known ones.
     """
-    driver = _create(system, version, options)
+    driver = _create(system, version, {name: value for name, value in options.items() if name != older_build.OPTION})
     if "peer" not in driver.ports:
         raise ValueError(f"{driver.name}: ports needs `peer`, the port over which the nodes communicate")
     companions.attach(driver, partial(_create, is_companion=True))
+    if older_build.OPTION in options:
+        is_named = system in (*DRIVERS, *BUILT_IN)
+        try:
+            driver.older_build = older_build.driver_of(driver, system, options, by_name, is_named=is_named)
+        except ValueError as error:
+            raise ValueError(f"--upgrade-from {options[older_build.OPTION]}: {error}") from error
     return driver
 
 
@@ -143,6 +149,8 @@ def prepare(driver: Driver) -> None:
         except BadImage as error:
             raise CannotRunHere(str(error)) from error
     programs.identify(driver)
+    if driver.older_build is not None:
+        prepare(driver.older_build)
 
 
 def _packages(driver: Driver) -> installer.Packages:

@@ -39,6 +39,13 @@ class Option:
         self.envvar = envvar
 
 
+SystemBinary = Annotated[
+    Path | None, Option(help="Your own build of a named system: its program, or the directory of its jars.")
+]
+UpgradeFrom = Annotated[
+    str | None,
+    Option(help="Start on this older version, program or system file, and upgrade the nodes one at a time."),
+]
 Json = Annotated[bool, Option("--json", help="Print the result to stdout as one JSON object.")]
 
 

@@ -35,6 +35,7 @@ class Kafka(Driver):
     failover_time = 10
     links = "per_destination"
     start_timeout = 90
+    survives_on_all_nodes = ("kill",)  # Kafka does not sync, and relies on a replica that keeps its power.
     tunables = {
         "log.segment.bytes": (None, 1 << 20),
         "log.roll.ms": (None, 5000),

@@ -87,8 +87,10 @@ class Cluster(NodeGroup):
 
     driver: Driver
     answers_at_once = False
+    poll_s = POLL_S  # between two status queries of a wait
     has_packets = False  # whether the network supports faults of individual packets
     machines: Machines
+    on_older_build: frozenset[int] = frozenset()  # the nodes that start on the build of --upgrade-from
 
     def __init_subclass__(cls, **settings: Any) -> None:
         super().__init_subclass__(**settings)
@@ -171,6 +173,10 @@ class Cluster(NodeGroup):
     def still_serving(self, node: int) -> bool:
         """Return whether a foreign process, which faults cannot reach, is listening at the node's address."""
         return False
+
+    def last_command(self, node: int) -> object:
+        """Return the command, variables and image of the node's last start, in a form that can be compared."""
+        return None
 
     def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:
         """Return the files that hold the node's output, or those in its data directory that match a glob pattern."""
@@ -518,7 +524,7 @@ class Cluster(NodeGroup):
                 raise ClusterError(self.driver.description_error)
             if loop.time() >= deadline:
                 raise DeadlineExceeded(what, timeout, self._last_said(statuses))
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(self.poll_s)
 
     def _last_said(self, statuses: StatusByNode) -> dict[int, str]:
         """Describe each node's process and its status for each group."""

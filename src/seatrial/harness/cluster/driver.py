@@ -24,7 +24,7 @@ OPERATIONS: Final = {
     "transfers": ("transfer_leadership",),
     "membership": ("remove_member", "add_member"),
 }
-DRIVER_NEEDS: Final = ("leaders", "maintenance", "failpoints", *OPERATIONS)  # These depend on the driver.
+DRIVER_NEEDS: Final = ("leaders", "maintenance", "failpoints", "upgrades", *OPERATIONS)  # These depend on the driver.
 # For each library, the variables that set failpoints at start-up and that start its HTTP server.
 FAILPOINT_VARIABLES: Final = {
     "gofail": ("GOFAIL_FAILPOINTS", "GOFAIL_HTTP"),
@@ -190,6 +190,8 @@ class Driver:
 
     # True if a running replica may discard entries that it has applied, as in asynchronous replication.
     rolls_back: bool = False
+    # True if a node may return to the build of --upgrade-from while some nodes still run that build.
+    allows_downgrade: bool = False
     # True if a node keeps running after an I/O error, or a lack of files or memory, but recovers only when restarted.
     restart_after_disk_errors: bool = False
     # True if a node stalls while it waits for a deadline that it computed from a skewed clock.
@@ -226,6 +228,7 @@ class Driver:
     companion_drivers: Mapping[str, Driver] = {}
     package_environment: Mapping[str, str] = {}
     image_digests: Mapping[str, str] = {}
+    older_build: Driver | None = None  # the driver of --upgrade-from
     # It also fills in whether the user's build replaces `program`, and the path and version of the program that runs.
     is_user_build: bool = False
     program_path: str | None = None
@@ -440,6 +443,9 @@ def driver_lacks(driver: Driver, need: str, environment: str = "local") -> str |
         return f"{driver.name} has no companion service"
     if need == "failpoints":
         return None if driver.failpoints else f"the driver of {driver.name} declares no failpoints ([failpoints])"
+    if need == "upgrades":
+        how = "give --upgrade-from VERSION|PATH, or the option upgrade_from in pytest"
+        return None if driver.older_build else f"there is no older build: {how}"
     if need == "maintenance":
         return None if driver.maintenance else f"the driver of {driver.name} has no maintenance operation"
     if missing := [name for name in OPERATIONS.get(need, ()) if not driver.implements(name)]:

@@ -38,6 +38,8 @@ STALLS: Final = ((0, 0), (100, 5), (30, 20), (10, 50))
 class ExactCluster(ProcessCluster):
     """The engine carries the traffic between nodes. Proxies exist only between clients and nodes, if requested."""
 
+    poll_s = 0.1  # Virtual time is cheap, and queries are not.
+
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._links = self._carried = ExactLinks()

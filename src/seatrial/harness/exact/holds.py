@@ -21,7 +21,7 @@ def add_rule(
     node: int, directory: Path, on: str, files: str, *, nth: int, times: int, delay_ns: int = 0, error: int = 0
 ) -> int:
     """Delay, fail or else hold a node's operations on the files below a directory, and return the rule's id."""
-    texts = map(os.fsencode, (on, directory, files))
+    texts = map(os.fsencode, (on, str(directory), files))
     return control(Request.ADD_RULE, node, RULE.pack(nth, times, delay_ns, error, *texts))
 
 

@@ -15,7 +15,7 @@ from seatrial.harness.cluster.errors import CannotRunHere
 
 def prepare(driver: Driver) -> str:
     """Prepare the host, and return the attributes that this gave to the drivers. Raises CannotRunHere or ValueError."""
-    drivers = [driver, *driver.companion_drivers.values()]
+    drivers = _drivers_of(driver)
     if any(each.container for each in drivers):
         raise ValueError("the exact environment cannot run images or Compose projects, which need their own namespaces")
     before = [{key: _snapshot(value) for key, value in vars(each).items()} for each in drivers]
@@ -36,9 +36,14 @@ def restore(driver: Driver, prepared: str) -> None:
     def decoded(value: dict[str, Any]) -> object:
         return Path(value["$path"]) if list(value) == ["$path"] else value
 
-    drivers = [driver, *driver.companion_drivers.values()]
+    drivers = _drivers_of(driver)
     for each, changes in zip(drivers, json.loads(prepared, object_hook=decoded), strict=True):
         vars(each).update(changes)
+
+
+def _drivers_of(driver: Driver) -> list[Driver]:
+    older = [driver.older_build] if driver.older_build else []
+    return [driver, *driver.companion_drivers.values(), *older]
 
 
 def _snapshot(value: object) -> object:

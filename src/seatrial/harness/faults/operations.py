@@ -177,6 +177,7 @@ class ReplaceNode(Wipe):
 
     async def join(self, cluster: Cluster, node: int) -> None:
         await _change_members(cluster, "add_member", node)
+        cluster.on_older_build -= {node}  # Only the newer build's driver knows that the node must join.
 
 
 async def _change_members(cluster: Cluster, operation: str, node: int) -> None:

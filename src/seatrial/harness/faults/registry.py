@@ -16,6 +16,7 @@ from seatrial.harness.faults import (
     operations,
     process,
     single_requests,
+    upgrades,
 )
 from seatrial.harness.faults.base import Fault
 from seatrial.inputs import plugins
@@ -75,6 +76,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         operations.ReplaceNode,
         operations.Wipe,
         failpoints.Failpoint,
+        upgrades.Upgrade,
     )
 }
 

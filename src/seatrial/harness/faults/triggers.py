@@ -243,4 +243,4 @@ class _Leaders:
                 self._known[group] = leader, term
                 if not self._left:
                     return Event(leader, f"node {leader} became the leader" + (f" in term {term}" if term else ""))
-            await asyncio.sleep(LEADER_POLL_S)
+            await asyncio.sleep(max(LEADER_POLL_S, self._cluster.poll_s))

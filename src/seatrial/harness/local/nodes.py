@@ -78,6 +78,7 @@ class _Node:
     process: NodeTree | None = None
     configured: bool = False
     next_command: Command | None = None
+    last_command: tuple[Command, Container | None] | None = None
     starting: bool = False
     overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
     incarnation: int = 0
@@ -94,6 +95,7 @@ class Nodes(NodeGroup):
         self.next_environment: dict[int, Mapping[str, str]] = {}
         self.run = run
         self.nodes = tuple(sorted(places))
+        self.on_older_build = frozenset(self.nodes if driver.older_build else ())
         # The nodes and proxies that exited without being asked to, oldest first.
         self.unexpected_exits: list[NodeExited] = []
         self.assertion_files: list[Path] = []  # One for each start of a process.
@@ -221,9 +223,16 @@ class Nodes(NodeGroup):
         """Return the node's command. Configure the node first if it is new or was wiped. Raises CannotRunHere."""
         this = self._node(node)
         with self.configuration.recording(this.place.directory):
-            command = command_of(self.driver, this.place, configure=not this.configured)
+            command = command_of(self._build_of(node), this.place, configure=not this.configured)
         this.configured = True
         return command
+
+    def _build_of(self, node: int) -> Driver:
+        older = self.driver.older_build
+        return older if older and node in self.on_older_build else self.driver
+
+    def last_command(self, node: int) -> object:
+        return self._node(node).last_command
 
     def preview_command(self, node: int) -> Command:
         """Return the command that the node's next start will run. Asking twice could give different commands."""
@@ -258,6 +267,8 @@ class Nodes(NodeGroup):
         if this.process is not None and this.process.alive:
             raise ClusterError(f"node {node} is already {self.node_state(node).describe()}")
         command, this.next_command = this.next_command or self.command(node), None
+        container = self._build_of(node).container_of(this.place)
+        this.last_command = command, container
         logs = self.run.node(node)
         if self._local.images is not None:
             await cancellation.run_shielded(self._local.images.mount(this.place.directory))
@@ -266,7 +277,7 @@ class Nodes(NodeGroup):
         this.assertion_file = self.new_assertion_file(logs)
         added = {**self.next_environment.pop(node, {}), **assertion_files.variables(this.assertion_file)}
         command = command._replace(environment={**command.environment, **added})
-        if has_container := self.driver.container_of(this.place) is not None:
+        if has_container := container is not None:
             command = self._in_container(this, command)
         argv, inherited = self._local.wrap(node, command.argv)
         process = self.spawn_tree(
@@ -295,7 +306,7 @@ class Nodes(NodeGroup):
         return list(names.items())
 
     def _container(self, place: Node) -> Container:
-        container = self.driver.container_of(place)
+        container = self._build_of(place.id).container_of(place)
         assert container is not None
         return structs.replace(container, hostname=container.hostname or f"node{place.id}")
 

@@ -40,6 +40,7 @@ FLAGS: Mapping[str, int | str | bool] = {  # options with their defaults; the na
 }
 COMMAND_TIMEOUT_S = 60
 _KEY = "aW52YWxpZA=="  # "invalid" in base64
+_SCRATCH_KEY = "c2NyYXRjaA=="  # "scratch"
 # Each of these requests passes through Raft, and fails when it is applied.
 INVALID_REQUESTS: Sequence[tuple[str, object]] = (
     ("put", {"key": _KEY, "value": _KEY, "lease": 1}),  # The lease does not exist.
@@ -59,7 +60,7 @@ class EtcdDriver(Driver):
     service = Service("client", {"ETCDCTL_ENDPOINTS": "{nodes}"})
     failover_time = 0.6
     default_workloads = ("kv", "set", "kv-txn")
-    maintenance = ("defragment",)
+    maintenance = ("defragment", "compact")
     # A follower needs a snapshot only if it is more than 5,000 entries behind, whatever the snapshot count.
     tunables: Mapping[str, Sequence[object]] = {"snapshot_count": (None, 20, 500), "pre_vote": (None, None, False)}
     log_events: Mapping[str, str] = {
@@ -124,7 +125,15 @@ class EtcdDriver(Driver):
         await accepts(node.address("client"))
 
     async def maintain(self, operation: str, node: Node) -> None:
-        await self._call(node, f"maintenance/{operation}")
+        if operation != "compact":
+            await self._call(node, f"maintenance/{operation}")
+            return
+        # A revision can be compacted only once, so make a new one. It is a put and a deletion in turn.
+        is_absent = {"key": _SCRATCH_KEY, "target": "VERSION", "version": 0}
+        put = {"request_put": {"key": _SCRATCH_KEY}}
+        delete = {"request_delete_range": {"key": _SCRATCH_KEY}}
+        answer = await self._call(node, "kv/txn", compare=[is_absent], success=[put], failure=[delete])
+        await self._call(node, "kv/compaction", revision=answer["header"]["revision"], physical=True)
 
     async def send_invalid_requests(self, node: Node) -> None:
         for path, body in INVALID_REQUESTS:

@@ -124,6 +124,7 @@ class SystemFile(Table, frozen=True):
     unprivileged: Flag = False
     leaderless: Flag = False
     rolls_back: Flag = False
+    allows_downgrade: Flag = False
     connects_to_itself: Flag = False
     restart_needs_all_nodes: Flag = False
     restart_after_disk_errors: Flag = False

@@ -35,6 +35,7 @@ ENVIRONMENTS = {
     "exact": "unmodified programs in virtual time, with exact replay (requires x86-64 and user namespaces)",
 }
 RECORDING = "exact.json"
+LOAD_SHAPES = ("steady", "varied", "bursts")
 CLIENTS_MAX = 256
 RATE_MIN = 1.0
 VALUE_SIZE_MAX = 512 << 10  # Kafka, etcd, NATS and ZooKeeper all limit a request to about 1 MB by default
@@ -75,7 +76,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     clients: int | None = None  # for each workload; None uses the workload's own number
     rate: float | None = None  # operations per second of each workload; 0 means no limit
     value_size: int | None = None  # in bytes
-    load_shape: Literal["steady", "varied"] | None = None  # None: steady, but quiet during the last fault
+    load_shape: Literal["steady", "varied", "bursts"] | None = None  # None: steady, but quiet during the last fault
     read_from: Literal["leader", "followers"] = "leader"
     client: str | None = None
     # The consistency level for checking transactions. None uses the level that the client declares.
@@ -122,8 +123,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"--rate {self.rate:g}: give at least {RATE_MIN:g} operation per second, or max")
         if self.value_size is not None and not 1 <= self.value_size <= VALUE_SIZE_MAX:
             raise BadTrial(f"--value-size {self.value_size}: give a size from 1 byte to {VALUE_SIZE_MAX >> 10}KiB")
-        if self.load_shape not in (None, "steady", "varied"):
-            raise BadTrial(f"--load-shape: {invalid_choice_message(self.load_shape, ('steady', 'varied'))}")
+        if self.load_shape not in (None, *LOAD_SHAPES):
+            raise BadTrial(f"--load-shape: {invalid_choice_message(self.load_shape, LOAD_SHAPES)}")
 
     @property
     def plan_inputs(self) -> str:

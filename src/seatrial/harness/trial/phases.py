@@ -34,6 +34,7 @@ from seatrial.harness.trial.quiet_check import QuietCheck, convergence_timeout
 from seatrial.harness.trial.sizing import omitted_obligations
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.harness.workloads.bursts import Bursts
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
@@ -146,7 +147,7 @@ async def carry_out(
         collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch, in_files=sinks.are_only_copy)
         collected.recovery.audited = [workload.name for workload in auditable(workloads)]
         begun(collected)
-        background = [asyncio.ensure_future(poll.run())]
+        background = [asyncio.ensure_future(poll.run(trial.environment))]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
         background.append(asyncio.ensure_future(_write_messages(cluster, recorder, sinks.messages)))
         if sinks.standstills is not None:
@@ -156,7 +157,7 @@ async def carry_out(
         audience.phase("under faults" if plan.faults else "under load")
         rng = Rng(trial.seed)
         stop = asyncio.Event()
-        collected.shape = _load_shape(trial, plan, rng)
+        collected.shape = _load_shape(prepared, rng)
         run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
         load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
         stack.push_async_callback(cancel_and_wait, load)
@@ -200,8 +201,12 @@ def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[
             yield f"the nodes sent no message during any {kind}, but did later: use a longer --duration"
 
 
-def _load_shape(trial: Trial, plan: FaultPlan, rng: Rng) -> LoadShape:
+def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
     """Return the shape of the load. A generated plan for several nodes ends quietly, unless the load is steady."""
+    trial = prepared.trial
+    plan = prepared.plan
+    if trial.load_shape == "bursts" and plan.faults:
+        return Bursts(rng.child("load"), prepared.driver.failover_time or 1.0)
     last = None
     if plan.faults and not trial.plan and trial.nodes > 1 and trial.load_shape != "steady":
         last = len(plan.faults) - 1, plan.faults[-1].duration_us / 1e6
@@ -361,6 +366,7 @@ async def _await_recovery(quiet: QuietCheck, load: Sequence[asyncio.Future[None]
         await quiet.check()
     if collected.diverged:
         return
+    collected.shape.end_faults()
     collected.shape.resume()
     await asyncio.sleep(SETTLE_S)
     if collected.recovery.since_ns:

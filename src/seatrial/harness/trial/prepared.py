@@ -18,6 +18,7 @@ from seatrial.harness.local.machine_faults import machine_lacks
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.sizing import plan_for, workloads_of
 from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
 from seatrial.inputs import plugins
@@ -47,6 +48,8 @@ class Prepared:
             plan = FaultPlan.from_data([*generated.to_data(), *trial.plan]) if trial.plan else generated
             _require_possible(plan, trial, driver)
             _set_load(workloads, trial, plan)
+            if trial.load_shape == "bursts" and plan.episodes() and driver.gives_digests:
+                _sample_reads(workloads)
             options = options_of(trial, plan)
             if options != trial.options:
                 driver = systems.by_name(trial.system, trial.version, options)
@@ -96,6 +99,13 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     reuse = all(by_name(fault.kind).needs != "clients" for fault in plan.faults)
     fast_http = None if trial.environment == "sim" else partial(LeanHttp, reuse=reuse)
     set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
+
+
+def _sample_reads(workloads: tuple[Workload, ...]) -> None:
+    """Read less, because the digests are compared and the last writes are read back after each round."""
+    for workload in workloads:
+        if isinstance(workload, KvWorkload):
+            workload.samples = True
 
 
 def lacks(trial: Trial, driver: Driver, need: str) -> str | None:

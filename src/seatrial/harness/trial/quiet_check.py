@@ -210,7 +210,7 @@ class QuietCheck(Observer):
         if isinstance(workload, Converging) and workload.needs_quiet:
             return ()  # A stale result would be allowed.
         if isinstance(workload, KvWorkload):
-            return workload.reads_of([key for key in keys if key.startswith(workload.prefix)], self.endpoints)
+            return workload.reads_back([key for key in keys if key.startswith(workload.prefix)], self.endpoints)
         reads = [request for request in workload.final(self.endpoints) if request.f == "read"]
         return [_narrowed(request, keys) for request in reads]
 

@@ -70,6 +70,18 @@ class Repeats:
         return takewhile(lambda seed: seed == first or clock.now_us() < end_us, islice(count(first), self.runs))
 
 
+@dataclass(frozen=True, slots=True)
+class Job:
+    """One run of a trial with a seed.
+
+    The worker calls `examine` before it deletes any file. The result becomes the verdict's key "examination".
+    """
+
+    trial: Trial
+    seed: int
+    examine: Callable[[RunDirectory, Verdict], object] | None = None
+
+
 def repeat_command(
     trial: Trial,
     repeats: Repeats,
@@ -94,7 +106,7 @@ def repeat_command(
     print(f"seeds from {trial.seed} on, in {root}", file=sys.stderr, flush=True)
     runs, problem = [], ""
     try:
-        for verdict in _verdicts(trial, repeats, root):
+        for _, verdict in run_jobs((Job(trial, seed) for seed in repeats.seeds(trial.seed)), repeats, root):
             runs.append(_in_short(verdict))
             print(f"{len(runs):>4}  {_described(runs[-1])}", file=sys.stderr, flush=True)
             if len(runs) == TRIES and all(run["stats"] is None for run in runs):
@@ -124,19 +136,23 @@ def repeat_command(
     return EXIT_STATUS[validity]
 
 
-def _verdicts(trial: Trial, repeats: Repeats, root: Path) -> Iterator[Verdict]:
-    """Yield the verdicts as the runs end. Raises NoWorkers."""
-    seeds = repeats.seeds(trial.seed)
+def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Verdict]]:
+    """Yield the verdicts as the runs end. A job is taken only when a worker is free. Raises NoWorkers."""
     options = ["--keep-going"] if repeats.keep_going else []
     if repeats.on is None:
-        for seed, verdict in in_batches(seeds, partial(_run, root, options), repeats.jobs, batch=1, ahead=1):
-            yield _at_home(trial, seed, root, _unknown(verdict) if isinstance(verdict, str) else verdict, {})
+        for job, result in in_batches(jobs, partial(_run_here, root, options), repeats.jobs, batch=1, ahead=1):
+            verdict = _unknown(result) if isinstance(result, str) else result
+            yield job, _at_home(job.trial, job.seed, root, verdict, {})
         return
+    parcels = map(_with_files, jobs)
+    for (job, _), (verdict, files) in on_workers(repeats.on, partial(_run_elsewhere, options), parcels, ahead=1):
+        yield job, _at_home(job.trial, job.seed, root, verdict, files)
+
+
+def _with_files(job: Job) -> tuple[Job, Files]:
     with tempfile.TemporaryDirectory() as directory:
-        trial.keep(Path(directory))
-        sent = _packed(Path(directory))
-    for seed, (verdict, files) in on_workers(repeats.on, partial(_run_elsewhere, sent, options), seeds, ahead=1):
-        yield _at_home(trial, seed, root, verdict, files)
+        job.trial.keep(Path(directory))
+        return job, _packed(Path(directory))
 
 
 def _directory(root: Path, seed: int) -> RunDirectory:
@@ -147,11 +163,32 @@ def _unknown(reason: str) -> Verdict:
     return {"validity": "UNKNOWN", "reason": reason}
 
 
-def _run(root: Path, options: list[str], seed: int) -> Verdict:
-    """Run the trial stored in `root` with one seed."""
-    stored, run = RunDirectory(root).trial, _directory(root, seed)
-    seconds = Trial.load(stored).duration_s + OVERTIME_S
-    argv = [sys.executable, "-m", "seatrial", "run", "--json", *options, f"--seed={seed}", f"--out={run.root}"]
+def _run_here(root: Path, options: list[str], job: Job) -> Verdict:
+    with tempfile.NamedTemporaryFile(dir=root, prefix=".trial-", suffix=".toml") as file:
+        job.trial.save(Path(file.name))
+        return _run(Path(file.name), _directory(root, job.seed), options, job)
+
+
+def _run(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
+    """Run a job whose trial is in the file `stored`, and add its CPU time to the verdict."""
+    before_s = _cpu_s()
+    verdict = _verdict_of(stored, run, options, job)
+    if job.examine is not None:
+        verdict["examination"] = job.examine(run, verdict)
+    if verdict["validity"] == "VALID":
+        shutil.rmtree(run.root)
+    return verdict | {"cpu_s": round(_cpu_s() - before_s, 2)}
+
+
+def _cpu_s() -> float:
+    """Return the CPU time of this process and of its children that have ended."""
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
+
+
+def _verdict_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
+    seconds = job.trial.duration_s + OVERTIME_S
+    argv = [sys.executable, "-m", "seatrial", "run", "--json", *options, f"--seed={job.seed}", f"--out={run.root}"]
     try:
         done = subprocess.run(
             [*argv, "--", stored],
@@ -166,20 +203,20 @@ def _run(root: Path, options: list[str], seed: int) -> Verdict:
         return _unknown(f"it did not end within {seconds:g} s")
     except (IndexError, ValueError):
         return _unknown(f"it ended with status {done.returncode}: {done.stderr.decode(errors='replace')[-2000:]}")
-    if verdict["validity"] == "VALID":
-        shutil.rmtree(run.root)
     return verdict
 
 
-def _run_elsewhere(sent: Files, options: list[str], seed: int) -> tuple[Verdict, Files]:
-    """Run one seed on a Dask worker. `sent` holds the trial's files.
+def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Verdict, Files]:
+    """Run a job, which comes with its trial's files, on a Dask worker.
 
     Returns the verdict and the files of the run directory, without the nodes' data directories.
     """
     with tempfile.TemporaryDirectory(prefix="seatrial-repeat-") as directory:
         root = Path(directory)
+        job, sent = parcel
         _unpack(sent, root)
-        verdict, run = _run(root, options, seed), _directory(root, seed)
+        run = _directory(root, job.seed)
+        verdict = _run(RunDirectory(root).trial, run, options, job)
         for data in run.root.glob("nodes/*/data"):
             shutil.rmtree(data)
         return verdict, _packed(run.root)
@@ -206,7 +243,7 @@ def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files
         replay += f" --seed {seed}" if replay == shlex.join(["seatrial", "run", str(stored)]) else ""
     verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
     if run.verdict.name in files:
-        write(run, verdict)
+        write(run, {key: value for key, value in verdict.items() if key not in ("examination", "cpu_s")})
         render(run)
     return verdict
 

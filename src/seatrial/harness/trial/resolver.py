@@ -18,6 +18,7 @@ from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.faults.targets import qualified
+from seatrial.harness.systems import older_build
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.earlier_releases import upgraded
 from seatrial.harness.trial.model import BadTrial, Trial
@@ -27,15 +28,24 @@ from seatrial.inputs import plugins
 
 # Every release has written these keys into each trial that it stored.
 STORED_KEYS = {"system", "nodes", "environment", "workloads", "faults", "duration_s", "seed", "read_from", "options"}
+EXACT_RATE = 20.0  # The default under the engine, where requests cost most of the CPU time.
 
 
-def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:
+def resolve(
+    options: Mapping[str, Any],
+    file: Mapping[str, Any] | None = None,
+    binary: Path | None = None,
+    upgrade_from: str | None = None,
+) -> Trial:
     """Return the trial to run. Both arguments hold fields of `Trial`, and the options override the file.
 
     The default seed of a file is 0 instead of a new one, and a stored trial without a planner has planner 1.
-    `binary` is the user's build of the system. Raises BadTrial.
+    `binary` is the user's build of the system, and `upgrade_from` the older one. Raises BadTrial.
     """
     try:
+        if upgrade_from is not None:
+            given = {**(file or {}), **options}.get("options", {})
+            options = {**options, "options": {**given, older_build.OPTION: older_build.resolved(upgrade_from)}}
         return _resolve(options, None if file is None else upgraded(file, options), binary)
     except ValueError as error:
         raise BadTrial(str(error)) from error
@@ -77,7 +87,12 @@ def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) 
         trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
     if "workloads" not in request:
         trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
-    return replace(trial, faults=_expanded_faults(trial, driver))
+    if trial.environment == "exact" and trial.rate is None and not request.keys() >= STORED_KEYS:
+        trial = replace(trial, rate=EXACT_RATE)
+    faults = _expanded_faults(trial, driver)
+    if driver.older_build and not trial.plan and not any(name.partition(":")[0] == "upgrade" for name in faults):
+        faults = (*faults, "upgrade")
+    return replace(trial, faults=faults)
 
 
 def _with_program(trial: Trial, options: Mapping[str, Any], file: Mapping[str, Any], binary: Path | None) -> Trial:

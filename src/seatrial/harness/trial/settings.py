@@ -49,6 +49,14 @@ def words(text: str) -> tuple[str, ...]:
     return tuple(word.strip() for word in text.split(",") if word.strip())
 
 
+def key_and_value(text: str) -> tuple[str, str]:
+    """Split the value of --option. Raises BadTrial."""
+    key, equals, value = text.partition("=")
+    if not equals or not key:
+        raise BadTrial(f"--option {text!r}: write KEY=VALUE")
+    return key, value
+
+
 def option_text(value: object) -> object:
     """Return a number or a Boolean as it is written on the command line, and any other value unchanged."""
     if isinstance(value, bool):

@@ -16,6 +16,7 @@ from seatrial.harness.faults.obligations import Rank, obligations_of
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds, wide_pace
 from seatrial.harness.faults.planner import generate_episodes, plan_of_release_0_2
 from seatrial.harness.faults.sequential import generate
+from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.local.projects import ProjectDriver
 from seatrial.harness.trial.model import Generated, Trial
 from seatrial.harness.trial.settings import option_text
@@ -39,7 +40,10 @@ def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
     choices = choices_of(trial)
     duration_us = int(trial.duration_s * SECOND_US)
     if trial.planner == 2:
-        return generate_episodes(choices, setting_of(trial, driver), duration_us=duration_us, seed=trial.seed)
+        plan = generate_episodes(choices, setting_of(trial, driver), duration_us=duration_us, seed=trial.seed)
+        if UPGRADE.kind in trial.faults:
+            return with_upgrades(plan, trial.nodes, trial.seed, may_downgrade=driver.allows_downgrade)
+        return plan
     pace = wide_pace(*trial.fault_duration_s) if trial.fault_duration_s else None
     return generate(
         choices,
@@ -59,8 +63,9 @@ def unstored_plan(trial: Trial, driver: Driver) -> FaultPlan:
 
 
 def choices_of(trial: Trial) -> tuple[Choice, ...]:
-    """Return the requested faults. Raises ValueError."""
-    return parse_kinds(",".join(trial.faults))
+    """Return the requested faults. Among episodes, upgrades are planned separately. Raises ValueError."""
+    choices = parse_kinds(",".join(trial.faults))
+    return tuple(choice for choice in choices if choice != UPGRADE or trial.planner != 2)
 
 
 def omitted_obligations(trial: Trial, driver: Driver, faults: Iterable[PlannedFault]) -> list[str]:

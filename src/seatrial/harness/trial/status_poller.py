@@ -15,6 +15,8 @@ from seatrial.harness.cluster.status import NodeStatus
 from seatrial.history import StatusSample
 
 INTERVAL_S = 0.1
+# Under the engine, a poll costs as much as a client's request. Samples must stay close enough for `checkers.catch_up`.
+EXACT_INTERVAL_S = 0.5
 UNCHANGED_MAX_NS = 2_000_000_000
 ANSWER_TIMEOUT_S = 0.5
 LAST_ANSWER_S = 10.0  # longer, because there is no later poll
@@ -36,19 +38,20 @@ class StatusPoll:
         self._asking: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
 
-    async def run(self) -> None:
+    async def run(self, environment: str = "local") -> None:
         """Poll until cancelled.
 
         Each node is polled separately, so that an unresponsive one does not slow the others.
         """
-        await asyncio.gather(*(self._follow(node) for node in self._cluster.nodes))
+        interval_s = EXACT_INTERVAL_S if environment == "exact" else INTERVAL_S
+        await asyncio.gather(*(self._follow(node, interval_s) for node in self._cluster.nodes))
 
-    async def _follow(self, node: int) -> None:
+    async def _follow(self, node: int, interval_s: float) -> None:
         while True:
             began_ns = self._now_ns()
             await self.ask(node)
             # On an overloaded host, slow responses make the polls rarer, which leaves more time for the clients.
-            await asyncio.sleep(min(max(INTERVAL_S, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
+            await asyncio.sleep(min(max(interval_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:
         """Poll one node once, and record and return its statuses.

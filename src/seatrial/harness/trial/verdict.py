@@ -31,6 +31,7 @@ from seatrial.harness.trial.reached import count_log_lines, reached
 from seatrial.history import FaultEvent, Json, OpType
 from seatrial.inputs import plugins
 
+DOCUMENTED_FAILED = "the driver's method `documented` failed"
 ROOM_MIN = 64 << 20  # With less free space than this, the built-in server rejects records.
 
 
@@ -122,6 +123,8 @@ def with_system(
     versions = {"seatrial": __version__, "python": platform.python_version(), "host": host}
     if version := driver.program_version or driver.version:
         versions = {driver.name: version} | versions
+    if older := driver.older_build:
+        versions["upgraded from"] = older.program_version or older.version or older.program or older.name
     versions |= driver.image_digests
     verdict |= {"program": driver.program_path} if driver.program_path else {}
     if pattern := driver.log_events.get("snapshot-installed"):
@@ -143,7 +146,7 @@ def _documented(driver: Driver, verdicts: Sequence[Verdict], evidence: Evidence)
         try:
             statement = driver.documented(anomaly.name, kinds_at(anomaly, evidence))
         except Exception as error:  # A mistake in a user's driver must not lose the verdict.
-            statement = f"the driver's method `documented` failed: {plugins.where(error)}"
+            statement = f"{DOCUMENTED_FAILED}: {plugins.where(error)}"
         by_name.setdefault(anomaly.name, []).append(statement)
     statements: dict[str, list[str]] = {}
     for name, found in by_name.items():

@@ -35,6 +35,7 @@ from seatrial.history import Json, OpType
 
 PREFIX = "kv."
 READS_PER_HIDDEN_NODE = 3
+SAMPLE_KEYS = 60
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
 
@@ -53,6 +54,7 @@ class KvWorkload:
         dialect: The API that the nodes serve. If None, it is detected during setup.
         tours: Whether the last of several clients reads from each node in turn. It then keeps reading from a node
             that is cut off.
+        samples: Whether linearizable registers are read back from one node each, and at the end only some of them.
     """
 
     kind: type[UserClient] | None = None
@@ -70,6 +72,7 @@ class KvWorkload:
     consistency: str = LINEARIZABLE  # one of REGISTER_LEVELS
     creates_schema: bool = True
     tours: bool = True
+    samples: bool = False
 
     def __post_init__(self) -> None:
         if self.kind is not None:
@@ -125,7 +128,12 @@ class KvWorkload:
         return TolerantClient(KvClient(nodes, rng, session=session, compares=self._compares, open_http=open_http))
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        return self.reads_of(self._generator.keys if self._generator is not None else (), endpoints)
+        keys = self._generator.keys if self._generator is not None else ()
+        return self.reads_back(keys[:: 1 + len(keys) // SAMPLE_KEYS] if self._is_sampled else keys, endpoints)
+
+    @property
+    def _is_sampled(self) -> bool:
+        return self.samples and not self.needs_quiet
 
     @property
     def registers(self) -> RegisterGenerator:
@@ -140,6 +148,13 @@ class KvWorkload:
         if any_node and self.needs_quiet:  # Replicas that the client hides can be compared only by reading repeatedly.
             return [Request("read", key) for key in keys for _ in range(READS_PER_HIDDEN_NODE * len(places))]
         return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]
+
+    def reads_back(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
+        """Return the reads that would show the loss of these keys: `reads_of`, or with `samples` one for each key."""
+        if not self._is_sampled:
+            return self.reads_of(keys, endpoints)
+        choices = (self.reads_of([key], endpoints) for key in keys)
+        return [reads[number % len(reads)] for number, reads in enumerate(choices)]
 
     def checkers(self) -> Sequence[Checker]:
         return [ScopedChecker(checker, self.name, self.prefix) for checker in register_checkers(self.consistency)]

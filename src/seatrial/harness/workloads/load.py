@@ -101,6 +101,9 @@ class LoadShape:
     def begin_episode(self) -> None:
         """React to an episode that is about to start."""
 
+    def end_faults(self) -> None:
+        """React to the end of the plan."""
+
     def hold(self) -> None:
         """Keep the clients from starting requests until `resume`."""
         self.is_held = True

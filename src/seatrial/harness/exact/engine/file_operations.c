@@ -40,15 +40,18 @@ static bool on_new_name(const Thread *t, FileOperation *operation, const char *k
 
 /* `args` holds the directory and the name of the source, and then those of the target. */
 static bool on_two_names(const Thread *t, FileOperation *operation, const char *kind, const u64 *args) {
-    if (!on_old_name(t, operation, kind, args[0], args[1])) return false;
+    operation->kind = kind;
+    if (!read_path(t, args[0], args[1], operation->path)) return false;
     if (!read_path(t, args[2], args[3], operation->target)) return false;
-    return strcmp(kind, "link") || !exists(operation->target);
+    /* The source of a link can be a file without a name (O_TMPFILE). */
+    return strcmp(kind, "link") ? exists(operation->path) : !exists(operation->target);
 }
 
 static bool on_open(const Thread *t, FileOperation *operation, int directory, u64 address, int flags) {
     if (flags & O_CREAT && on_new_name(t, operation, "create", directory, address)) return true;
     if (flags & O_CREAT && flags & O_EXCL) return false;
-    return flags & O_TRUNC && on_old_name(t, operation, "truncate", directory, address);
+    if (!(flags & (O_CREAT | O_TRUNC))) return false;
+    return on_old_name(t, operation, flags & O_TRUNC ? "truncate" : "open", directory, address);
 }
 
 static bool on_write(const Thread *t, FileOperation *operation, int fd, int options) {

@@ -3,8 +3,9 @@
  * A site is a system call or a read of the wall clock, together with its callers if the program keeps frame pointers,
  * and with the template of its file name or log line, or the size class of its message.
  *
- * A visit stops the thread with a chance of gain / visits / (1 + holds), so a rare site is held about as often as a
- * frequent one. The gain of each kind adapts until most watches hold a thread. Visits count from the first watch on.
+ * A visit stops the thread with a chance of gain / (visits per watch) / (1 + holds), so a rare site is held about as
+ * often as a frequent one. The gain of each kind adapts until most watches hold a thread. Visits count from the first
+ * watch on.
  */
 #include "holds.h"
 
@@ -17,7 +18,6 @@
 #define LOG_BYTES 300
 #define SITES_MAX 100000
 #define WATCHES 64
-#define GAIN_FIRST (MILLION / 5)
 #define GAIN_MIN (MILLION / 100)
 #define GAIN_MAX (1000 * MILLION)
 #define CHANCE_MAX (MILLION / 3)
@@ -39,7 +39,12 @@ typedef struct {
 static Map sites;
 static Watch watches[WATCHES];
 static size_t watches_used;
-static u64 gains[NO_SITE];
+static u64 periods[NO_SITE]; /* The number of watches during which the visits of each kind were counted. */
+/* In millionths. A kind with few sites needs a high gain. */
+static u64 gains[NO_SITE] = {
+    [FILE_SITE] = MILLION,    [SEND_SITE] = 2 * MILLION,   [RECEIVE_SITE] = 4 * MILLION,
+    [LOG_SITE] = MILLION / 4, [CLOCK_SITE] = MILLION / 12,
+};
 
 long arm_sites(u64 nodes, u64 kind, u64 key) {
     if (!nodes || kind >= NO_SITE) return -EINVAL;
@@ -48,7 +53,7 @@ long arm_sites(u64 nodes, u64 kind, u64 key) {
     if (id == WATCHES) return -ENOSPC;
     watches[id] = (Watch){.nodes = nodes, .kind = kind, .key = key};
     watches_used = MAX(watches_used, id + 1);
-    if (!gains[kind]) gains[kind] = GAIN_FIRST;
+    for (Kind each = 0; each < NO_SITE; each++) periods[each] += each != CLOCK_SITE || kind == CLOCK_SITE;
     return id;
 }
 
@@ -164,7 +169,7 @@ static Site *find_site(uint32_t key) {
 
 static u64 chance_of(const Watch *watch, const Site *site, uint32_t key) {
     if (watch->key) return watch->key == key ? MILLION : 0;
-    return MIN(gains[watch->kind] / site->visits / (1 + site->holds), CHANCE_MAX);
+    return MIN(gains[watch->kind] * periods[watch->kind] / site->visits / (1 + site->holds), CHANCE_MAX);
 }
 
 /* Called when a thread has arrived at a call. */

@@ -108,6 +108,7 @@ class WatchClient(EtcdClient):
         self._rng = rng
         self._stream: Stream | None = None
         self._next = 1
+        self._compacted = 1  # as the server last reported it; the fault `maintenance` compacts too
 
     async def _perform(self, request: Request, base: str, node: int) -> Completion:
         match request.f:
@@ -125,7 +126,7 @@ class WatchClient(EtcdClient):
             case "watch":
                 if request.value is None:
                     return await self._watch(base, node, self._rng.uniform(*WATCH_S))
-                self._next = request.value
+                self._next = max(request.value, self._compacted)
                 return await self._watch(base, node, FINAL_S, until=await self._latest(base))
             case _:
                 raise ValueError(f"unknown operation {request.f!r}")
@@ -145,6 +146,7 @@ class WatchClient(EtcdClient):
                         raise answer
                     if answer.get("canceled"):
                         self._next = int(answer.get("compact_revision", self._next))
+                        self._compacted = int(answer.get("compact_revision", self._compacted))
                         raise EtcdError(f"the watch was cancelled: {answer.get('cancel_reason')}", definite=True)
                     if answer.get("events"):
                         batches.append([_event(event) for event in answer["events"]])

@@ -1,0 +1,1 @@
+"""`seatrial search`: looks for bugs without a plan, in trials that consist of short, checked rounds."""

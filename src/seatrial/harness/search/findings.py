@@ -1,0 +1,134 @@
+"""Examines one run of a search: its symptoms, its reason for UNKNOWN, and the situations that it reached."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Any, Final
+
+import msgspec
+
+from seatrial.checkers.base import Evidence
+from seatrial.harness.explore.logs import complaint_in
+from seatrial.harness.record_file import FileHistory, RecordFile
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.earned import faults_took_effect
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.verdict import DOCUMENTED_FAILED, claims_of
+from seatrial.history import FaultEvent, Op
+
+HELD_SITE: Final = re.compile(r"held at: site (\w+:[0-9a-f]{8})")
+LOG_LINES_MAX: Final = 50_000  # of one file
+TEMPLATE_WORDS: Final = 10
+_WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
+
+
+class Symptom(msgspec.Struct, frozen=True):
+    """One kind of anomaly in a run. Findings with the same `key` are grouped.
+
+    Attributes:
+        time_ns: The time at which the anomaly was seen, if it has one.
+        written_ns: The time at which the first of its lost writes was acknowledged.
+        documented: The statement of the system's manual that permits it, or "".
+    """
+
+    key: str
+    name: str
+    message: str
+    time_ns: int | None = None
+    written_ns: int | None = None
+    documented: str = ""
+
+
+class Examination(msgspec.Struct, frozen=True, kw_only=True):
+    """The results of one run that a search uses. `doubt` is its reason for UNKNOWN, or ""."""
+
+    symptoms: list[Symptom] = []
+    doubt: str = ""
+    rounds: int = 0
+    situations: list[str] = []
+
+
+def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
+    if "checkers" not in verdict:
+        return Examination(doubt=verdict["reason"])
+    trial = Trial.load(run.trial)
+    events = run.load_faults()
+    injected = {event.id for event in events if event.type == "inject"}
+    return Examination(
+        symptoms=symptoms_of(verdict),
+        doubt=_doubt(run, trial, verdict, events) if verdict["validity"] == "UNKNOWN" else "",
+        rounds=len({fault.get("episode") for number, fault in enumerate(trial.plan) if number in injected}),
+        situations=sorted({*fault_situations(events), *_log_templates(run)}),
+    )
+
+
+def symptoms_of(verdict: Mapping[str, Any]) -> list[Symptom]:
+    """Return the first anomaly of each kind. Crashes are of one kind if their last error lines are alike."""
+    quoted = [one for one in verdict.get("documented", ()) if not one["statement"].startswith(DOCUMENTED_FAILED)]
+    statements = {name: one["statement"] for one in quoted for name in one["anomalies"]}
+    failed = [checker for checker in verdict.get("checkers", ()) if checker["validity"] == "INVALID"]
+    symptoms: dict[str, Symptom] = {}
+    for checker in failed:
+        for anomaly in checker["anomalies"] or [{"name": checker["checker"], "message": checker["reason"]}]:
+            symptom = _symptom(anomaly, statements.get(anomaly["name"], ""))
+            symptoms.setdefault(symptom.key, symptom)
+    if "lost-write" in symptoms and not symptoms["lost-write"].documented:
+        symptoms.pop("nonlinearizable", None)  # Every lost write causes it.
+    return list(symptoms.values())
+
+
+def _symptom(anomaly: Mapping[str, Any], statement: str) -> Symptom:
+    detail = anomaly.get("detail", {})
+    complaint = complaint_in(detail.get("log_tail", ""))
+    return Symptom(
+        key=f"{anomaly['name']} {template_of(complaint)}".strip(),
+        name=anomaly["name"],
+        message=anomaly["message"] + ("" if complaint in anomaly["message"] else f": {complaint}"),
+        time_ns=anomaly.get("time_ns"),
+        written_ns=detail.get("first_ns"),
+        documented=statement,
+    )
+
+
+def _doubt(run: RunDirectory, trial: Trial, verdict: Mapping[str, Any], events: Sequence[FaultEvent]) -> str:
+    """Return why the run is UNKNOWN, apart from faults without an effect. A search counts those over all its runs."""
+    reason = "; ".join(checker["reason"] for checker in verdict["checkers"] if checker["validity"] == "UNKNOWN")
+    evidence = Evidence(history=FileHistory(RecordFile(run.history, Op)), faults=events)
+    rest = reason or "no checker examined anything"
+    for sentence in faults_took_effect(claims_of(trial), evidence):
+        rest = rest.replace(f"{sentence}; ", "").replace(sentence, "")
+    return rest.strip("; ")
+
+
+def site_of(event: FaultEvent) -> str:
+    """Return the site at which a thread was held when the fault began, as "KIND:ID", or ""."""
+    found = HELD_SITE.search(str((event.evidence or {}).get("trigger", "")))
+    return found[1] if found else ""
+
+
+def fault_situations(events: Sequence[FaultEvent]) -> Iterator[str]:
+    """Yield the site of each fault that took effect, and its kind together with the kinds that were already active."""
+    effective = {event.id for event in events if event.bit}
+    active: dict[int, str] = {}
+    for event in events:
+        if event.type != "inject" or event.id not in effective:
+            active.pop(event.id, None)
+            continue
+        yield " ".join(["overlap", event.fault, *sorted(active.values())])
+        if site := site_of(event):
+            yield f"site {site}"
+        active[event.id] = event.fault
+
+
+def template_of(line: str) -> str:
+    """Return the first words of a line that have no digit."""
+    return " ".join(_WORD.findall(line[:400])[:TEMPLATE_WORDS])
+
+
+def _log_templates(run: RunDirectory) -> Iterator[str]:
+    for path in run.root.glob("nodes/*/std*.log"):
+        with path.open(errors="replace") as lines:
+            for line in islice(lines, LOG_LINES_MAX):
+                yield f"log {template_of(line)}"

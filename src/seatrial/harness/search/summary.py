@@ -1,0 +1,69 @@
+"""The text that `seatrial search` prints, from the content of search.json."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from seatrial.harness.search.campaign import SITUATIONS
+from seatrial.inputs.terminal import printable
+from seatrial.inputs.wording import plural
+
+WIDTH: Final = 100
+LABEL_WIDTH: Final = 9
+MESSAGE_CHARACTERS: Final = 360
+
+
+def format_progress(result: Mapping[str, Any]) -> str:
+    situations = sum(result["situations"].values())
+    return (
+        f"{result['cpu_s']:6.0f} CPU s  {plural(result['rounds'], 'round')}  {situations:,} situations "
+        f"(last new one {result['cpu_s_since_new_situation']:.0f} s ago)  {plural(len(result['findings']), 'finding')}"
+    )
+
+
+def format_summary(system: str, result: Mapping[str, Any]) -> str:
+    found = plural(len(result["findings"]), "finding")
+    effort = f"{plural(result['rounds'], 'round')} of {plural(result['trials'], 'trial')}"
+    lines = [f"{result['validity']}  {printable(system)}: {found} in {effort} ({result['cpu_s']:.0f} CPU s)"]
+    if result["reason"]:
+        lines.append(_row("note", result["reason"]))
+    for group in result["findings"]:
+        lines += _group("finding", f"{group['anomaly']}: {group['message']}", group)
+    for group in result["unknown"]:
+        lines += _group("unknown", group["message"], group)
+    return "\n".join([*lines, "", *_coverage(result)])
+
+
+def _group(label: str, text: str, group: Mapping[str, Any]) -> Iterator[str]:
+    yield ""
+    yield _row(label, text[:MESSAGE_CHARACTERS])
+    seen = f"in {plural(len(group['seeds']), 'trial')}, first after {group['first_cpu_s']:.0f} CPU s"
+    yield _row("seen", f"{seen}; the stored run has {plural(group['faults'], 'fault')}")
+    yield "replay".ljust(LABEL_WIDTH) + printable(group["replay"])
+
+
+def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
+    if effective := [f"{kind} {count:,}" for kind, count in result["faults"].items() if count]:
+        yield _row("faults", ", ".join(effective))
+    if untested := [kind for kind, count in result["faults"].items() if not count]:
+        yield _row("untested", ", ".join(untested))
+    if result["nodes"]:
+        reached = [f"{count:,} {SITUATIONS[kind]}" for kind, count in result["situations"].items() if count]
+        reached.append(f"{result['operations']:,} acknowledged operations")
+        yield _row("covered", f"{', '.join(reached)}; nodes: {', '.join(map(str, result['nodes']))}")
+    for nodes, why in result["unusable_nodes"].items():
+        yield _row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
+    for statement, trials in result["documented"].items():
+        yield _row("skipped", f"documented behavior in {plural(trials, 'trial')}: {statement}")
+
+
+def _row(label: str, text: str) -> str:
+    return textwrap.fill(
+        printable(" ".join(text.split())),
+        WIDTH,
+        initial_indent=label.ljust(LABEL_WIDTH),
+        subsequent_indent=" " * LABEL_WIDTH,
+        break_on_hyphens=False,
+    )

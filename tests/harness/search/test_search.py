@@ -1,0 +1,152 @@
+"""`seatrial search`: its trials, its grouping of findings, and a planted bug with its sound twin."""
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from seatrial.cli import run_arguments
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.findings import Examination, Symptom, symptoms_of
+from seatrial.harness.search.shrinking import candidates, rounds_until
+from seatrial.harness.search.summary import format_summary
+from seatrial.harness.search.trials import ROUNDS, Space, can_run_exactly
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
+from seatrial.history import FaultEvent
+
+ETCD = {"system": "etcd", "environment": "exact"}
+
+
+@pytest.mark.slow
+def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
+    space = Space.of(ETCD)
+    trials = [space.trial(seed) for seed in range(20)]
+    for trial in trials:
+        trial.save(tmp_path / "trial.toml")
+        assert resolve({"seed": trial.seed}, Trial.read_fields(tmp_path / "trial.toml")) == trial
+        assert len(Prepared.of(trial).plan.episodes()) == ROUNDS
+    assert Space.of(ETCD).trial(7) == trials[7]
+    assert {trial.nodes for trial in trials} == {1, 3, 5}
+    assert len({str(trial.tunables) for trial in trials}) > 3
+
+
+def test_the_users_choices_hold_in_every_trial():
+    chosen = {"nodes": 4, "workloads": ("kv",), "options": {"snapshot_count": "7"}}
+    space = Space.of(ETCD | chosen | {"faults": ("kill:leader", "latency")})
+    for trial in map(space.trial, range(10)):
+        assert (trial.nodes, trial.workloads) == (4, ("kv",))
+        assert "snapshot_count" not in trial.tunables
+        assert {fault["kind"] for fault in trial.plan} == {"kill", "latency"}
+        assert {fault["target"] for fault in trial.plan if fault["kind"] == "kill"} == {"leader"}
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--env sim", "seatrial sim"),
+        ("--env local --faults none", "requires faults"),
+        ("--budget 0s", "greater than 0"),
+        ("--env local --faults upgrade", "--upgrade-from"),
+        (f"--env local --faults kill --out {shlex.quote(__file__)}", "not an empty directory"),
+    ],
+)
+def test_bad_options_are_rejected(options, message, capsys):
+    assert run_arguments(["search", *shlex.split(options)]) == 64
+    assert message in capsys.readouterr().err
+
+
+def add(campaign, root, *anomalies, faults=5, documented="", doubt=""):
+    """Add a run with these anomalies, each a name or the log of a crash."""
+    directory = root / str(campaign.trials)
+    directory.mkdir()
+    found = [
+        {"name": "process-crashed" if " " in one else one, "message": "m", "detail": {"log_tail": one}}
+        for one in anomalies
+    ]
+    verdict = {
+        "seed": campaign.trials,
+        "run_directory": str(directory),
+        "replay": f"replay {directory.name}",
+        "stats": {"ok": 1},
+        "faults": {"injected": {"kill": faults}, "bit": {"kill": faults}},
+        "checkers": [{"validity": "INVALID" if found else "VALID", "anomalies": found}],
+        "documented": [{"anomalies": ["lost"], "statement": documented}],
+    }
+    campaign.add(Trial(), verdict | {"examination": Examination(symptoms=symptoms_of(verdict), doubt=doubt)})
+    return campaign.to_data()
+
+
+def test_findings_are_grouped_by_symptom_and_the_shortest_run_is_kept(tmp_path):
+    campaign = Campaign(kinds=["kill"])
+    add(campaign, tmp_path, "12:01 panic: index 7 is out of range")
+    add(campaign, tmp_path, "13:55 panic: index 912 is out of range", faults=2)
+    add(campaign, tmp_path, "panic: bad checksum \x1b[2J", "lost")
+    result = add(campaign, tmp_path, "lost", faults=9)
+    assert [finding["seeds"] for finding in result["findings"]] == [[0, 1], [2], [2, 3]]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["1", "2"]
+    text = format_summary("store", result)
+    assert text.startswith("INVALID  store: 3 findings") and "\x1b" not in text
+
+
+def test_documented_behavior_is_skipped_but_does_not_earn_valid(tmp_path):
+    campaign = Campaign(kinds=["kill"])
+    assert add(campaign, tmp_path, "lost", documented="by design")["validity"] == "UNKNOWN"
+    assert add(campaign, tmp_path)["validity"] == "VALID"
+    assert add(campaign, tmp_path, "lost", documented=f"{DOCUMENTED_FAILED}: KeyError")["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize(
+    ("required", "run", "reason"),
+    [((), {"doubt": "stuck"}, "had no verdict"), (["pause"], {}, "no pause took"), ((), {"faults": 0}, "no fault")],
+)
+def test_a_search_that_tested_too_little_is_unknown(required, run, reason, tmp_path):
+    result = add(Campaign(kinds=["kill", "pause"], required=required), tmp_path, **run)
+    assert result["validity"] == "UNKNOWN" and reason in result["reason"]
+
+
+def test_shrinking_first_tries_the_round_before_the_anomaly_at_the_same_site():
+    fault = {"kind": "kill", "target": "trigger", "duration_us": 1, "when": {"site": "file"}, "ordered": True}
+    plan = FaultPlan.from_data([fault | {"at_us": 10 * n, "episode": n} for n in range(3)])
+    triggers = [{"trigger": f"a thread of node 1 was held at: site file:0000000{n}, write"} for n in range(3)]
+    events = [
+        FaultEvent(time_ns=10 * n, type="inject", id=n, fault="kill", description="", evidence=trigger)
+        for n, trigger in enumerate(triggers)
+    ]
+    for symptom in Symptom("", "", "", time_ns=15), Symptom("", "", "", time_ns=99, written_ns=5):
+        first = next(candidates(rounds_until(plan, events, symptom)))
+        assert {fault.when.site for (fault,) in first} == {"file:00000001"}
+
+
+@pytest.fixture
+def engine():
+    if not can_run_exactly(Trial(), Driver(), has_named_faults=False):
+        pytest.skip("this host cannot run --env exact")
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.usefixtures("engine")
+def test_an_early_acknowledgement_is_found_shrunk_and_replayed(ledger, result_of):
+    result = result_of("search", *ledger("early"), "--faults", "kill", "--repeat", 2)
+    assert (result["validity"], result["environment"]) == ("INVALID", "exact"), result
+    finding = result["findings"][0]
+    assert finding["anomaly"] in ("lost-write", "nonlinearizable")
+    replayed = result_of("run", Path(finding["run_directory"]) / "trial.toml")
+    assert finding["message"] in [symptom.message for symptom in symptoms_of(replayed)]
+    assert [one["validity"] for one in replayed["checkers"] if one["checker"] == "replay"] == ["VALID"]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.usefixtures("engine")
+def test_the_sound_twin_has_no_finding(ledger, result_of):
+    result = result_of("search", *ledger("sound"), "--faults", "kill", "--repeat", 1)
+    assert result["validity"] == "VALID", result
+    assert result["rounds"] == ROUNDS and result["situations"]["site"] > 0

@@ -1,0 +1,91 @@
+"""`--upgrade-from`: a cluster starts on the older build, and each node moves to the newer one."""
+
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.upgrade_plans import with_upgrades
+from seatrial.harness.search.findings import symptoms_of
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.resolver import resolve
+
+RELEASE = "10572d9d"
+
+
+@pytest.mark.parametrize("faults", [(), ("kill", "partition")])
+@pytest.mark.parametrize("nodes", [2, 3, 5])
+def test_every_node_is_upgraded_once_in_an_episode_of_its_own(faults, nodes):
+    request = {"system": "etcd", "environment": "exact", "nodes": nodes, "seed": nodes, "faults": faults}
+    for trial in resolve(request, upgrade_from="3.5.0"), Space.of(request, upgrade_from="3.5.0").trial(1):
+        plan = FaultPlan.from_data(Prepared.of(trial).plan.to_data())
+        episodes = [[plan.faults[number] for number in numbers] for numbers in plan.episodes()]
+        upgrades = [episode for episode in episodes if episode[0].kind == "upgrade"]
+        assert sorted(fault.target for (fault,) in upgrades) == [(node,) for node in range(1, nodes + 1)]
+        assert not faults or "upgrade" not in (plan.faults[0].kind, plan.faults[-1].kind)
+
+
+def test_a_downgrade_is_planned_only_if_the_driver_allows_it():
+    def downgrades(allowed):
+        plan = with_upgrades(FaultPlan(), 3, 1, may_downgrade=allowed)
+        return [fault.build().downgrade for fault in plan.faults]
+
+    assert downgrades(False) == [False] * 3
+    assert downgrades(True) == [False, True, False, False, False]
+
+
+@pytest.mark.parametrize(("source", "message"), [("missing/etcd", "neither a version"), ("0.2.0", "take a version")])
+def test_an_unusable_older_build_is_rejected(source, message):
+    with pytest.raises(BadTrial, match=message):
+        resolve({}, upgrade_from=source)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("newer", "validity"),
+    [("hex", "INVALID"), ("compatible", "VALID"), pytest.param("sound", "UNKNOWN", marks=pytest.mark.nightly)],
+)
+def test_a_newer_build_must_read_the_older_ones_data(newer, validity, ledger, result_of):
+    ledger("sound")
+    verdict = result_of("run", *ledger(newer), "--upgrade-from", "sound.toml", "--duration", "2s")
+    assert verdict["validity"] == validity, verdict
+    assert verdict["faults"]["bit"] == {"upgrade": newer != "sound"}
+    assert [symptom.name for symptom in symptoms_of(verdict)] == ["nonlinearizable"] * (newer == "hex")
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+def test_the_built_in_server_is_upgraded_from_an_earlier_release_in_pytest(tmp_path):
+    archive = subprocess.run(["git", "archive", RELEASE, "src"], cwd=Path(__file__).parents[3], capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks the commit {RELEASE}")
+    subprocess.run(["tar", "x"], input=archive.stdout, cwd=tmp_path, check=True)
+    python = tmp_path / "older-python"
+    python.write_text(f'#!/bin/sh\nexec {shlex.join(["env", f"PYTHONPATH={tmp_path}/src", sys.executable])} "$@"\n')
+    python.chmod(0o755)
+    (tmp_path / "test_rolling.py").write_text(f"""
+import pathlib, pytest
+
+@pytest.mark.cluster(options={{"upgrade_from": "older-python"}}, timeout=300)
+async def test_rolling(cluster):
+    def is_older(node):
+        return "{tmp_path}/src" in pathlib.Path(f"/proc/{{cluster.node_state(node).pid}}/environ").read_text()
+
+    async with cluster.traffic(kv=True, log=True) as traffic:
+        for node in cluster.nodes:
+            assert is_older(node)
+            async with cluster.inject("upgrade", node):
+                pass
+            assert not is_older(node)
+            await cluster.wait_for_leader(60)
+        await traffic.assert_valid()
+""")
+    done = subprocess.run([sys.executable, "-m", "pytest", "test_rolling.py"], cwd=tmp_path, capture_output=True)
+    assert b"1 passed" in done.stdout, done.stdout.decode()
