@@ -4,22 +4,18 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from dataclasses import dataclass, replace
-from statistics import median
+from statistics import median_high
 from typing import Final
 
 from seatrial.checkers.base import Checker, Evidence, Verdict
 from seatrial.checkers.durability import QUIET_NS_MIN
 from seatrial.checkers.eventual import BROADCAST, SetFull
-from seatrial.checkers.findings import Findings
+from seatrial.checkers.findings import Findings, successes
 from seatrial.checkers.kafka.partition_log import PartitionLog
-from seatrial.checkers.txn.ops import identity, shown
-from seatrial.history import History, Op, OpType
+from seatrial.checkers.txn.ops import Identity, identity, shown
+from seatrial.history import History, OpType
 
 COMMIT: Final = "offset-commit"
-
-
-def _acknowledged(history: History, f: str) -> list[tuple[Op, Op]]:
-    return [(begun, ended) for begun, ended in history.pairs() if begun.f == f and ended and ended.type is OpType.OK]
 
 
 class Echoes:
@@ -28,7 +24,8 @@ class Echoes:
     name = "echo"
 
     def check(self, evidence: Evidence) -> Verdict:
-        found, echoes = Findings(self.name), _acknowledged(evidence.history, "echo")
+        found = Findings(self.name)
+        echoes = [*successes(evidence.history, "echo")]
         for begun, ended in echoes:
             if ended.value != begun.value:
                 found.add("wrong-echo", f"{shown(begun.value)} was echoed as {shown(ended.value)}", begun, ended)
@@ -66,19 +63,24 @@ class Broadcasts:
         verdict = AfterQuiet(SetFull(name=BROADCAST, add=BROADCAST)).check(evidence)
         if verdict.anomalies or not verdict.stats.get("stable") or not (times := _stable_ms(evidence.history)):
             return verdict
-        stats = {"stable_ms_median": round(median(times)), "stable_ms_max": round(max(times))}
-        note = f"stable after {median(times):,.0f} ms (median), {max(times):,.0f} ms at most"
+        stats = {"stable_ms_median": round(median_high(times)), "stable_ms_max": round(max(times))}
+        note = f"stable after {median_high(times):,.0f} ms (median), {max(times):,.0f} ms at most"
         return replace(verdict, stats={**verdict.stats, **stats, "notes": [note]})
 
 
 def _stable_ms(history: History) -> list[float]:
-    """Return for each message the time from its acknowledgement to the start of the last read that misses it."""
-    sent = sorted((ended.time_ns, begun.value) for begun, ended in _acknowledged(history, BROADCAST))
+    """Return for each message the time from its first response to the start of the last read that misses it."""
+    known: dict[Identity, int] = {}
+    for op, request in history.answered():
+        if op.type is OpType.OK and request:
+            for message in (op.value or ()) if op.f == "read" else [request.value]:
+                known.setdefault(identity(message), op.time_ns)
+    sent = [(time_ns, message) for message, time_ns in known.items()]
     latencies = [0.0] * len(sent)
-    for begun, ended in _acknowledged(history, "read"):
+    for begun, ended in successes(history, "read"):
         messages = set(map(identity, ended.value or ()))
         for place in range(bisect_left(sent, begun.time_ns, key=lambda one: one[0])):
-            if identity(sent[place][1]) not in messages:
+            if sent[place][1] not in messages:
                 latencies[place] = (begun.time_ns - sent[place][0]) / 1e6
     return latencies
 
@@ -96,7 +98,8 @@ class LogWithCommits:
             elif op.f == "assign" and op.type is OpType.OK and request and op.value > committed.get(op.key, 0) + 1:
                 message = f"the committed offset of {op.key} is listed as {op.value}, which no client committed"
                 found.add("uncommitted-offset", message, request, op)
-        verdict = PartitionLog().check(replace(evidence, history=evidence.history.select(lambda op: op.f != COMMIT)))
+        log = PartitionLog(real_time=False)  # Maelstrom allows G0.
+        verdict = log.check(replace(evidence, history=evidence.history.select(lambda op: op.f != COMMIT)))
         commits = found.verdict({})
         return commits if commits.validity > verdict.validity else verdict
 

@@ -9,6 +9,7 @@ Invariant: after the program exits or breaks the protocol, every call raises Pro
 from __future__ import annotations
 
 import asyncio
+import codecs
 import contextlib
 import itertools
 import json
@@ -86,13 +87,13 @@ def encode(source: str, target: str, body: Mapping[str, Any]) -> bytes:
     return json.dumps({"src": source, "dest": target, "body": body}).encode() + b"\n"
 
 
-def decode(line: bytes) -> Body:
+def decode(line: bytes, *, needs_type: bool = True) -> Body:
     """Return the message on a line. Raises ValueError, whose text shows the line, unless it has a body with a type."""
     try:
-        message: Body = msgspec.json.decode(line)
-        if isinstance(message["body"]["type"], str):
+        message: Body = msgspec.json.decode(line.removeprefix(codecs.BOM_UTF8))
+        if isinstance(message["body"].get("type"), str) or not needs_type:
             return message
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         pass
     text = line[:300].decode(errors="replace").strip()
     raise ValueError(f"printed {text!r} on stdout, which is not a JSON message with a body and a type; log to stderr")
@@ -100,9 +101,9 @@ def decode(line: bytes) -> Body:
 
 def checked_reply(request: str, reply: Body, *fields: str) -> Body:
     """Return the body of the reply to a request of this type. Raises ErrorReply, or ValueError if it lacks a field."""
-    if reply["type"] == "error":
+    if reply.get("type") == "error":
         raise ErrorReply(reply)
-    if reply["type"] != f"{request}_ok" or not all(name in reply for name in fields):
+    if reply.get("type") != f"{request}_ok" or not all(name in reply for name in fields):
         expected = f"{request}_ok" + "".join(f" with the field {name}" for name in fields)
         raise ValueError(f"answered {request} with {json.dumps(reply):.300}; expected {expected}, or an error")
     return reply

@@ -11,6 +11,7 @@ from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.gossip import Broadcasts, TotalAvailability
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.maelstrom import driver
 from seatrial.harness.maelstrom.router import topology_of
 from seatrial.harness.maelstrom.services import STALE_STATES, services
 from seatrial.harness.node import Node
@@ -40,6 +41,11 @@ BUGS = [
     pytest.param("txn-list-append", "local", "incompatible-order", marks=NIGHTLY),
     pytest.param("txn-rw-register", "local", "G", marks=FULL),
 ]
+
+
+@pytest.fixture(autouse=True)
+def short_recovery(monkeypatch):
+    monkeypatch.setattr(driver, "RECOVERY_S", 1.0)
 
 
 async def partition(cluster, traffic):

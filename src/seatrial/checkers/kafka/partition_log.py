@@ -36,10 +36,12 @@ class PartitionLog:
     """A checker of Kafka log anomalies over all partitions of a history.
 
     Records that the broker has deleted are the only ones exempt from the checks. If `asked_only` is true, a deletion
-    that no client requested is an anomaly. Set it to false for topics with time or size retention.
+    that no client requested is an anomaly. Set it to false for topics with time or size retention. With `real_time`,
+    the offsets of different clients must follow the order of their appends.
     """
 
     asked_only: bool = True
+    real_time: bool = True
     name = "partition-log"
 
     def check(self, evidence: Evidence) -> Verdict:
@@ -56,7 +58,7 @@ class PartitionLog:
                 partition = _Partition(records, history, asked_only=self.asked_only)
                 stats.update(partitions=1, appends=len(records.appends), reads=len(records.reads))
                 stats["acknowledged"] += sum(append.outcome is OpType.OK for append in records.appends.values())
-                anomalies += partition.anomalies()
+                anomalies += (one for one in partition.anomalies() if self.real_time or one.name != "G0-realtime")
                 unseen += partition.unseen()
                 unread += partition.unread_nodes()
         found.extend(with_loss_summary(anomalies, "lost-write", history, stats["acknowledged"]))

@@ -73,6 +73,10 @@ class RoutedDriver(Driver):
 
     messages: Mapping[str, int] = {}
 
+    def reached(self) -> dict[str, object]:
+        """Return the figures and notes on its last cluster, for `reached` in the verdict."""
+        return {}
+
     def routing(self, nodes: Sequence[Node], seed: int) -> AbstractAsyncContextManager[LinkControl]:
         """Return a context manager that carries the messages of these nodes during its block."""
         raise NotImplementedError

@@ -116,6 +116,7 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
     longest_write_outage_s: float | None = None
     messages_per_operation: float | None = None
     services_without_faults: tuple[str, ...] = ()
+    leniency: str = ""  # what Maelstrom would have treated more strictly
     reactions: tuple[Reaction, ...] = ()
 
     def describe(self) -> str:

@@ -142,6 +142,8 @@ def _faults(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         parts.append(Paragraph("services", f"no fault reached {', '.join(services)}"))
     if (messages := summary.reached.messages_per_operation) is not None:
         parts.append(Paragraph("traffic", f"{messages:g} messages per operation"))
+    if summary.reached.leniency:
+        parts.append(Paragraph("lenient", summary.reached.leniency))
     if summary.tunables:
         tunables = ", ".join(f"{name}={value}" for name, value in summary.tunables.items())
         parts.append(Paragraph("tunables", tunables, keep=1, rank=10))

@@ -131,8 +131,8 @@ def with_system(
         verdict["reached"]["snapshots_installed"] = count_log_lines(run, evidence.nodes, pattern)
     if evidence.faults and (unreached := unreached_services(driver, evidence.faults)):
         verdict["reached"]["services_without_faults"] = unreached
-    if isinstance(driver, RoutedDriver) and (operations := verdict["stats"]["operations"]):
-        verdict["reached"]["messages_per_operation"] = round(sum(driver.messages.values()) / operations, 2)
+    if isinstance(driver, RoutedDriver):
+        verdict["reached"] |= driver.reached()
     return verdict | {"versions": versions, "documented": _documented(driver, verdicts, evidence)}
 
 

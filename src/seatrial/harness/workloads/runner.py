@@ -13,12 +13,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from seatrial.env import RealClock, Rng
 from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Request, Workload
 from seatrial.harness.workloads.load import LoadShape, PaddingClient
 from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.resting import rest
 from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
@@ -180,7 +182,8 @@ async def run_final(
     """
     if only is None and isinstance(workload, Converging) and workload.needs_quiet:
         limit_s = convergence_timeout or QUIET_S_MAX
-        await _quiet_period(workload, workload.has_converged, endpoints, rng.child("quiet"), limit_s)
+        probe = partial(_quiet_period, workload, workload.has_converged, endpoints, rng.child("quiet"))
+        await rest(workload, endpoints, limit_s, probe)
     reads = _FinalReads(record, timeout)
     queues: dict[int | None, list[Request]] = {}
     for request in workload.final(endpoints) if only is None else only:
