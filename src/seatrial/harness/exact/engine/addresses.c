@@ -1,28 +1,57 @@
-/* IPv4 addresses, and the sockets that are bound to them. */
+/* IP addresses, and the sockets that are bound to them. */
 #include "network.h"
 
 #define FIRST_PORT 32768
 #define LAST_PORT 60999
 #define HOST_MASK 0xffu
+#define ELSEWHERE INADDR_BROADCAST /* Any IPv6 address beyond loopback. */
 
 /* With this set, each node is a host of its own, as in a network namespace. Its address ends in its number. */
 bool separate_hosts;
 static Socket *bound; /* Newest first. The engine learns only by asking the kernel that one has been closed. */
 
-long peek_address(const Thread *t, u64 address, u64 size, Address *out) {
-    struct sockaddr_in in;
-    if ((socklen_t)size < sizeof in) return -EINVAL;
-    if (!peek(t, address, &in, sizeof in)) return -EFAULT;
-    *out = (Address){ntohl(in.sin_addr.s_addr), ntohs(in.sin_port)};
-    return in.sin_family == AF_INET ? 0 : -EAFNOSUPPORT;
+static Address from_ipv6(const struct sockaddr_in6 *in) {
+    const struct in6_addr *ip = &in->sin6_addr;
+    uint16_t port = ntohs(in->sin6_port);
+    if (IN6_IS_ADDR_V4MAPPED(ip)) return (Address){ntohl(ip->s6_addr32[3]), port, false};
+    if (IN6_IS_ADDR_UNSPECIFIED(ip)) return (Address){INADDR_ANY, port, true};
+    return (Address){IN6_IS_ADDR_LOOPBACK(ip) ? INADDR_LOOPBACK : ELSEWHERE, port, true};
 }
 
-long give_address(const Thread *t, u64 address, u64 size_address, Address value) {
-    struct sockaddr_in in = {.sin_family = AF_INET, .sin_port = htons(value.port), .sin_addr = {htonl(value.ip)}};
-    socklen_t room, size = sizeof in;
+static struct in6_addr to_ipv6(Address address) {
+    if (address.is_ipv6) return address.ip ? in6addr_loopback : in6addr_any;
+    return (struct in6_addr){.s6_addr32 = {0, 0, htonl(0xffff), htonl(address.ip)}};
+}
+
+long peek_address(const Thread *t, const Socket *socket, u64 address, socklen_t size, Address *out) {
+    union {
+        struct sockaddr_in6 ipv6;
+        struct sockaddr_in ipv4;
+    } in = {0};
+    if (!peek(t, address, &in, MIN(size, sizeof in))) return -EFAULT;
+    int family = socket->family;
+    bool takes_ipv4 = socket->type == SOCK_DGRAM && t->call.number != SYS_bind;
+    if (takes_ipv4 && in.ipv4.sin_family == AF_INET) family = AF_INET;
+    if (size < (family == AF_INET ? sizeof in.ipv4 : offsetof(struct sockaddr_in6, sin6_scope_id))) return -EINVAL;
+    if (in.ipv4.sin_family != family) return -EAFNOSUPPORT;
+    if (family == AF_INET6) *out = from_ipv6(&in.ipv6);
+    else *out = (Address){ntohl(in.ipv4.sin_addr.s_addr), ntohs(in.ipv4.sin_port), false};
+    return 0;
+}
+
+long give_address(const Thread *t, const Socket *socket, u64 address, u64 size_address, Address value) {
+    struct sockaddr_in ipv4 = {.sin_family = AF_INET, .sin_port = htons(value.port), .sin_addr = {htonl(value.ip)}};
+    struct sockaddr_in6 ipv6 = {.sin6_family = AF_INET6, .sin6_port = htons(value.port), .sin6_addr = to_ipv6(value)};
+    bool is_ipv6 = socket->family == AF_INET6;
+    socklen_t room, size = is_ipv6 ? sizeof ipv6 : sizeof ipv4;
     if (!address) return 0;
     if (!peek(t, size_address, &room, sizeof room)) return -EFAULT;
-    return give(t, address, &in, MIN(room, size)) ?: give(t, size_address, &size, sizeof size);
+    TRY(give(t, address, is_ipv6 ? (void *)&ipv6 : (void *)&ipv4, MIN(room, size)));
+    return give(t, size_address, &size, sizeof size);
+}
+
+bool is_same_address(Address first, Address second) {
+    return first.ip == second.ip && first.port == second.port && first.is_ipv6 == second.is_ipv6;
 }
 
 bool is_local(Address address) {
@@ -49,67 +78,141 @@ static bool means_own_host(Address address) {
     return address.ip == INADDR_ANY || address.ip == INADDR_LOOPBACK;
 }
 
-/* Return the address from which an unbound socket of this node reaches a target. */
-uint32_t source_ip(int node, Address target) {
-    return separate_hosts && node && !means_own_host(target) ? (target.ip & ~HOST_MASK) | node : INADDR_LOOPBACK;
+static bool is_ipv6_only(const Socket *socket) {
+    return socket->family == AF_INET6 && option_of(socket, SOL_IPV6, IPV6_V6ONLY);
 }
 
-/* Return whether a socket is bound to an address, as this node understands the address. */
-static bool overlaps(const Socket *socket, int node, Address address) {
+/* Return whether a socket at this address has IPv4 traffic. */
+static bool has_ipv4(const Socket *socket, Address own) {
+    return !own.is_ipv6 || (!own.ip && !is_ipv6_only(socket));
+}
+
+/* Return an error if the socket cannot reach the target. A wildcard becomes the loopback address. */
+long route(const Thread *t, const Socket *socket, Address *target) {
+    if (!is_local(*target)) return lack(t, "an address beyond loopback", -ENETUNREACH);
+    if (!target->is_ipv6 && !has_ipv4(socket, socket->own)) return -ENETUNREACH;
+    if (target->is_ipv6 && !socket->own.is_ipv6) return -EAFNOSUPPORT;
+    if (!target->ip) target->ip = socket->own.ip ? socket->own.ip : INADDR_LOOPBACK;
+    return 0;
+}
+
+/* Return the address from which a socket reaches a target. */
+Address source_address(const Socket *socket, Address target) {
+    if (socket->own.ip) return socket->own;
+    Address source = {INADDR_LOOPBACK, socket->own.port, target.is_ipv6};
+    if (separate_hosts && socket->node && !means_own_host(target)) source.ip = (target.ip & ~HOST_MASK) | socket->node;
+    return source;
+}
+
+/* Return whether a socket is bound to an address, as `asker` understands the address. */
+static bool overlaps(const Socket *socket, const Socket *asker, Address address) {
     Address own = socket->own;
-    if (own.port != address.port || (own.ip && address.ip && own.ip != address.ip)) return false;
+    if (socket->type != asker->type || own.port != address.port) return false;
+    if (own.ip && address.ip && own.ip != address.ip) return false;
+    bool share_ipv6 = own.is_ipv6 && address.is_ipv6;
+    bool share_ipv4 = has_ipv4(socket, own) && has_ipv4(asker, address);
+    if (!share_ipv4 && !share_ipv6) return false;
     if (!separate_hosts) return true;
-    if (means_own_host(address)) return socket->node == node;
+    if (means_own_host(address)) return socket->node == asker->node;
     return own.ip || socket->node == (int)(address.ip & HOST_MASK);
 }
 
-/* Return the newest open socket of the same type as `asker` at an address, and forget the closed ones on the way. */
-static Socket *find_bound(const Socket *asker, Address address, bool listening) {
-    for (Socket **link = &bound; *link;) {
+/* Return the next open socket at an address after `previous`, or the first. Forget the closed ones on the way. */
+static Socket *next_at(const Socket *asker, Address address, Socket *previous) {
+    for (Socket **link = previous ? &previous->next_bound : &bound; *link;) {
         Socket *each = *link;
-        bool matches = each->type == asker->type && overlaps(each, asker->node, address);
-        if (!matches || (listening && !each->listening)) link = &each->next_bound;
-        else if (is_open(each)) return each;
-        else *link = each->next_bound;
+        if (!overlaps(each, asker, address)) {
+            link = &each->next_bound;
+            continue;
+        }
+        if (is_open(each)) return each;
+        drop_datagrams(each);
+        *link = each->next_bound;
     }
     return NULL;
 }
 
-Socket *find_receiver(const Socket *sender, Address address) {
-    return find_bound(sender, address, sender->type == SOCK_STREAM);
+/* Return 0 if the socket takes nothing from this source. Otherwise, the more specific it is, the higher its rank. */
+static int rank_of(const Socket *socket, Address source) {
+    if (socket->type == SOCK_STREAM && !socket->listening) return 0;
+    if (socket->connected && !is_same_address(socket->peer, source)) return 0;
+    return 1 + (socket->family == AF_INET) + 2 * socket->connected + 4 * (socket->own.ip != INADDR_ANY);
 }
 
-Address fresh_address(const Socket *socket, uint32_t ip) {
+/* Sockets with SO_REUSEPORT share the sources among them. */
+Socket *find_receiver(const Socket *sender, Address source, Address target) {
+    Socket *best = NULL;
+    u64 best_score = 0;
+    for (Socket *each = next_at(sender, target, NULL); each; each = next_at(sender, target, each)) {
+        u64 score = (u64)rank_of(each, source) << 32;
+        if (score && option_of(each, SOL_SOCKET, SO_REUSEPORT))
+            score += each->id * source.port * 0x9e3779b97f4a7c15 >> 32;
+        if (score <= best_score) continue;
+        best = each;
+        best_score = score;
+    }
+    return best;
+}
+
+Address with_fresh_port(const Socket *socket, Address address) {
     static uint16_t port = LAST_PORT;
     for (int tries = FIRST_PORT; tries <= LAST_PORT; tries++) {
         port = port == LAST_PORT ? FIRST_PORT : port + 1;
-        if (!find_bound(socket, (Address){ip, port}, false)) return (Address){ip, port};
+        address.port = port;
+        if (!next_at(socket, address, NULL)) return address;
     }
     fail("all ephemeral ports are in use");
 }
 
+static bool both_have(const Socket *first, const Socket *second, int option) {
+    return option_of(first, SOL_SOCKET, option) && option_of(second, SOL_SOCKET, option);
+}
+
+bool is_address_taken(const Socket *socket, Address address) {
+    for (Socket *other = next_at(socket, address, NULL); other; other = next_at(socket, address, other)) {
+        if (other == socket || both_have(socket, other, SO_REUSEPORT)) continue;
+        if (other->listening || !both_have(socket, other, SO_REUSEADDR)) return true;
+    }
+    return false;
+}
+
 long bind_socket(Socket *socket, int fd, Address address) {
-    if (socket->bound || (socket->connected && socket->type == SOCK_STREAM)) return -EINVAL;
-    if (!is_local(address)) return -EADDRNOTAVAIL;
-    if (!address.port) address = fresh_address(socket, address.ip);
-    const Socket *other = find_receiver(socket, address);
-    if (other && !(other->reuses_port && socket->reuses_port)) return -EADDRINUSE;
+    if (socket->bound || socket->connected) return -EINVAL;
+    if (!address.is_ipv6 && is_ipv6_only(socket)) return -EINVAL;
+    if (!address.port) address = with_fresh_port(socket, address);
+    if (is_address_taken(socket, address)) return -EADDRINUSE;
     struct sockaddr_un name = name_of(socket);
     MUST(!bind(fd, (void *)&name, sizeof name));
     socket->own = address;
     socket->bound = true;
+    socket->chose_ip = address.ip != INADDR_ANY;
     socket->next_bound = bound;
     bound = socket;
     return 0;
 }
 
-/* Write the listening TCP sockets that the node can see, in the format of /proc/net/tcp. */
-void write_listeners(FILE *out, int node) {
+long bind_if_needed(Socket *socket, int fd) {
+    if (socket->bound) return 0;
+    return bind_socket(socket, fd, socket->own);
+}
+
+static void write_address(FILE *out, int family, Address address) {
+    struct in6_addr ip = to_ipv6(address);
+    for (int word = family == AF_INET ? 3 : 0; word < 4; word++) fprintf(out, "%08X", ip.s6_addr32[word]);
+    fprintf(out, ":%04X ", address.port);
+}
+
+/* Write the listening TCP sockets that the node can see, in the format of /proc/net/tcp or tcp6. */
+void write_listeners(FILE *out, int node, int family) {
     int count = 0;
     fputs("  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n", out);
     for (const Socket *each = bound; each; each = each->next_bound) {
-        if (!each->listening || (separate_hosts && each->node != node) || !is_open(each)) continue;
-        fprintf(out, "%4d: %08X:%04X 00000000:0000 0A 00000000:00000000 00:00000000 00000000 %u 0 %lu 1 0 0 0 0 0 0\n",
-                count++, htonl(each->own.ip), each->own.port, getuid(), each->inode);
+        if (!each->listening || each->family != family) continue;
+        if ((separate_hosts && each->node != node) || !is_open(each)) continue;
+        fprintf(out, "%4d: ", count);
+        write_address(out, family, each->own);
+        write_address(out, family, (Address){.is_ipv6 = true});
+        fprintf(out, "0A 00000000:00000000 00:00000000 00000000 %u 0 %lu 1 0 0 0 0 0 0\n", getuid(), each->inode);
+        count++;
     }
 }

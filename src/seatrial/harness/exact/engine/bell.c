@@ -20,14 +20,23 @@ int connect_to_engine(int fd) {
     return end;
 }
 
+/* Fill the socket's buffer, which the engine never reads. */
+static void make_unwritable(int fd) {
+    static const char filling[PAGE_SIZE];
+    MUST(!setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &(int){0}, sizeof(int)));
+    MUST(send(fd, filling, sizeof filling, MSG_DONTWAIT) > 0);
+}
+
 /* Create the descriptor in the thread, as the result of its call. */
 long open_bell(Thread *t, int flags, Bell *bell) {
-    long result = native_as(t, SYS_socket, AF_UNIX, SOCK_STREAM | (flags & (O_NONBLOCK | O_CLOEXEC)), 0, 0);
+    if (flags & ~(O_NONBLOCK | O_CLOEXEC)) return -EINVAL;
+    long result = native_as(t, SYS_socket, AF_UNIX, SOCK_STREAM | flags, 0, 0);
     if (result < 0) return result;
     struct stat status;
     int fd = borrow(t, result);
     MUST(!fstat(fd, &status));
     *bell = (Bell){.fd = connect_to_engine(fd), .inode = status.st_ino};
+    make_unwritable(fd);
     close(fd);
     return result;
 }

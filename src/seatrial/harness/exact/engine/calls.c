@@ -52,6 +52,7 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_timer_settime] = call_timer_settime,
     [SYS_timer_gettime] = call_timer_gettime,
     [SYS_timer_delete] = call_timer_delete,
+    [SYS_timer_getoverrun] = call_timer_getoverrun,
     [SYS_timerfd_create] = call_timerfd_create,
     [SYS_timerfd_settime] = call_timerfd_settime,
     [SYS_timerfd_gettime] = call_timerfd_gettime,
@@ -144,6 +145,8 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_bind] = call_bind,
     [SYS_listen] = call_listen,
     [SYS_connect] = call_connect,
+    [SYS_shutdown] = call_shutdown,
+    [SYS_close] = call_close,
     [SYS_setsockopt] = call_setsockopt,
     [SYS_getsockopt] = call_getsockopt,
     [SYS_accept] = call_accept,
@@ -169,7 +172,6 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_fstatfs] = call_statfs,
 
     /* Calls that cannot block, and whose results are reproducible in the sandbox */
-    [SYS_close] = native,
     [SYS_close_range] = native,
     [SYS_dup] = native,
     [SYS_dup2] = native,
@@ -177,7 +179,6 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_pipe] = native,
     [SYS_pipe2] = native,
     [SYS_socketpair] = native,
-    [SYS_shutdown] = native,
     [SYS_eventfd] = native,
     [SYS_eventfd2] = native,
     [SYS_epoll_create] = native,
@@ -266,7 +267,6 @@ static Handler *const handlers[LAST_KNOWN_CALL + 1] = {
     [SYS_mlockall] = succeed,
     [SYS_munlockall] = succeed,
     [SYS_getgroups] = succeed,
-    [SYS_timer_getoverrun] = succeed,
 
     /* Calls that the C library tries in every program, and replaces by older ones */
     [SYS_clone3] = replaced_by_library,

@@ -6,6 +6,7 @@
 #define TIMER_SLACK_NS (50 * MICROSECOND)
 #define NANOSLEEP_NS_MIN MILLISECOND /* Go's monitor thread sleeps for 20 us, and would make a third of all calls. */
 #define SECONDS_MAX (1ul << 33)      /* A later time never comes. */
+#define PER_THREAD_CLOCK 4
 
 static Clock clocks[NODES];
 static u64 reads[NODES];
@@ -53,7 +54,8 @@ long give_time(const Thread *t, u64 address, u64 time, u64 unit) {
 bool timed_out(Thread *t, u64 timeout) {
     if (!t->call.retrying) {
         u64 duration = virtual_duration(t->process->node, timeout);
-        t->call.deadline = duration == NEVER ? NEVER : NOW + duration + (duration ? TIMER_SLACK_NS : 0);
+        u64 slack = duration ? TIMER_SLACK_NS : 0;
+        t->call.deadline = duration == NEVER ? NEVER : NOW + duration + slack;
     }
     return t->call.deadline <= NOW;
 }
@@ -87,11 +89,25 @@ static u64 read_clock(const Thread *t, long id) {
     return time_of(t->process->node, id);
 }
 
+/* CPU time is the virtual time that calls and clock reads have taken. A negative ID names a process or a thread. */
+static long tell_cpu_time(const Thread *t, int id) {
+    pid_t tid = id < 0 ? ~(id >> 3) : 0;
+    bool of_thread = id < 0 ? id & PER_THREAD_CLOCK : id == CLOCK_THREAD_CPUTIME_ID;
+    const Thread *owner = tid ? find_thread(tid) : t;
+    if (!owner) return -EINVAL;
+    return give_time(t, t->call.args[1], of_thread ? owner->cpu_time : owner->process->cpu_time, 1);
+}
+
 long call_clock_gettime(Thread *t) {
-    return give_time(t, t->call.args[1], read_clock(t, (int)t->call.args[0]), 1);
+    int id = t->call.args[0];
+    if (!is_known_clock(id)) return -EINVAL;
+    if (is_cpu_clock(id)) return tell_cpu_time(t, id);
+    u64 time = read_clock(t, id);
+    return give_time(t, t->call.args[1], time, 1);
 }
 
 long call_clock_getres(Thread *t) {
+    if (!is_known_clock((int)t->call.args[0])) return -EINVAL;
     return give_time(t, t->call.args[1], 1, 1);
 }
 
@@ -102,7 +118,8 @@ long call_gettimeofday(Thread *t) {
 
 long call_time(Thread *t) {
     u64 seconds = read_clock(t, CLOCK_REALTIME) / SECOND;
-    return give(t, t->call.args[0], &seconds, sizeof seconds) ?: (long)seconds;
+    TRY(give(t, t->call.args[0], &seconds, sizeof seconds));
+    return (long)seconds;
 }
 
 /* adjtimex and clock_adjtime. The clock claims to be synchronized, even if it is skewed. */
@@ -114,21 +131,22 @@ long call_adjtimex(Thread *t) {
     memset(&state, 0, sizeof state);
     state.time = (struct timeval){now / SECOND, now % SECOND / MICROSECOND};
     state.tolerance = 500 << 16; /* As in Linux. */
-    return give(t, address, &state, sizeof state) ?: TIME_OK;
+    TRY(give(t, address, &state, sizeof state));
+    return TIME_OK;
 }
 
 long call_nanosleep(Thread *t) {
     u64 duration;
-    long error = peek_time(t, t->call.args[0], 1, &duration);
-    if (error) return error;
+    TRY(peek_time(t, t->call.args[0], 1, &duration));
     t->call.remainder_address = t->call.args[1];
     return timed_out(t, MAX(duration, NANOSLEEP_NS_MIN)) ? 0 : BLOCK;
 }
 
 long call_clock_nanosleep(Thread *t) {
     u64 time, *args = t->call.args;
-    long error = peek_time(t, args[2], 1, &time);
-    if (error) return error;
+    if (!is_known_clock((int)args[0])) return -EINVAL;
+    if (is_cpu_clock((int)args[0])) return refuse(t, "a CPU clock", -EOPNOTSUPP);
+    TRY(peek_time(t, args[2], 1, &time));
     if (args[1] & TIMER_ABSTIME) {
         t->call.deadline = virtual_deadline(t->process->node, (int)args[0], time);
         return t->call.deadline <= NOW ? 0 : BLOCK;

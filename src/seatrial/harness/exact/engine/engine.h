@@ -69,6 +69,8 @@ typedef enum { INTERRUPTS, RESTARTS, WAITS } OnSignal;
 typedef struct {
     pid_t pid;
     int pidfd, node;
+    u64 cpu_time;
+    int job_signal; /* The last SIGSTOP or SIGCONT, until the parent has waited for it. */
     bool paused;
     bool leader_first; /* Linux offers a process's signal to the main thread first. */
 } Process;
@@ -97,6 +99,7 @@ typedef struct {
     u64 sync_began;
     struct Inode *synced;
     bool syncs_disk;
+    const struct Socket *lingering;
     u64 held_until, rule; /* The call does not begin before this time, because of this rule or of a site. */
     int error;            /* The error with which a rule fails the call. */
 } Call;
@@ -111,7 +114,7 @@ typedef struct Thread {
     bool in_call, blocked, dead;
     bool signalled; /* A signal may have arrived since the thread last ran. */
     bool retired;   /* A main thread that has called exit, and waits for the other threads. */
-    u64 stalled_until, clear_tid, yields;
+    u64 stalled_until, clear_tid, yields, cpu_time;
     struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count;
 } Thread;
@@ -258,7 +261,7 @@ void drop_timers(const Process *process, bool keep_alarm);
 Timer *find_timerfd(ino_t inode);
 long read_timerfd(Timer *timer, int fd, void *data, size_t size);
 Handler call_alarm, call_setitimer, call_getitimer, call_timer_create, call_timer_settime, call_timer_gettime,
-    call_timer_delete, call_timerfd_create, call_timerfd_settime, call_timerfd_gettime;
+    call_timer_delete, call_timer_getoverrun, call_timerfd_create, call_timerfd_settime, call_timerfd_gettime;
 
 /* futex.c and locks.c */
 long wake_futex(const Process *process, u64 address, long count, uint32_t bits, bool is_shared);
@@ -273,12 +276,14 @@ Handler call_epoll_wait, call_poll, call_select;
 
 /* signals.c and signalfd.c */
 typedef struct Signalfd Signalfd;
+pid_t parent_of(const Process *process);
 u64 pending_signals(const Thread *t, bool deliverable);
 void notify(Process *process, pid_t tid);
 void send_signal(Process *process, pid_t tid, siginfo_t *info);
 long interrupt_call(Thread *t);
 void hide_cpu_times(siginfo_t *info);
 void update_signalfds(const Process *process);
+void refresh_signalfd(const Thread *t, int fd);
 void drop_signalfds(const Process *process);
 Signalfd *find_signalfd(ino_t inode);
 long read_signalfd(Thread *t, Signalfd *signalfd, int fd, void *data, size_t size);
@@ -295,10 +300,11 @@ typedef enum { NOT_EMULATED, READ_CPUID, READ_COUNTER } Emulated;
 Emulated emulate_instruction(Thread *t);
 
 /* transfer.c */
+u64 socket_timeout(int fd, bool writing);
 long wait_on_socket(Thread *t, int fd, bool writing);
 Handler call_read_write, call_send_receive, call_message, call_messages, call_sendfile;
 
-/* files.c, metadata.c, procfs.c, disk.c, names.c and aio.c */
+/* files.c, metadata.c, listing.c, procfs.c, disk.c, names.c and aio.c */
 typedef struct Inode {
     u64 number, modified, size;
     bool reported;

@@ -1,5 +1,5 @@
 /* Opening files, and recording which of the host's files a run has used. */
-#include "engine.h"
+#include "network.h"
 
 #include <linux/magic.h>
 #include <sys/ioctl.h>
@@ -141,5 +141,8 @@ long call_readlink(Thread *t) {
 /* Requests on terminals, sockets and the loopback device are reproducible. Those of file systems are declined. */
 long call_ioctl(Thread *t) {
     unsigned type = _IOC_TYPE(t->call.args[1]);
-    return type == 'T' || type == 0x89 ? native(t) : -ENOTTY;
+    if (type == 'T' || type == 0x89) return with_socket(t, control_socket);
+    char what[32];
+    snprintf(what, sizeof what, "request %#x", (unsigned)t->call.args[1]);
+    return lack(t, what, -ENOTTY);
 }

@@ -40,8 +40,7 @@ static long wait_on_futex(Thread *t, bool absolute) {
     Call *call = &t->call;
     u64 *args = call->args, time;
     if (call->retrying && !call->futex) return 0;
-    long error = peek_time(t, args[3], 1, &time);
-    if (error) return error;
+    TRY(peek_time(t, args[3], 1, &time));
     if (!call->retrying) {
         uint32_t value;
         if (!peek(t, args[0], &value, sizeof value)) return -EFAULT;
@@ -55,6 +54,15 @@ static long wait_on_futex(Thread *t, bool absolute) {
     call->deadline =
         virtual_deadline(t->process->node, args[1] & FUTEX_CLOCK_REALTIME ? CLOCK_REALTIME : CLOCK_MONOTONIC, time);
     return call->deadline <= NOW ? -ETIMEDOUT : BLOCK;
+}
+
+/* The kernel changes the second word. */
+static long wake_both(Thread *t, bool is_shared) {
+    const u64 *args = t->call.args;
+    TRY(native(t));
+    long first = wake_futex(t->process, args[0], (int)args[2], ~0u, is_shared);
+    long second = wake_futex(t->process, args[4], (int)args[3], ~0u, is_shared);
+    return first + second;
 }
 
 long call_futex(Thread *t) {
@@ -72,10 +80,7 @@ long call_futex(Thread *t) {
         /* fall through */
     case FUTEX_REQUEUE: /* The waiters wake instead of moving. */
         return wake_futex(t->process, args[0], INT32_MAX, ~0u, is_shared);
-    case FUTEX_WAKE_OP: /* The kernel changes the second word. */
-        return native(t)
-                   ?: wake_futex(t->process, args[0], (int)args[2], ~0u, is_shared) +
-                          wake_futex(t->process, args[4], (int)args[3], ~0u, is_shared);
+    case FUTEX_WAKE_OP: return wake_both(t, is_shared);
     case FUTEX_UNLOCK_PI: return native(t); /* The C library probes for priority inheritance with this call. */
     default: unsupported(t, "priority inheritance");
     }

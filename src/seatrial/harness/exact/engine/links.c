@@ -14,7 +14,10 @@ u64 arrival_time(Link *link, size_t size) {
     const u64 *settings = link->settings;
     u64 sent = NOW, delay = settings[LINK_LATENCY] + draw(NETWORK, 2 * settings[LINK_JITTER]);
     delay -= MIN(delay, settings[LINK_JITTER]);
-    if (settings[LINK_RATE]) sent = link->busy_until = MAX(NOW, link->busy_until) + size * SECOND / settings[LINK_RATE];
+    if (settings[LINK_RATE]) {
+        sent = MAX(NOW, link->busy_until) + size * SECOND / settings[LINK_RATE];
+        link->busy_until = sent;
+    }
     if (delay || sent > NOW) link->counters[BYTES_DELAYED] += size;
     return sent + delay + LATENCY_NS_MIN + draw(NETWORK, LATENCY_NS_SPREAD);
 }

@@ -41,6 +41,7 @@ long call_semop(Thread *t) {
     }
     memcpy(shared->scratch, operations, count * sizeof *operations);
     result = native_as(t, SYS_semop, args[0], SCRATCH_ADDRESS, count, 0);
-    bool expired = t->call.retries++ * RETRY_NS >= timeout;
+    bool expired = t->call.retries * RETRY_NS >= timeout;
+    t->call.retries++;
     return result == -EAGAIN && waits && !expired ? retry_later(t, INTERRUPTS) : result;
 }

@@ -1,7 +1,5 @@
-/* The attributes of files that would differ between runs: inode numbers, times, and the order of directory entries. */
+/* The attributes of files that would differ between runs: inode numbers and times. */
 #include "engine.h"
-
-#include <dirent.h>
 
 static Map inodes;
 
@@ -73,46 +71,4 @@ long call_utimensat(Thread *t) {
     if (times[1].tv_nsec == UTIME_NOW) touch(t, &status);
     else inode->modified = times[1].tv_sec * SECOND + times[1].tv_nsec;
     return 0;
-}
-
-static int by_name(const void *a, const void *b) {
-    return strcmp(*(char *const *)a + offsetof(struct dirent64, d_name),
-                  *(char *const *)b + offsetof(struct dirent64, d_name));
-}
-
-/* These entries appear as a side effect of running Python or pytest on the host. */
-static bool is_cache(const char *name) {
-    return !strcmp(name, "__pycache__") || !strcmp(name, ".pytest_cache") || !strcmp(name, ".hypothesis");
-}
-
-/* Rewrite a batch of entries into `out`, and return its new size. A host's directory is sorted within the batch. */
-static size_t rewrite_entries(char *batch, size_t size, dev_t device, char *out) {
-    bool is_host = device != private_device && device != proc_device;
-    char **entries = resize(NULL, size / offsetof(struct dirent64, d_name), sizeof *entries);
-    size_t count = 0, used = 0;
-    for (size_t at = 0; at < size; at += ((struct dirent64 *)(batch + at))->d_reclen) entries[count++] = batch + at;
-    if (is_host) qsort(entries, count, sizeof *entries, by_name);
-    for (size_t i = 0; i < count; i++) {
-        struct dirent64 *entry = (struct dirent64 *)entries[i];
-        if (is_host && count > 1 && is_cache(entry->d_name)) continue;
-        /* Numbering the host's entries would let an unrelated file shift all later numbers. */
-        entry->d_ino = is_host ? UINT32_MAX : inode_of(device, entry->d_ino)->number;
-        memcpy(out + used, entry, entry->d_reclen);
-        used += entry->d_reclen;
-    }
-    free(entries);
-    return used;
-}
-
-long call_getdents(Thread *t) {
-    struct stat status;
-    long size = native(t);
-    if (size <= 0) return size;
-    char *batch = allocate(size + sizeof(struct dirent64)), *out = allocate(size);
-    MUST(stat_descriptor(t, t->call.args[0], &status) && peek(t, t->call.args[1], batch, size));
-    size = rewrite_entries(batch, size, status.st_dev, out);
-    MUST(poke(t, t->call.args[1], out, size));
-    free(batch);
-    free(out);
-    return size;
 }

@@ -1,7 +1,8 @@
 /* Waiting for descriptors. The engine polls its own duplicates, so it needs no model of files or of epoll. */
-#include "engine.h"
+#include "network.h"
 
 #include <sys/epoll.h>
+#include <sys/sysmacros.h>
 
 #define EVENTS_MAX 1024 /* The kernel keeps further events for the next call. */
 #define DESCRIPTORS_MAX (1 << 20)
@@ -14,13 +15,15 @@ long watch(Thread *t, int fd, short events) {
 }
 
 void unwatch(Thread *t) {
-    while (t->watched_count) close(t->watched[--t->watched_count].fd);
+    for (; t->watched_count; t->watched_count--) close(t->watched[t->watched_count - 1].fd);
 }
 
 static int poll_now(struct pollfd *list, size_t count) {
-    int ready;
-    while ((ready = poll(list, count, 0)) < 0) MUST(errno == EINTR);
-    return ready;
+    for (;;) {
+        int ready = poll(list, count, 0);
+        if (ready >= 0) return ready;
+        MUST(errno == EINTR);
+    }
 }
 
 /* All descriptors belong to the sandbox, so their readiness changes only through the engine's own steps. */
@@ -30,8 +33,10 @@ void wake_ready_threads(void) {
     size_t count = 0;
     EACH_THREAD(t) {
         if (!t->blocked || !t->watched_count) continue;
-        if (count + t->watched_count > capacity)
-            all = resize(all, capacity = 2 * (count + t->watched_count), sizeof *all);
+        if (count + t->watched_count > capacity) {
+            capacity = 2 * (count + t->watched_count);
+            all = resize(all, capacity, sizeof *all);
+        }
         memcpy(all + count, t->watched, t->watched_count * sizeof *all);
         count += t->watched_count;
     }
@@ -40,12 +45,40 @@ void wake_ready_threads(void) {
     EACH_THREAD(t) {
         if (!t->blocked) continue;
         for (size_t i = 0; i < t->watched_count; i++)
-            if (all[count++].revents) t->blocked = false;
+            if (all[count + i].revents) t->blocked = false;
+        count += t->watched_count;
     }
 }
 
 static u64 from_milliseconds(int timeout) {
     return timeout < 0 ? NEVER : timeout * MILLISECOND;
+}
+
+/* Only the kernel's list of an epoll instance's entries tells which socket an event belongs to. */
+static void correct_socket_events(int epoll, struct epoll_event *events, int count) {
+    char path[64], line[256];
+    snprintf(path, sizeof path, "/proc/self/fdinfo/%d", epoll);
+    FILE *entries = fopen(path, "r");
+    MUST(entries);
+    while (fgets(line, sizeof line, entries)) {
+        unsigned asked, device;
+        u64 data, inode;
+        if (sscanf(line, "tfd: %*d events: %x data: %lx pos:%*d ino:%lx sdev:%x", &asked, &data, &inode, &device) != 4)
+            continue;
+        const Socket *socket = device == minor(socket_device) ? find_socket(inode) : NULL;
+        if (!socket || !socket->was_reset) continue;
+        for (int i = 0; i < count; i++) {
+            if (events[i].data.u64 == data && events[i].events & EPOLLHUP)
+                events[i].events |= socket_events(socket, asked, events[i].events);
+        }
+    }
+    fclose(entries);
+}
+
+static bool has_hang_up(const struct epoll_event *events, int count) {
+    for (int i = 0; i < count; i++)
+        if (events[i].events & EPOLLHUP) return true;
+    return false;
 }
 
 long call_epoll_wait(Thread *t) {
@@ -57,17 +90,26 @@ long call_epoll_wait(Thread *t) {
     int fd = borrow(t, args[0]), count = epoll_wait(fd, events, MIN((int)args[2], EVENTS_MAX), 0);
     if (count < 0) count = -errno;
     if (!count && !timed_out(t, timeout)) return watch(t, fd, POLLIN);
+    if (has_hang_up(events, count)) correct_socket_events(fd, events, count);
     close(fd);
-    return count > 0 && !poke(t, args[1], events, count * sizeof *events) ? -EFAULT : count;
+    if (count <= 0) return count;
+    if (!poke(t, args[1], events, count * sizeof *events)) return -EFAULT;
+    return count;
 }
 
 /* Fill in `revents`, and return the number of ready entries. The thread then watches all of them. */
 static long poll_for(Thread *t, struct pollfd *list, size_t count) {
     long ready = 0;
-    for (size_t i = 0; i < count; i++) watch(t, list[i].fd < 0 ? -1 : borrow(t, list[i].fd), list[i].events);
+    for (size_t i = 0; i < count; i++) {
+        int fd = borrow(t, list[i].fd);
+        refresh_signalfd(t, fd);
+        watch(t, fd, list[i].events);
+    }
     poll_now(t->watched, count);
     for (size_t i = 0; i < count; i++) {
         list[i].revents = list[i].fd >= 0 && t->watched[i].fd < 0 ? POLLNVAL : t->watched[i].revents;
+        const Socket *socket = t->watched[i].revents ? socket_of(t->watched[i].fd) : NULL;
+        if (socket) list[i].revents = socket_events(socket, list[i].events, list[i].revents);
         ready += list[i].revents != 0;
     }
     return ready;
@@ -78,8 +120,7 @@ long call_poll(Thread *t) {
     u64 *args = t->call.args, count = (unsigned)args[1], timeout = from_milliseconds(args[2]);
     if (t->call.number == SYS_ppoll) {
         t->call.mask_address = args[3];
-        long error = peek_time(t, args[2], 1, &timeout);
-        if (error) return error;
+        TRY(peek_time(t, args[2], 1, &timeout));
     }
     if (count > DESCRIPTORS_MAX) return -EINVAL;
     list = resize(list, count, sizeof *list);
@@ -126,8 +167,7 @@ long call_select(Thread *t) {
     int limit = MIN((int)args[0], DESCRIPTORS_MAX);
     if (limit < 0) return -EINVAL;
     if (unit == 1 && args[5] && !peek(t, args[5], &t->call.mask_address, sizeof(u64))) return -EFAULT;
-    long error = peek_time(t, args[4], unit, &timeout);
-    if (error) return error;
+    TRY(peek_time(t, args[4], unit, &timeout));
     size_t bytes = (limit + 63) / 64 * 8;
     for (int set = 0; set < 3; set++) {
         memset(sets[set], 0, bytes);

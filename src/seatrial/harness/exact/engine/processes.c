@@ -4,6 +4,7 @@
 #include <sys/prctl.h>
 #include <sys/resource.h>
 
+#define CONTINUED_STATUS 0xffff
 #define NEW_NAMESPACES (CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWIPC)
 
 long call_clone(Thread *t) {
@@ -33,10 +34,49 @@ long call_exit(Thread *t) {
     return BLOCK;
 }
 
+static bool is_awaited(const Thread *t, pid_t child) {
+    const u64 *args = t->call.args;
+    pid_t wanted = args[0]; /* As for wait4. */
+    if (t->call.number == SYS_waitid) {
+        if (args[0] != P_PGID) return args[0] == P_ALL || (args[0] == P_PID && (pid_t)args[1] == child);
+        wanted = -(pid_t)args[1];
+    }
+    if (wanted > 0 || wanted == -1) return wanted == -1 || wanted == child;
+    return getpgid(child) == (wanted ? -wanted : getpgid(t->tid));
+}
+
+/* The kernel does not know that the engine has stopped or continued a child. */
+static Process *find_changed_job(const Thread *t, int flags) {
+    EACH_THREAD(other) {
+        Process *child = other->process;
+        if (!child->job_signal || !(flags & (child->paused ? WSTOPPED : WCONTINUED))) continue;
+        if (parent_of(child) == t->process->pid && is_awaited(t, child->pid)) return child;
+    }
+    return NULL;
+}
+
+static long report_job(const Thread *t, Process *child, int flags) {
+    siginfo_t info;
+    memset(&info, 0, sizeof info);
+    info.si_signo = SIGCHLD;
+    info.si_code = child->paused ? CLD_STOPPED : CLD_CONTINUED;
+    info.si_pid = child->pid;
+    info.si_uid = getuid();
+    info.si_status = child->job_signal;
+    if (!(flags & WNOWAIT)) child->job_signal = 0;
+    if (t->call.number == SYS_waitid) return give(t, t->call.args[2], &info, sizeof info);
+    int status = child->paused ? W_STOPCODE(SIGSTOP) : CONTINUED_STATUS;
+    TRY(give(t, t->call.args[1], &status, sizeof status));
+    return child->pid;
+}
+
 /* wait4 and waitid. The death of a process wakes its relatives, which then try again. */
 long call_wait(Thread *t) {
     u64 *args = t->call.args;
     bool is_waitid = t->call.number == SYS_waitid, found;
+    int flags = args[is_waitid ? 3 : 2];
+    Process *job = find_changed_job(t, flags);
+    if (job) return report_job(t, job, flags);
     long result;
     if (is_waitid) {
         siginfo_t info;
@@ -50,7 +90,7 @@ long call_wait(Thread *t) {
         found = result > 0;
     }
     if (found) give(t, args[is_waitid ? 4 : 3], &(struct rusage){0}, sizeof(struct rusage));
-    if (found || result < 0 || args[is_waitid ? 3 : 2] & WNOHANG) return result;
+    if (found || result < 0 || flags & WNOHANG) return result;
     rewind_call(t);
     t->call.on_signal = RESTARTS;
     return BLOCK;

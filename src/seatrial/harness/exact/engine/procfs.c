@@ -9,12 +9,10 @@
 typedef bool Writer(FILE *out, pid_t pid);
 
 static const char *const reproducible_of_process[] = {
-    "cmdline",         "comm", "environ", "exe",    "auxv",     "limits",  "children", "oom_score_adj",
-    "coredump_filter", "fd/*", "cwd/*",   "root/*", "net/tcp6", "net/udp", "net/udp6",
+    "cmdline",         "comm", "environ", "exe",    "limits",  "children", "oom_score_adj",
+    "coredump_filter", "fd/*", "cwd/*",   "root/*", "net/udp", "net/udp6",
 };
-static const char *const reproducible[] = {"version",           "filesystems",        "net/tcp6",
-                                           "net/udp",           "net/udp6",           "sys/kernel/osrelease",
-                                           "sys/kernel/ostype", "sys/kernel/hostname"};
+static const char *const reproducible[] = {"net/udp", "net/udp6", "sys/kernel/ostype", "sys/kernel/hostname"};
 static const struct {
     const char *name, *content;
 } constants[] = {
@@ -26,6 +24,10 @@ static const struct {
     {"uptime", "1000.00 1000.00\n"},
     {"mounts", "tmpfs / tmpfs rw 0 0\n"},
     {"mountinfo", "1 1 0:1 / / rw - tmpfs tmpfs rw\n"},
+    {"version", "Linux version 6.1.0\n"},
+    {"filesystems", "nodev\ttmpfs\nnodev\tproc\n"},
+    {"net/if_inet6", "00000000000000000000000000000001 01 80 10 80       lo\n"},
+    {"sys/kernel/osrelease", "6.1.0\n"},
     {"sys/fs/file-max", "1048576\n"},
     {"sys/kernel/pid_max", "4194304\n"},
     {"sys/net/core/somaxconn", "4096\n"},
@@ -91,7 +93,13 @@ static bool write_uuid(FILE *out, pid_t pid) {
 
 static bool write_tcp(FILE *out, pid_t pid) {
     const Thread *thread = find_thread(pid);
-    if (thread) write_listeners(out, thread->process->node);
+    if (thread) write_listeners(out, thread->process->node, AF_INET);
+    return thread;
+}
+
+static bool write_tcp6(FILE *out, pid_t pid) {
+    const Thread *thread = find_thread(pid);
+    if (thread) write_listeners(out, thread->process->node, AF_INET6);
     return thread;
 }
 
@@ -103,6 +111,7 @@ static bool write_maps(FILE *out, pid_t pid) {
     if (!maps) return false;
     for (int name; fgets(line, sizeof line, maps);) {
         if (sscanf(line, "%39s %7s %19s %*s %*s%n", range, access, offset, &name) != 3) continue;
+        if (strstr(line, "[vsyscall]")) continue; /* Only some kernels have it. */
         fprintf(out, "%s %s %s 00:00 0 %s", range, access, offset, line + name + strspn(line + name, " "));
     }
     fclose(maps);
@@ -165,6 +174,7 @@ long open_proc(Thread *t, const char *path, int flags) {
     for (size_t i = 0; i < LENGTH(constants); i++)
         if (!strcmp(name, constants[i].name)) return open_replacement(t, flags, constants[i].content, NULL, 0);
     if (!strcmp(name, "net/tcp")) return open_replacement(t, flags, NULL, write_tcp, pid ?: t->tid);
+    if (!strcmp(name, "net/tcp6")) return open_replacement(t, flags, NULL, write_tcp6, pid ?: t->tid);
     if (!strcmp(name, "sys/kernel/random/uuid")) return open_replacement(t, flags, NULL, write_uuid, 0);
     if (!pid) return matches(name, reproducible, LENGTH(reproducible)) ? native(t) : -ENOENT;
     bool exists = pid != getpid() && matches(name, reproducible_of_process, LENGTH(reproducible_of_process));

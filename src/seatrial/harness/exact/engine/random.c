@@ -4,7 +4,8 @@
 static u64 streams[STREAMS];
 
 static u64 split_mix(u64 *state) {
-    u64 z = *state += 0x9e3779b97f4a7c15;
+    *state += 0x9e3779b97f4a7c15;
+    u64 z = *state;
     z = (z ^ z >> 30) * 0xbf58476d1ce4e5b9;
     z = (z ^ z >> 27) * 0x94d049bb133111eb;
     return z ^ z >> 31;

@@ -1,10 +1,20 @@
-/* The seeded scheduler. It picks one thread, completes its call, and runs it up to its next call. */
+/* The seeded scheduler. Its policy:
+ *
+ * 1. A step completes one thread's call, and runs the thread up to its next call or for 500 clock reads.
+ * 2. Before each step, the timers and messages that are due take effect.
+ * 3. If the thread that ran last can go on, it does so three times in four. Otherwise, each thread that can run is
+ *    equally likely. After a signal to a process, its main thread runs before its other threads.
+ * 4. A call takes 2 us, a clock read less, and computation no time. If no thread can run, time jumps to the next event.
+ * 5. If the harness has enabled stalls, a node's thread sometimes loses the CPU for a random time. That opens the
+ *    windows of races, which instant computation would close.
+ */
 #include "holds.h"
 #include "network.h"
 
 #define CALL_NS (2 * MICROSECOND)
 #define CLOCK_READS_PER_TURN 500
 #define CLOCK_READS_PER_SHORT_TURN 64
+#define SWITCH_RARITY 4
 #define SHORT_TURN_RARITY 8
 #define STALL_RARITY_AT_CALLS 100
 #define YIELD_NS_MAX MILLISECOND
@@ -22,7 +32,8 @@ long call_sched_yield(Thread *t) {
     if (t->call.retrying) return t->call.deadline <= NOW ? 0 : BLOCK;
     t->call.on_signal = WAITS;
     t->call.deadline = NOW + MIN(t->yields * MICROSECOND, YIELD_NS_MAX);
-    return t->yields++ ? BLOCK : 0;
+    t->yields++;
+    return t->yields > 1 ? BLOCK : 0;
 }
 
 /* Attempt the thread's call, and return whether the thread can run on. */
@@ -45,31 +56,43 @@ static bool finish_call(Thread *t) {
     return true;
 }
 
-/* Computation takes no virtual time, which closes the windows of races. Stalls of the nodes' threads reopen them.
- *
- * A short turn ends at a clock read, so that a stall can begin between two calls. That costs a stop, so it is rare. */
+static bool draw_one_in(u64 count) {
+    return draw(SCHEDULE, count) == 0;
+}
+
+typedef enum { FULL_TURN, SHORT_TURN, TURN_BEFORE_STALL } Turn;
+
+/* A short turn ends at a clock read, so that a stall can begin between two calls. That costs a stop, so it is rare. */
+static Turn draw_turn(int node) {
+    if (!stall_one_in || !node) return FULL_TURN;
+    if (draw_one_in(stall_one_in)) return TURN_BEFORE_STALL;
+    if (draw_one_in(SHORT_TURN_RARITY)) return SHORT_TURN;
+    return FULL_TURN;
+}
+
 static void take_turn(Thread *t) {
     int node = t->process->node;
-    bool may_stall = stall_one_in && node && !draw(SCHEDULE, stall_one_in);
-    bool is_short = may_stall || (stall_one_in && node && !draw(SCHEDULE, SHORT_TURN_RARITY));
-    shared->budget = is_short ? draw(SCHEDULE, CLOCK_READS_PER_SHORT_TURN) : CLOCK_READS_PER_TURN;
+    Turn turn = draw_turn(node);
+    shared->budget = CLOCK_READS_PER_TURN;
+    if (turn != FULL_TURN) shared->budget = draw(SCHEDULE, CLOCK_READS_PER_SHORT_TURN);
     show_clock(node);
-    shared->clock_sites = stops_at_clock(node);
+    u64 began = NOW;
     resume(t);
+    t->cpu_time += CALL_NS + NOW - began;
+    t->process->cpu_time += CALL_NS + NOW - began;
     count_clock_reads(node);
-    if (t->in_call && !t->dead) {
-        apply_rules(t);
-        visit_site(t);
-    }
-    if (may_stall && t->in_call && (t->call.number == SYS_sched_yield || !draw(SCHEDULE, STALL_RARITY_AT_CALLS)))
-        t->stalled_until = NOW + draw(SCHEDULE, stall_longest);
+    if (turn != TURN_BEFORE_STALL || !t->in_call) return;
+    bool stalls = t->call.number == SYS_sched_yield;
+    if (!stalls) stalls = draw_one_in(STALL_RARITY_AT_CALLS);
+    if (stalls) t->stalled_until = NOW + draw(SCHEDULE, stall_longest);
 }
 
 static void step(Thread *t) {
     t->blocked = false;
     if (t->tid == t->process->pid) t->process->leader_first = false;
-    if (t->call.held_until > NOW) return;
-    if (!t->in_call || finish_call(t)) take_turn(t);
+    bool can_run = true;
+    if (t->in_call) can_run = finish_call(t);
+    if (can_run && !t->process->paused) take_turn(t); /* A process can stop itself. */
 }
 
 /* Return the time from which the thread can run. */
@@ -90,12 +113,18 @@ static Thread *pick(pid_t last, u64 *next) {
         u64 due = due_time(t);
         *next = MIN(*next, due);
         if (due > NOW) continue;
-        if (count == capacity) ready = resize(ready, capacity += 64, sizeof *ready);
+        if (count == capacity) {
+            capacity += 64;
+            ready = resize(ready, capacity, sizeof *ready);
+        }
         ready[count++] = t;
         if (t->tid == last) same = t;
     }
     if (!count) return NULL;
-    return same && draw(SCHEDULE, 4) ? same : ready[draw(SCHEDULE, count)];
+    bool switches = true;
+    if (same) switches = draw_one_in(SWITCH_RARITY);
+    if (!switches) return same;
+    return ready[draw(SCHEDULE, count)];
 }
 
 static void handle_events(void) {

@@ -45,10 +45,17 @@ static inline int is_wall_clock(long id) {
     return id == 0 || id == 5 || id == 8 || id == 11; /* CLOCK_REALTIME, its coarse and alarm forms, and CLOCK_TAI */
 }
 
+static inline int is_cpu_clock(long id) {
+    return id < 0 || id == 2 || id == 3;
+}
+
+static inline int is_known_clock(long id) {
+    return id < 10 || id == 11;
+}
+
 static inline uint64_t clock_value(const Clock *clock, uint64_t now, long id) {
     uint64_t elapsed = now - clock->since, rate = MILLION + clock->drift_ppm;
     uint64_t local = clock->base + elapsed / MILLION * rate + elapsed % MILLION * rate / MILLION;
     if (is_wall_clock(id)) return EPOCH + UPTIME + local + clock->wall_offset;
-    if (id < 0 || id == 2 || id == 3) return local; /* CPU clocks show the elapsed time. */
     return UPTIME + local;
 }

@@ -55,7 +55,9 @@ long call_signalfd(Thread *t) {
         signalfds = signalfd;
     } else {
         struct stat status;
-        if (!stat_descriptor(t, result, &status) || !(signalfd = find_signalfd(status.st_ino))) return -EINVAL;
+        if (!stat_descriptor(t, result, &status)) return -EBADF;
+        signalfd = find_signalfd(status.st_ino);
+        if (!signalfd) return -EINVAL;
     }
     signalfd->process = t->process;
     signalfd->mask = mask;
@@ -64,10 +66,7 @@ long call_signalfd(Thread *t) {
 }
 
 /* Take one signal from the kernel, with a call to rt_sigtimedwait in the thread's name. */
-long read_signalfd(Thread *t, Signalfd *signalfd, int fd, void *data, size_t size) {
-    if (size < sizeof(struct signalfd_siginfo)) return -EINVAL;
-    signalfd->process = t->process;
-    silence(&signalfd->bell, fd);
+static long take_signal(Thread *t, const Signalfd *signalfd, void *data) {
     if (!(pending_signals(t, false) & signalfd->mask)) return -EAGAIN;
     shared->scratch[0] = signalfd->mask;
     long result = native_as(t, SYS_rt_sigtimedwait, SCRATCH_ADDRESS, SCRATCH_ADDRESS + sizeof(u64), 0, sizeof(u64));
@@ -83,6 +82,28 @@ long read_signalfd(Thread *t, Signalfd *signalfd, int fd, void *data, size_t siz
         record.ssi_ptr = (u64)info.si_ptr;
     }
     memcpy(data, &record, sizeof record);
-    update_signalfds(t->process);
     return sizeof record;
+}
+
+long read_signalfd(Thread *t, Signalfd *signalfd, int fd, void *data, size_t size) {
+    long result = -EINVAL;
+    size_t used = 0;
+    signalfd->process = t->process;
+    for (; size - used >= sizeof(struct signalfd_siginfo); used += result) {
+        result = take_signal(t, signalfd, (char *)data + used);
+        if (result < 0) break;
+    }
+    if (t->dead) return NO_RESULT;
+    silence(&signalfd->bell, fd);
+    update_signalfds(t->process);
+    return used ? (long)used : result;
+}
+
+/* If the engine's descriptor is a signalfd whose signal has gone to a handler or to sigwait, make it unready. */
+void refresh_signalfd(const Thread *t, int fd) {
+    struct stat status;
+    if (!signalfds || fstat(fd, &status) || !S_ISSOCK(status.st_mode)) return;
+    Signalfd *signalfd = find_signalfd(status.st_ino);
+    if (!signalfd || !signalfd->bell.ringing || signalfd->process != t->process) return;
+    if (!(pending_signals(t, false) & signalfd->mask)) silence(&signalfd->bell, fd);
 }

@@ -1,23 +1,41 @@
 /* Signals. The kernel keeps masks, handlers and pending signals, and delivers a signal when its thread is resumed.
  *
- * The engine interrupts blocked calls. It also implements SIGSTOP and SIGCONT, which never reach the kernel.
+ * The engine interrupts blocked calls. It also stops and continues processes, so SIGSTOP never reaches the kernel.
  */
 #include "engine.h"
 
 #define ERESTARTSYS 512 /* The kernel turns this result into EINTR, or restarts the call for SA_RESTART. */
 #define IGNORED_BY_DEFAULT (SIGNAL_BIT(SIGCHLD) | SIGNAL_BIT(SIGURG) | SIGNAL_BIT(SIGWINCH) | SIGNAL_BIT(SIGCONT))
 
+typedef struct {
+    u64 own, common, blocked, ignored, caught;
+    pid_t parent;
+} SignalState;
+
+static SignalState signal_state(pid_t tid) {
+    char text[1 << 14];
+    SignalState state;
+    MUST(read_proc(tid, "status", text, sizeof text));
+    const char *fields = strstr(text, "\nSigPnd:"), *parent = strstr(text, "\nPPid:");
+    MUST(fields && parent);
+    int count = sscanf(fields, " SigPnd: %lx ShdPnd: %lx SigBlk: %lx SigIgn: %lx SigCgt: %lx", &state.own,
+                       &state.common, &state.blocked, &state.ignored, &state.caught);
+    MUST(count == 5);
+    state.parent = atoi(parent + strlen("\nPPid:"));
+    return state;
+}
+
+pid_t parent_of(const Process *process) {
+    return signal_state(process->pid).parent;
+}
+
 /* Return the thread's pending signals. With `deliverable`, omit those that are blocked or ignored. */
 u64 pending_signals(const Thread *t, bool deliverable) {
-    char text[1 << 14];
-    u64 own, common, mask, ignored, caught;
-    MUST(read_proc(t->tid, "status", text, sizeof text));
-    const char *fields = strstr(text, "\nSigPnd:");
-    MUST(fields && sscanf(fields, " SigPnd: %lx ShdPnd: %lx SigBlk: %lx SigIgn: %lx SigCgt: %lx", &own, &common, &mask,
-                          &ignored, &caught) == 5);
-    if (t->call.mask_address) peek(t, t->call.mask_address, &mask, sizeof mask);
-    ignored |= IGNORED_BY_DEFAULT & ~caught;
-    return (own | common) & (deliverable ? ~mask & ~ignored : ~0ul);
+    SignalState state = signal_state(t->tid);
+    if (!deliverable) return state.own | state.common;
+    if (t->call.mask_address) peek(t, t->call.mask_address, &state.blocked, sizeof state.blocked);
+    u64 ignored = state.ignored | (IGNORED_BY_DEFAULT & ~state.caught);
+    return (state.own | state.common) & ~state.blocked & ~ignored;
 }
 
 /* Make one thread, or all threads of the process if `tid` is 0, look for a new signal. */
@@ -57,15 +75,28 @@ static void after_signal(Process *process, pid_t tid, int number) {
     else notify(process, tid);
 }
 
-static bool stops_or_continues(Process *process, int number) {
-    if (number != SIGSTOP && number != SIGCONT) return false;
+static void apply_job_control(Process *process, int number) {
+    if (number != (process->paused ? SIGCONT : SIGSTOP)) return;
     process->paused = number == SIGSTOP;
-    return true;
+    process->job_signal = number;
+    pid_t parent = parent_of(process);
+    EACH_THREAD(t) {
+        bool waits = t->call.number == SYS_wait4 || t->call.number == SYS_waitid;
+        if (waits && t->process->pid == parent) t->blocked = false;
+    }
+}
+
+/* SIGCONT matters to the kernel only if the program handles it or waits for it. */
+static bool needs_kernel(const Process *process, int number) {
+    if (number != SIGCONT) return number != SIGSTOP;
+    SignalState state = signal_state(process->pid);
+    return (state.caught | state.blocked) & SIGNAL_BIT(SIGCONT);
 }
 
 /* Send a signal in the engine's name. */
 void send_signal(Process *process, pid_t tid, siginfo_t *info) {
-    if (stops_or_continues(process, info->si_signo)) return;
+    apply_job_control(process, info->si_signo);
+    if (!needs_kernel(process, info->si_signo)) return;
     if (tid) syscall(SYS_rt_tgsigqueueinfo, process->pid, tid, info->si_signo, info);
     else syscall(SYS_pidfd_send_signal, process->pidfd, info->si_signo, info, 0);
     after_signal(process, tid, info->si_signo);
@@ -76,7 +107,8 @@ static long signal_one(Thread *t, pid_t target, bool whole_process, int number) 
     if (target == getpid()) return -EPERM;
     Thread *receiver = find_thread(target);
     if (!receiver || !number) return native(t); /* The target is a zombie, or does not exist. */
-    if (stops_or_continues(receiver->process, number)) return 0;
+    apply_job_control(receiver->process, number);
+    if (!needs_kernel(receiver->process, number)) return 0;
     long result = native(t);
     if (!result) after_signal(receiver->process, whole_process ? 0 : target, number);
     return result;
@@ -131,11 +163,11 @@ long call_pause(Thread *t) {
 
 long call_sigtimedwait(Thread *t) {
     u64 *args = t->call.args, wanted, timeout;
-    long result = peek(t, args[0], &wanted, sizeof wanted) ? peek_time(t, args[2], 1, &timeout) : -EFAULT;
-    if (result) return result;
+    if (!peek(t, args[0], &wanted, sizeof wanted)) return -EFAULT;
+    TRY(peek_time(t, args[2], 1, &timeout));
     if (!(pending_signals(t, false) & wanted)) return timed_out(t, timeout) ? -EAGAIN : BLOCK;
     siginfo_t info;
-    result = native(t);
+    long result = native(t);
     if (result == SIGCHLD && args[1] && peek(t, args[1], &info, sizeof info)) {
         hide_cpu_times(&info);
         poke(t, args[1], &info, sizeof info);

@@ -1,19 +1,24 @@
-/* The calls that create, bind, connect and accept sockets. Unix and netlink sockets are left to the kernel. */
+/* The calls that create, bind, connect, accept and close sockets. Unix and netlink sockets are left to the kernel. */
 #include "network.h"
 
 #include <linux/netlink.h>
+#include <linux/sockios.h>
+#include <net/if.h>
+#include <sys/ioctl.h>
 
 #define TYPE_MASK 0xf
 #define BACKLOG 4096
+#define LINGER_RETRY_NS MILLISECOND
+#define MULTIPATH_TCP 262
 
-typedef long SocketHandler(Thread *t, Socket *socket, int fd);
-
+dev_t socket_device;
 static Map sockets;
 
-Socket *new_socket(int type, int node) {
+Socket *new_socket(int family, int type, int node) {
     static u64 count;
     Socket *socket = allocate(sizeof *socket);
-    *socket = (Socket){.id = ++count, .type = type, .node = node};
+    count++;
+    *socket = (Socket){.id = count, .family = family, .type = type, .node = node, .own.is_ipv6 = family == AF_INET6};
     return socket;
 }
 
@@ -30,11 +35,12 @@ Socket *socket_of(int fd) {
 static void register_socket(const Thread *t, int number, Socket *socket) {
     struct stat status;
     MUST(stat_descriptor(t, number, &status));
+    socket_device = status.st_dev;
     map_put(&sockets, 0, status.st_ino, socket);
     socket->inode = inode_of(status.st_dev, status.st_ino)->number;
 }
 
-static long with_socket(Thread *t, SocketHandler *handler) {
+long with_socket(Thread *t, SocketHandler *handler) {
     int fd = borrow(t, t->call.args[0]);
     Socket *socket = socket_of(fd);
     long result = socket ? handler(t, socket, fd) : native(t);
@@ -42,21 +48,45 @@ static long with_socket(Thread *t, SocketHandler *handler) {
     return result;
 }
 
+/* Return the pending error as a call's result, and clear it. */
+long take_error(Socket *socket, int fd) {
+    int error = socket->error;
+    socket->error = 0;
+    drain_wakeups(socket, fd);
+    return -error;
+}
+
+/* Correct the events that polling has reported for the Unix socket. */
+unsigned socket_events(const Socket *socket, unsigned asked, unsigned events) {
+    events &= ~POLLERR;
+    if (socket->error) events |= POLLERR;
+    if (socket->was_reset) events |= asked & (POLLIN | POLLRDNORM | POLLRDHUP);
+    bool is_readable = socket->received || socket->shut_read;
+    if (socket->type == SOCK_DGRAM && !is_readable) events &= ~(POLLIN | POLLRDNORM);
+    return events;
+}
+
 long call_socket(Thread *t) {
     int family = t->call.args[0], type = t->call.args[1] & TYPE_MASK, protocol = t->call.args[2];
+    char what[64];
     if (family == AF_UNIX || (family == AF_NETLINK && protocol == NETLINK_ROUTE)) return native(t);
-    if (family != AF_INET) return -EAFNOSUPPORT;
-    if (type != SOCK_STREAM && type != SOCK_DGRAM) return -EPERM;
-    if (protocol && protocol != (type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP)) return -EPROTONOSUPPORT;
+    snprintf(what, sizeof what, "family %d, type %d and protocol %d", family, type, protocol);
+    if (family != AF_INET && family != AF_INET6) return lack(t, what, -EAFNOSUPPORT);
+    if (type != SOCK_STREAM && type != SOCK_DGRAM) return lack(t, what, -EPERM);
+    if (protocol == MULTIPATH_TCP) return -EPROTONOSUPPORT; /* Every Go program tries it, and then uses TCP. */
+    int usual_protocol = type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP;
+    if (protocol && protocol != usual_protocol) return lack(t, what, -EPROTONOSUPPORT);
     long result = native_as(t, SYS_socket, AF_UNIX, t->call.args[1], 0, 0);
-    if (result >= 0) register_socket(t, result, new_socket(type, t->process->node));
+    if (result >= 0) register_socket(t, result, new_socket(family, type, t->process->node));
     return result;
 }
 
 static long bind_inet(Thread *t, Socket *socket, int fd) {
     Address address;
     socket->node = t->process->node;
-    return peek_address(t, t->call.args[1], t->call.args[2], &address) ?: bind_socket(socket, fd, address);
+    TRY(peek_address(t, socket, t->call.args[1], t->call.args[2], &address));
+    if (!is_local(address)) return lack(t, "an address beyond loopback", -EADDRNOTAVAIL);
+    return bind_socket(socket, fd, address);
 }
 
 long call_bind(Thread *t) {
@@ -66,13 +96,13 @@ long call_bind(Thread *t) {
 /* TCP would repeat its handshake while the backlog is full. A large backlog has nearly the same effect. */
 static long listen_inet(Thread *t, Socket *socket, int fd) {
     if (socket->type != SOCK_STREAM) return -EOPNOTSUPP;
-    long error = socket->bound ? 0 : bind_socket(socket, fd, (Address){0});
-    if (error) return error;
-    const Socket *other = find_receiver(socket, socket->own);
-    if (other && other != socket && !(other->reuses_port && socket->reuses_port)) return -EADDRINUSE;
+    if (socket->connected || socket->connecting) return -EINVAL;
+    if (socket->shut_read) return refuse(t, "a listener that was shut down", -EINVAL);
+    socket->node = t->process->node;
+    TRY(bind_if_needed(socket, fd));
+    if (!socket->listening && is_address_taken(socket, socket->own)) return -EADDRINUSE;
     if (listen(fd, BACKLOG)) return -errno;
     socket->listening = true;
-    socket->node = t->process->node;
     return 0;
 }
 
@@ -80,44 +110,60 @@ long call_listen(Thread *t) {
     return with_socket(t, listen_inet);
 }
 
-static long connect_inet(Thread *t, Socket *socket, int fd) {
-    Address target;
-    long error = peek_address(t, t->call.args[1], t->call.args[2], &target);
-    if (error == -EAFNOSUPPORT && socket->type == SOCK_DGRAM) { /* AF_UNSPEC dissolves the association. */
-        socket->connected = false;
-        return 0;
-    }
-    if (error) return error;
-    if (!is_local(target)) return -ENETUNREACH;
-    if (!target.ip) target.ip = INADDR_LOOPBACK;
-    socket->node = t->process->node;
-    if (socket->type == SOCK_STREAM) {
-        if (socket->connected || socket->listening) return -EISCONN;
-        return open_connection(socket, fd, target) ?: fcntl(fd, F_GETFL) & O_NONBLOCK ? -EINPROGRESS : 0;
-    }
-    socket->peer = target;
-    socket->connected = true;
-    return socket->bound ? 0 : bind_socket(socket, fd, (Address){source_ip(socket->node, target), 0});
+static long finish_connecting(Socket *socket, int fd) {
+    socket->connecting = false;
+    if (tcp_state(socket) != TCP_CLOSE) return 0;
+    if (!socket->connected) socket->was_reset = false;
+    TRY(take_error(socket, fd));
+    return -ECONNABORTED;
 }
 
-/* No fault reaches a Unix socket, so the harness must know if two nodes share one. */
-static void note_unix_peer(const Thread *t, int fd) {
-    struct ucred peer;
-    if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &(socklen_t){sizeof peer})) return;
-    const Thread *other = find_thread(peer.pid);
-    if (other) link_between(t->process->node, other->process->node)->counters[UNIX_CONTACTS]++;
+static long connect_stream(Thread *t, Socket *socket, int fd, Address target) {
+    if (socket->connecting) return finish_connecting(socket, fd);
+    if (socket->connected || socket->listening) return -EISCONN;
+    if (socket->shut_read) return refuse(t, "a listener that was shut down", -EINVAL);
+    TRY(route(t, socket, &target));
+    long result = open_connection(socket, fd, target);
+    if (!(fcntl(fd, F_GETFL) & O_NONBLOCK)) return result;
+    socket->connecting = true;
+    if (result) {
+        socket->error = -result;
+        socket->was_reset = true;
+    }
+    return -EINPROGRESS;
+}
+
+static long disconnect(Thread *t, Socket *socket) {
+    if (socket->type == SOCK_STREAM && tcp_state(socket) != TCP_CLOSE) return refuse(t, "AF_UNSPEC", -EAFNOSUPPORT);
+    if (socket->type == SOCK_STREAM) return 0;
+    socket->connected = false;
+    if (!socket->chose_ip) socket->own = (Address){INADDR_ANY, socket->own.port, socket->family == AF_INET6};
+    return 0;
+}
+
+static long connect_descriptor(Thread *t, int fd) {
+    Address target;
+    sa_family_t family;
+    Socket *socket = socket_of(fd);
+    if (!socket) return connect_unix(t, fd);
+    if (!peek(t, t->call.args[1], &family, sizeof family)) return -EFAULT;
+    if (family == AF_UNSPEC) return disconnect(t, socket);
+    TRY(peek_address(t, socket, t->call.args[1], t->call.args[2], &target));
+    socket->node = t->process->node;
+    if (socket->type == SOCK_STREAM) return connect_stream(t, socket, fd, target);
+    TRY(bind_if_needed(socket, fd));
+    TRY(route(t, socket, &target));
+    socket->own = source_address(socket, target);
+    socket->peer = target;
+    socket->connected = true;
+    return 0;
 }
 
 long call_connect(Thread *t) {
-    int fd = borrow(t, t->call.args[0]);
-    Socket *socket = socket_of(fd);
-    long result = socket ? connect_inet(t, socket, fd) : native(t);
-    if (!socket && !result) note_unix_peer(t, fd);
-    close(fd);
-    return result;
+    return with_descriptor(t, connect_descriptor);
 }
 
-static long accept_inet(Thread *t, Socket *listener) {
+static long accept_inet(Thread *t, Socket *listener, int fd) {
     u64 *args = t->call.args;
     long result = native_as(t, t->call.number, args[0], 0, 0, args[3]);
     if (result < 0) return result;
@@ -125,30 +171,129 @@ static long accept_inet(Thread *t, Socket *listener) {
     MUST(accepted);
     listener->next_pending = accepted->next_pending;
     register_socket(t, result, accepted);
-    return give_address(t, args[1], args[2], accepted->peer) ?: result;
+    int copy = borrow(t, result);
+    inherit_kernel_options(copy, fd);
+    close(copy);
+    TRY(give_address(t, accepted, args[1], args[2], accepted->peer));
+    return result;
+}
+
+static long accept_on(Thread *t, int fd) {
+    int listens = 0;
+    getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listens, &(socklen_t){sizeof listens});
+    if (!listens) return native(t);
+    Socket *listener = socket_of(fd);
+    if (listener && !listener->listening) return -EINVAL;
+    if (poll(&(struct pollfd){fd, POLLIN, 0}, 1, 0) > 0) return listener ? accept_inet(t, listener, fd) : native(t);
+    if (fcntl(fd, F_GETFL) & O_NONBLOCK) return -EAGAIN;
+    return wait_on_socket(t, fd, false);
 }
 
 long call_accept(Thread *t) {
-    int fd = borrow(t, t->call.args[0]), listens = 0;
-    getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listens, &(socklen_t){sizeof listens});
-    Socket *listener = socket_of(fd);
-    long result;
-    if (listens && poll(&(struct pollfd){fd, POLLIN, 0}, 1, 0) <= 0) {
-        result = fcntl(fd, F_GETFL) & O_NONBLOCK ? -EAGAIN : wait_on_socket(t, fd, false);
-    } else {
-        result = listener ? accept_inet(t, listener) : native(t);
-    }
-    close(fd);
-    return result;
+    return with_descriptor(t, accept_on);
+}
+
+static bool has_peer(const Socket *socket) {
+    return socket->connected && tcp_state(socket) != TCP_CLOSE;
 }
 
 static long tell_name(Thread *t, Socket *socket, int fd) {
     (void)fd;
     bool peer = t->call.number == SYS_getpeername;
-    if (peer && !socket->connected) return -ENOTCONN;
-    return give_address(t, t->call.args[1], t->call.args[2], peer ? socket->peer : socket->own);
+    if (peer && !has_peer(socket)) return -ENOTCONN;
+    return give_address(t, socket, t->call.args[1], t->call.args[2], peer ? socket->peer : socket->own);
 }
 
 long call_socket_name(Thread *t) {
     return with_socket(t, tell_name);
+}
+
+/* The connections that were not accepted are reset. */
+static long stop_listening(Socket *listener, int fd) {
+    for (Socket *pending = listener->next_pending; pending; pending = pending->next_pending) {
+        pending->linger = (struct linger){1, 0};
+        close(accept(fd, NULL, NULL));
+    }
+    listener->next_pending = NULL;
+    listener->listening = false;
+    listener->shut_read = true;
+    return or_error(shutdown(fd, SHUT_RDWR));
+}
+
+/* Without a peer, the call fails but still takes effect. Programs use that to wake a thread that waits for UDP. */
+static long shut_down(Thread *t, Socket *socket, int fd) {
+    unsigned how = t->call.args[1];
+    if (how > SHUT_RDWR) return -EINVAL;
+    io_happened = true;
+    if (socket->listening) return how == SHUT_WR ? 0 : stop_listening(socket, fd);
+    if (socket->type == SOCK_STREAM && !socket->connected) return -ENOTCONN;
+    long result = has_peer(socket) ? 0 : -ENOTCONN;
+    if (!result) socket->connecting = false;
+    socket->shut_read |= how != SHUT_WR;
+    socket->shut_write |= how != SHUT_RD;
+    MUST(!shutdown(fd, how));
+    return result;
+}
+
+long call_shutdown(Thread *t) {
+    return with_socket(t, shut_down);
+}
+
+static long close_and_note_linger(Thread *t) {
+    int fd = borrow(t, t->call.args[0]);
+    const Socket *socket = socket_of(fd);
+    close(fd);
+    if (socket && socket->linger.l_onoff) t->call.lingering = socket;
+    return native(t);
+}
+
+/* With SO_LINGER, the last close waits until the peer has acknowledged everything. A signal ends the wait. */
+long call_close(Thread *t) {
+    Call *call = &t->call;
+    if (!any_socket_lingers) return native(t);
+    if (!call->retrying) TRY(close_and_note_linger(t));
+    if (!call->lingering) return 0;
+    collect_segments();
+    if (!is_closing(call->lingering)) return 0;
+    if (t->signalled && pending_signals(t, true)) return 0;
+    if (call->retries * LINGER_RETRY_NS >= (unsigned)call->lingering->linger.l_linger * SECOND) return 0;
+    call->retries++;
+    call->on_signal = WAITS;
+    call->deadline = NOW + LINGER_RETRY_NS;
+    return BLOCK;
+}
+
+/* Only an IP socket answers questions about the addresses of a device. */
+static long ask_device(const Thread *t, unsigned request, u64 address) {
+    struct ifreq device;
+    if (!peek(t, address, &device, sizeof device)) return -EFAULT;
+    int fd = socket(AF_INET, SOCK_DGRAM, 0);
+    long result = or_error(ioctl(fd, request, &device));
+    close(fd);
+    return result ? result : give(t, address, &device, sizeof device);
+}
+
+/* ioctl */
+long control_socket(Thread *t, Socket *socket, int fd) {
+    unsigned request = t->call.args[1];
+    u64 address = t->call.args[2];
+    int count = 0;
+    switch (request) {
+    case SIOCGIFADDR:
+    case SIOCGIFBRDADDR:
+    case SIOCGIFDSTADDR:
+    case SIOCGIFNETMASK: return ask_device(t, request, address);
+    case SIOCINQ:
+        if (socket->type == SOCK_DGRAM) count = next_datagram_size(socket);
+        else if (ioctl(fd, SIOCINQ, &count)) return -errno;
+        count += socket->late_size;
+        break;
+    case SIOCOUTQ:
+    case SIOCOUTQNSD:
+        if (socket->listening) return -EINVAL;
+        count = unacknowledged_bytes(socket);
+        break;
+    default: return native(t);
+    }
+    return give(t, address, &count, sizeof count);
 }

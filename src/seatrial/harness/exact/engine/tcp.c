@@ -6,7 +6,7 @@
 
 #include <sys/epoll.h>
 
-#define WINDOW_BYTES (4 << 20) /* The engine stops reading from a sender that is this far ahead. */
+#define WINDOW_BYTES (4l << 20) /* The engine stops reading from a sender that is this far ahead. */
 #define SEGMENT_BYTES (1 << 16)
 #define FULL_RETRY_NS MILLISECOND
 
@@ -17,7 +17,8 @@ typedef struct Segment {
     Kind kind;
     u64 due, message;
     size_t size, delivered;
-    bool was_held;
+    u64 sent_at;
+    bool was_held, was_stalled; /* By a cut link; by a receiver that does not read. */
     char data[];
 } Segment;
 
@@ -25,8 +26,11 @@ typedef struct Segment {
 typedef struct End {
     struct End *other;
     Socket *socket;
-    int fd; /* -1 once this side has been closed or reset. */
-    bool reading, sent_last, got_finish;
+    int fd;          /* -1 once this side has been closed or reset. */
+    uint32_t events; /* What the engine polls `fd` for. */
+    bool sent_last, sent_reset;
+    TcpTimers timers;
+    u64 progressed_at; /* When the receiver last took some of its bytes. */
     size_t queued;
     Segment *first, *last;
 } End;
@@ -45,12 +49,19 @@ static Link *link_from(const End *end) {
     return link_between(end->socket->node, end->other->socket->node);
 }
 
+static bool can_send(const End *end) {
+    if (end->sent_last) return false;
+    if (end->queued < SEGMENT_BYTES) return true;
+    return (long)end->queued < MIN(WINDOW_BYTES, 2l * option_of(end->socket, SOL_SOCKET, SO_SNDBUF));
+}
+
+/* After the end of its stream, a socket is always readable. An edge then shows that it may have been closed. */
 static void update_reading(End *end) {
-    bool wanted = end->fd >= 0 && !end->sent_last && end->queued < WINDOW_BYTES;
-    if (wanted == end->reading) return;
-    struct epoll_event event = {EPOLLIN, {.ptr = end}};
-    MUST(!epoll_ctl(senders, wanted ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, end->fd, &event));
-    end->reading = wanted;
+    if (end->fd < 0) return;
+    struct epoll_event event = {can_send(end) ? EPOLLIN : EPOLLET, {.ptr = end}};
+    if (event.events == end->events) return;
+    MUST(!epoll_ctl(senders, end->events ? EPOLL_CTL_MOD : EPOLL_CTL_ADD, end->fd, &event));
+    end->events = event.events;
 }
 
 static void enqueue(End *end, Kind kind, const char *data, size_t size) {
@@ -64,6 +75,9 @@ static void enqueue(End *end, Kind kind, const char *data, size_t size) {
     end->last = segment;
     end->queued += size;
     end->sent_last |= kind != DATA;
+    end->sent_reset |= kind == RESET;
+    segment->sent_at = NOW;
+    end->timers.unacknowledged_since = MIN(end->timers.unacknowledged_since, NOW);
     next_segment = MIN(next_segment, segment->due);
     update_reading(end);
 }
@@ -77,29 +91,77 @@ static void dequeue(End *end) {
     update_reading(end);
 }
 
-static void close_end(End *end) {
-    if (end->fd < 0) return;
-    end->sent_last = true;
-    update_reading(end);
-    close(end->fd);
-    end->fd = -1;
-    io_happened = true;
+int tcp_state(const Socket *socket) {
+    if (socket->listening) return TCP_LISTEN;
+    if (!socket->connected || socket->was_reset) return TCP_CLOSE;
+    if (socket->got_finish) return socket->shut_write ? TCP_CLOSE : TCP_CLOSE_WAIT;
+    if (!socket->shut_write) return TCP_ESTABLISHED;
+    return socket->end && socket->end->first ? TCP_FIN_WAIT1 : TCP_FIN_WAIT2;
 }
 
-/* After an orderly end of the stream, Linux reports a reset only as EPIPE on the next write. */
-static void reset_end(End *end) {
-    if (end->fd >= 0 && !end->got_finish) end->socket->error = ECONNRESET;
+size_t unacknowledged_bytes(const Socket *socket) {
+    const End *end = socket->end;
+    return end && end->first ? end->queued - end->first->delivered : 0;
+}
+
+void describe_connection(const Socket *socket, struct tcp_info *info) {
+    info->tcpi_state = tcp_state(socket);
+    if (!socket->end) return;
+    const TcpTimers *timers = &socket->end->timers;
+    info->tcpi_snd_mss = info->tcpi_rcv_mss = option_of(socket, SOL_TCP, TCP_MAXSEG);
+    info->tcpi_probes = timers->probes;
+    info->tcpi_last_ack_recv = (NOW - timers->heard_at) / MILLISECOND;
+    for (const Segment *segment = socket->end->first; segment; segment = segment->next) info->tcpi_unacked++;
+}
+
+/* Return whether the program has closed its socket, or both directions have been shut down. */
+static bool has_hung_up(const End *end) {
+    return poll(&(struct pollfd){end->fd, 0, 0}, 1, 0) > 0;
+}
+
+/* Return whether the socket has been closed, and the peer has yet to acknowledge that. */
+bool is_closing(const Socket *socket) {
+    const End *end = socket->end;
+    return end && has_hung_up(end) && end->timers.unacknowledged_since != NEVER;
+}
+
+/* The data that is left is read first, or the kernel would give the Unix socket an error of its own. */
+static void close_end(End *end) {
+    static char discarded[SEGMENT_BYTES];
+    if (end->fd < 0) return;
+    while (read(end->fd, discarded, sizeof discarded) > 0) continue;
+    close(end->fd);
+    end->fd = -1;
+    end->sent_last = true;
+    io_happened = true;
+    next_segment = NOW;
+}
+
+/* End one side with an error. Only what is already on its way still arrives. */
+static void break_end(End *end, int error) {
+    int state = tcp_state(end->socket);
+    if (end->fd < 0) return;
+    if (state == TCP_CLOSE_WAIT && error == ECONNRESET) error = EPIPE;
+    if (state != TCP_CLOSE) end->socket->error = error;
+    end->socket->was_reset = true;
     close_end(end);
+    if (!end->first) return;
+    if (end->first->was_stalled || link_from(end)->settings[LINK_HELD])
+        while (end->first) dequeue(end);
+}
+
+static void send_reset(End *end) {
+    break_end(end, ECONNRESET);
+    if (!end->sent_reset) enqueue(end, RESET, "", 0);
 }
 
 static void reset(Connection *connection, Link *link) {
     link->counters[CONNECTIONS_RESET]++;
     for (int side = 0; side < 2; side++) {
         End *end = &connection->ends[side];
-        reset_end(end);
+        break_end(end, ECONNRESET);
         while (end->first) dequeue(end);
     }
-    next_segment = NOW;
 }
 
 void reset_connections(int from, int to) {
@@ -121,12 +183,14 @@ static int connect_to_listener(const Socket *listener) {
 }
 
 long open_connection(Socket *client, int fd, Address target) {
-    Socket *listener = find_receiver(client, target);
+    Address source = source_address(client, target);
+    if (!source.port) source = with_fresh_port(client, source);
+    Socket *listener = find_receiver(client, source, target);
     int far = listener ? connect_to_listener(listener) : -1;
     if (far < 0) return -ECONNREFUSED;
-    if (!client->bound) client->own = fresh_address(client, source_ip(client->node, target));
-    if (!client->own.ip) client->own.ip = source_ip(client->node, target);
-    Socket *server = new_socket(SOCK_STREAM, listener->node), *last = listener;
+    client->own = source;
+    Socket *server = new_socket(listener->family, SOCK_STREAM, listener->node), *last = listener;
+    inherit_options(server, listener);
     server->own = client->peer = target;
     server->peer = client->own;
     server->connected = client->connected = true;
@@ -134,7 +198,7 @@ long open_connection(Socket *client, int fd, Address target) {
     last->next_pending = server;
     log_connection(client, server);
 
-    if (senders < 0) MUST((senders = epoll_create1(0)) >= 0);
+    if (senders < 0) senders = epoll_create1(0);
     Connection *connection = allocate(sizeof *connection);
     End *ends = connection->ends;
     ends[0] = (End){.other = &ends[1], .socket = client, .fd = connect_to_engine(fd)};
@@ -142,7 +206,12 @@ long open_connection(Socket *client, int fd, Address target) {
     connection->next = connections;
     connections = connection;
     connection_count++;
-    for (int side = 0; side < 2; side++) update_reading(&ends[side]);
+    for (int side = 0; side < 2; side++) {
+        ends[side].socket->end = &ends[side];
+        ends[side].timers = (TcpTimers){.unacknowledged_since = NEVER, .heard_at = NOW};
+        update_reading(&ends[side]);
+    }
+    next_segment = NOW;
     for (int side = 0; side < 2; side++) {
         if (!link_from(&ends[side])->settings[LINK_RESETS]) continue;
         reset(connection, link_from(&ends[side]));
@@ -152,15 +221,31 @@ long open_connection(Socket *client, int fd, Address target) {
     return 0;
 }
 
-/* The kernel reports ECONNRESET if the program closed its socket with unread data. TCP then sends a reset too. */
+static bool is_closed_by_program(const End *end) {
+    const Socket *socket = end->socket;
+    bool is_shut_down = socket->shut_write && (socket->shut_read || socket->got_finish);
+    return !is_shut_down && has_hung_up(end);
+}
+
+/* A close sends a reset if SO_LINGER is 0, or if data is unread. The kernel reports the latter as an error. */
+static bool was_aborted(const End *end) {
+    const Socket *socket = end->socket;
+    int error = 0;
+    getsockopt(end->fd, SOL_SOCKET, SO_ERROR, &error, &(socklen_t){sizeof error});
+    bool aborts = socket->late_size || (socket->linger.l_onoff && !socket->linger.l_linger);
+    return error || (aborts && is_closed_by_program(end));
+}
+
 static void collect_from(End *end) {
     static char data[SEGMENT_BYTES];
-    while (end->reading) {
-        ssize_t size = read(end->fd, data, sizeof data);
-        if (size < 0 && errno == EAGAIN) return;
+    ssize_t size = 1;
+    while (size > 0 && can_send(end)) {
+        size = read(end->fd, data, sizeof data);
         if (size > 0) enqueue(end, DATA, data, size);
-        else enqueue(end, size < 0 || end->socket->aborts_on_close ? RESET : FINISH, data, 0);
+        if (size < 0 && errno == EAGAIN) return;
     }
+    if (size < 0 || was_aborted(end)) send_reset(end);
+    else if (!size) enqueue(end, FINISH, data, 0);
 }
 
 static int by_socket(const void *a, const void *b) {
@@ -173,34 +258,65 @@ void collect_segments(void) {
     static struct epoll_event *events;
     static size_t capacity;
     if (!connection_count) return;
-    if (capacity < 2 * connection_count) events = resize(events, capacity = 4 * connection_count, sizeof *events);
+    if (capacity < 2 * connection_count) {
+        capacity = 4 * connection_count;
+        events = resize(events, capacity, sizeof *events);
+    }
     int count = epoll_wait(senders, events, capacity, 0);
     MUST(count >= 0);
     qsort(events, count, sizeof *events, by_socket);
     for (int i = 0; i < count; i++) collect_from(events[i].data.ptr);
 }
 
+long read_late_bytes(Socket *socket, char *data, size_t size, int flags) {
+    size = MIN(size, socket->late_size);
+    memcpy(data, socket->late_bytes, size);
+    if (flags & MSG_PEEK) return size;
+    socket->late_size -= size;
+    memmove(socket->late_bytes, socket->late_bytes + size, socket->late_size);
+    return size;
+}
+
+/* Return how many bytes the receiver has taken, or -EPIPE if it takes no more. */
+static long hand_over(End *to, const char *data, size_t size) {
+    Socket *socket = to->socket;
+    if (to->fd < 0) return -EPIPE;
+    if (!socket->shut_read || has_hung_up(to)) {
+        long taken = or_error(write(to->fd, data, size));
+        return taken == -EAGAIN ? 0 : taken;
+    }
+    if (socket->late_size >= SEGMENT_BYTES) return 0;
+    socket->late_bytes = resize(socket->late_bytes, socket->late_size + size, 1);
+    memcpy(socket->late_bytes + socket->late_size, data, size);
+    socket->late_size += size;
+    return size;
+}
+
 /* Return whether the segment is done with. */
 static bool deliver(Segment *segment, End *to) {
-    if (to->fd < 0) return true;
     io_happened = true;
+    note_answer(&to->timers);
     if (segment->kind == RESET) {
-        reset_end(to);
-    } else if (segment->kind == FINISH) {
-        shutdown(to->fd, SHUT_WR);
-        to->got_finish = true;
-    } else {
-        ssize_t size = write(to->fd, segment->data + segment->delivered, segment->size - segment->delivered);
-        if (size < 0 && errno != EAGAIN) { /* The receiver has closed its socket. */
-            collect_from(to);
-            enqueue(to, RESET, "", 0);
-            close_end(to);
-            return true;
-        }
-        segment->delivered += MAX(size, 0);
-        segment->due = NOW + FULL_RETRY_NS;
+        break_end(to, ECONNRESET);
+        return true;
     }
-    return segment->delivered == segment->size;
+    if (segment->kind == FINISH) {
+        to->socket->got_finish = to->fd >= 0;
+        if (to->fd < 0) send_reset(to);
+        else shutdown(to->fd, SHUT_WR);
+        return true;
+    }
+    long taken = hand_over(to, segment->data + segment->delivered, segment->size - segment->delivered);
+    if (taken < 0) {
+        if (to->fd >= 0) collect_from(to);
+        send_reset(to);
+        return true;
+    }
+    if (taken) to->other->progressed_at = NOW;
+    segment->delivered += taken;
+    segment->due = NOW + FULL_RETRY_NS;
+    segment->was_stalled = segment->delivered < segment->size;
+    return !segment->was_stalled;
 }
 
 static void deliver_from(End *end) {
@@ -213,8 +329,25 @@ static void deliver_from(End *end) {
         }
         return;
     }
-    while (end->first && end->first->due <= NOW && deliver(end->first, end->other)) dequeue(end);
+    while (end->first && end->first->due <= NOW) {
+        if (!deliver(end->first, end->other)) break;
+        dequeue(end);
+    }
     if (end->first) next_segment = MIN(next_segment, end->first->due);
+}
+
+/* An acknowledgement needs both directions of the link. */
+static void check_timeouts(End *end) {
+    TcpTimers *timers = &end->timers;
+    if (end->fd < 0) return;
+    bool is_cut = link_from(end)->settings[LINK_HELD] || link_from(end->other)->settings[LINK_HELD];
+    set_path_state(end->socket, timers, is_cut, end->other->fd < 0 && !end->other->first);
+    if (!is_cut && timers->unacknowledged_since != NEVER) {
+        note_answer(timers);
+        timers->unacknowledged_since = end->first ? MAX(end->first->sent_at, end->progressed_at) : NEVER;
+    }
+    int error = run_tcp_timers(end->socket, timers, &next_segment);
+    if (error) break_end(end, error);
 }
 
 void deliver_segments(void) {
@@ -224,11 +357,15 @@ void deliver_segments(void) {
         End *ends = connection->ends;
         for (int side = 0; side < 2; side++)
             if (ends[side].first) deliver_from(&ends[side]);
+        for (int side = 0; side < 2; side++) check_timeouts(&ends[side]);
         if (ends[0].first || ends[1].first || !ends[0].sent_last || !ends[1].sent_last) {
             link = &connection->next;
             continue;
         }
-        for (int side = 0; side < 2; side++) close_end(&ends[side]);
+        for (int side = 0; side < 2; side++) {
+            close_end(&ends[side]);
+            ends[side].socket->end = NULL;
+        }
         *link = connection->next;
         connection_count--;
         free(connection);

@@ -2,6 +2,7 @@
 #include "engine.h"
 
 #include <sys/time.h>
+#include <sys/timerfd.h>
 
 #define ALARM_ID (-1)
 
@@ -12,7 +13,7 @@ struct Timer {
     pid_t tid;
     union sigval value;
     Bell bell;
-    u64 due, interval, expirations;
+    u64 due, interval, expirations, overrun;
 };
 
 u64 next_timer = NEVER;
@@ -23,7 +24,8 @@ static Timer *add_timer(Timer settings) {
     *timer = settings;
     timer->due = NEVER;
     timer->next = timers;
-    return timers = timer;
+    timers = timer;
+    return timer;
 }
 
 static void remove_timer(Timer *timer) {
@@ -41,13 +43,24 @@ void drop_timers(const Process *process, bool keep_alarm) {
     }
 }
 
+/* A timer has one signal under way at most. Further expirations count as overruns. */
+static bool is_still_pending(const Timer *timer) {
+    if (!timer->expirations) return false;
+    for (const Timer *other = timers; other; other = other->next) /* The pending signal could be another timer's. */
+        if (other != timer && other->process == timer->process && other->signal == timer->signal) return false;
+    const Thread *receiver = find_thread(timer->tid ? timer->tid : timer->process->pid);
+    return receiver && pending_signals(receiver, false) & SIGNAL_BIT(timer->signal);
+}
+
 static void fire(Timer *timer) {
     u64 count = timer->interval ? 1 + (NOW - timer->due) / timer->interval : 1;
+    bool overruns = timer->signal && is_still_pending(timer);
+    timer->overrun = overruns ? timer->overrun + count : count - 1;
     timer->expirations += count;
     timer->due = timer->interval ? timer->due + count * timer->interval : NEVER;
     if (!timer->process) {
         ring(&timer->bell);
-    } else if (timer->signal) {
+    } else if (timer->signal && !overruns) {
         siginfo_t info = {.si_signo = timer->signal, .si_code = SI_TIMER};
         info.si_timerid = timer->id;
         info.si_value = timer->value;
@@ -69,12 +82,10 @@ void fire_timers(void) {
 }
 
 static void arm(Timer *timer, u64 value, u64 interval, bool absolute) {
-    bool counts_cpu =
-        timer->clock < 0 || timer->clock == CLOCK_PROCESS_CPUTIME_ID || timer->clock == CLOCK_THREAD_CPUTIME_ID;
-    if (!value || value == NEVER || counts_cpu) timer->due = NEVER;
-    else
-        timer->due =
-            virtual_deadline(timer->node, timer->clock, value + (absolute ? 0 : time_of(timer->node, timer->clock)));
+    u64 origin = absolute ? 0 : time_of(timer->node, timer->clock);
+    if (!value || value == NEVER || is_cpu_clock(timer->clock)) timer->due = NEVER;
+    else timer->due = virtual_deadline(timer->node, timer->clock, origin + value);
+    if (!value && timer->process) interval = 0;
     interval = virtual_duration(timer->node, interval);
     timer->interval = interval == NEVER ? 0 : interval;
     timer->expirations = 0;
@@ -84,16 +95,20 @@ static void arm(Timer *timer, u64 value, u64 interval, bool absolute) {
 /* An itimerspec or an itimerval holds the interval, and then the value. */
 static long give_setting(const Thread *t, const Timer *timer, u64 address, u64 unit) {
     if (!address) return 0;
-    return give_time(t, address, timer->interval, unit) ?: give_time(t, address + 16, time_left(timer->due), unit);
+    TRY(give_time(t, address, timer->interval, unit));
+    return give_time(t, address + 16, time_left(timer->due), unit);
 }
 
 static long change_setting(Thread *t, Timer *timer, u64 new_address, u64 old_address, u64 unit, bool absolute) {
     u64 interval = 0, value = 0;
-    long error = give_setting(t, timer, old_address, unit);
-    if (!error && new_address)
-        error = peek_time(t, new_address, unit, &interval) ?: peek_time(t, new_address + 16, unit, &value);
-    if (!error) arm(timer, value, interval, absolute);
-    return error;
+    if (new_address) {
+        TRY(peek_time(t, new_address, unit, &interval));
+        TRY(peek_time(t, new_address + 16, unit, &value));
+    }
+    TRY(give_setting(t, timer, old_address, unit));
+    if (value && is_cpu_clock(timer->clock)) lack(t, "a CPU clock", 0);
+    arm(timer, value, interval, absolute);
+    return 0;
 }
 
 static Timer *find_timer(const Process *process, int id) {
@@ -105,9 +120,9 @@ static Timer *find_timer(const Process *process, int id) {
 /* `which` is ITIMER_REAL or one of the two profiling timers. */
 static Timer *interval_timer(Process *process, int which) {
     int id = ALARM_ID - which, clock = which == ITIMER_REAL ? CLOCK_MONOTONIC : CLOCK_PROCESS_CPUTIME_ID;
-    return find_timer(process, id)
-               ?: add_timer(
-                      (Timer){.process = process, .id = id, .node = process->node, .clock = clock, .signal = SIGALRM});
+    Timer *timer = find_timer(process, id);
+    if (timer) return timer;
+    return add_timer((Timer){.process = process, .id = id, .node = process->node, .clock = clock, .signal = SIGALRM});
 }
 
 long call_alarm(Thread *t) {
@@ -132,6 +147,7 @@ long call_getitimer(Thread *t) {
 long call_timer_create(Thread *t) {
     u64 *args = t->call.args;
     Timer timer = {.process = t->process, .node = t->process->node, .clock = args[0]};
+    if (!is_known_clock(timer.clock)) return -EINVAL;
     while (find_timer(t->process, timer.id)) timer.id++;
     struct {
         union sigval value;
@@ -163,6 +179,11 @@ long call_timer_gettime(Thread *t) {
     return timer ? give_setting(t, timer, t->call.args[1], 1) : -EINVAL;
 }
 
+long call_timer_getoverrun(Thread *t) {
+    const Timer *timer = posix_timer(t);
+    return timer ? (long)MIN(timer->overrun, INT32_MAX) : -EINVAL;
+}
+
 long call_timer_delete(Thread *t) {
     Timer *timer = posix_timer(t);
     if (!timer) return -EINVAL;
@@ -178,6 +199,7 @@ Timer *find_timerfd(ino_t inode) {
 
 long call_timerfd_create(Thread *t) {
     Timer timer = {.node = t->process->node, .clock = t->call.args[0]};
+    if (!is_known_clock(timer.clock) || is_cpu_clock(timer.clock)) return -EINVAL;
     long result = open_bell(t, t->call.args[1], &timer.bell);
     if (result >= 0) add_timer(timer);
     return result;
@@ -193,12 +215,15 @@ long call_timerfd_settime(Thread *t) {
     u64 *args = t->call.args;
     Timer *timer = timerfd_of(t);
     if (!timer) return -EINVAL;
+    if ((int)args[1] & ~(TFD_TIMER_ABSTIME | TFD_TIMER_CANCEL_ON_SET)) return -EINVAL;
+    if (args[1] & TFD_TIMER_CANCEL_ON_SET) refuse(t, "TFD_TIMER_CANCEL_ON_SET", 0);
+    TRY(change_setting(t, timer, args[2], args[3], 1, args[1] & TIMER_ABSTIME));
     if (timer->bell.ringing) {
         int fd = borrow(t, args[0]);
         silence(&timer->bell, fd);
         close(fd);
     }
-    return change_setting(t, timer, args[2], args[3], 1, args[1] & TIMER_ABSTIME);
+    return 0;
 }
 
 long call_timerfd_gettime(Thread *t) {

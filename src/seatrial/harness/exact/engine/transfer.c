@@ -32,7 +32,8 @@ static char *buffer_for(size_t size) {
     if (size > capacity || !buffer) {
         free(buffer);
         capacity = (size / STREAM_BYTES_MAX + 1) * STREAM_BYTES_MAX;
-        MUST((buffer = aligned_alloc(PAGE_SIZE, capacity)));
+        buffer = aligned_alloc(PAGE_SIZE, capacity);
+        MUST(buffer);
     }
     return buffer;
 }
@@ -60,57 +61,113 @@ static bool move_bytes(const Thread *t, const Transfer *x, char *data, size_t si
            (ssize_t)size;
 }
 
-/* Block until the descriptor is ready, or return -EAGAIN once the socket's timeout has passed. */
-long wait_on_socket(Thread *t, int fd, bool writing) {
+/* Return SO_SNDTIMEO or SO_RCVTIMEO, or NEVER. */
+u64 socket_timeout(int fd, bool writing) {
     struct timeval limit = {0};
     getsockopt(fd, SOL_SOCKET, writing ? SO_SNDTIMEO : SO_RCVTIMEO, &limit, &(socklen_t){sizeof limit});
     u64 timeout = limit.tv_sec * SECOND + limit.tv_usec * MICROSECOND;
-    if (timed_out(t, timeout ?: NEVER)) return -EAGAIN;
+    return timeout ? timeout : NEVER;
+}
+
+/* Block until the descriptor is ready, or return -EAGAIN once the socket's timeout has passed. */
+long wait_on_socket(Thread *t, int fd, bool writing) {
+    u64 timeout = socket_timeout(fd, writing);
+    if (timed_out(t, timeout)) return -EAGAIN;
     if (t->call.executed) rewind_call(t);
-    t->call.on_signal = timeout ? INTERRUPTS : RESTARTS;
+    t->call.on_signal = timeout == NEVER ? RESTARTS : INTERRUPTS;
     int copy = dup(fd);
     MUST(copy >= 0);
     return watch(t, copy, writing ? POLLOUT : POLLIN);
 }
 
-static long take_error(Socket *socket) {
-    int error = socket->error;
-    socket->error = 0;
-    return -error;
+static bool may_block(const Transfer *x) {
+    return !S_ISREG(x->status.st_mode) && !(x->flags & MSG_DONTWAIT) && !(fcntl(x->fd, F_GETFL) & O_NONBLOCK);
 }
 
-static long on_datagram_socket(Thread *t, Transfer *x, char *data, size_t size) {
+static void give_no_name(const Thread *t, const Transfer *x) {
+    if (x->name) give(t, x->name_size, &(socklen_t){0}, sizeof(socklen_t));
+}
+
+static long send_udp(Thread *t, Transfer *x, const char *data, size_t size) {
     Socket *socket = x->socket;
-    Address address = socket->peer;
-    if (socket->error) return take_error(socket);
-    if (x->writing) {
-        if (!x->name && !socket->connected) return -EDESTADDRREQ;
-        long error = x->name ? peek_address(t, x->name, x->name_size, &address) : 0;
-        socket->node = t->process->node;
-        return error ?: send_datagram(socket, x->fd, address, data, size);
+    Address target = socket->peer;
+    socket->node = t->process->node;
+    x->flags |= MSG_NOSIGNAL;
+    TRY(bind_if_needed(socket, x->fd));
+    if (x->flags & MSG_MORE) return refuse(t, "MSG_MORE on a UDP socket", -EOPNOTSUPP);
+    if (x->name) {
+        TRY(peek_address(t, socket, x->name, x->name_size, &target));
+        if (!target.port) return -EINVAL;
+        TRY(route(t, socket, &target));
+    } else if (!socket->connected) {
+        return -EDESTADDRREQ;
     }
-    long length = receive_datagram(x->fd, data, size, x->flags, &address);
+    TRY(take_error(socket, x->fd));
+    if (socket->shut_write) return -EPIPE;
+    return send_datagram(socket, target, data, size);
+}
+
+static long receive_udp(Thread *t, Transfer *x, char *data, size_t size) {
+    Address source;
+    TRY(take_error(x->socket, x->fd));
+    long length = receive_datagram(x->socket, x->fd, data, size, x->flags, &source);
+    if (length == -EAGAIN && x->socket->shut_read && may_block(x)) {
+        give_no_name(t, x);
+        return 0;
+    }
     if (length < 0) return length;
     if ((size_t)length > size) x->result_flags = MSG_TRUNC;
-    return give_address(t, x->name, x->name_size, address) ?: x->flags & MSG_TRUNC ? length : MIN(length, (long)size);
+    TRY(give_address(t, x->socket, x->name, x->name_size, source));
+    return x->flags & MSG_TRUNC ? length : MIN(length, (long)size);
+}
+
+static long on_unix_socket(Transfer *x, char *data, size_t size) {
+    int flags = (x->flags & ~MSG_WAITALL) | MSG_DONTWAIT;
+    if (x->writing) return or_error(send(x->fd, data, size, flags));
+    struct msghdr message = {.msg_iov = &(struct iovec){data, size}, .msg_iovlen = 1};
+    long done = or_error(recvmsg(x->fd, &message, flags));
+    x->result_flags = message.msg_flags;
+    return done;
+}
+
+/* A call that has transferred some bytes returns their number, and leaves an error to the next call. */
+static long send_tcp(Thread *t, Transfer *x, char *data, size_t size) {
+    if (x->flags & MSG_FASTOPEN) return lack(t, "MSG_FASTOPEN", -EOPNOTSUPP);
+    if (t->call.transferred && x->socket->error) return 0;
+    TRY(take_error(x->socket, x->fd));
+    if (!x->socket->connected) return -EPIPE;
+    return on_unix_socket(x, data, size);
+}
+
+static long receive_tcp(Thread *t, Transfer *x, char *data, size_t size) {
+    Socket *socket = x->socket;
+    if (!socket->connected && !socket->was_reset) return -ENOTCONN;
+    give_no_name(t, x);
+    long done = socket->connected ? on_unix_socket(x, data, size) : 0;
+    if (done < 0 || (size_t)done == size) return done;
+    if (socket->late_size) done += read_late_bytes(socket, data + done, size - done, x->flags);
+    if (done || t->call.transferred || socket->got_finish) return done;
+    return take_error(socket, x->fd);
+}
+
+/* The flags that are not mentioned are hints, such as MSG_MORE on TCP, or are ignored by Linux too. */
+static long on_inet_socket(Thread *t, Transfer *x, char *data, size_t size) {
+    if (x->flags & MSG_OOB) return refuse(t, "MSG_OOB", -EOPNOTSUPP);
+    if (x->flags & MSG_ERRQUEUE && !x->writing) return -EAGAIN;
+    if (x->has_control && x->writing) refuse(t, "control messages on an IP socket", 0);
+    if (x->socket->type == SOCK_DGRAM) return x->writing ? send_udp(t, x, data, size) : receive_udp(t, x, data, size);
+    return x->writing ? send_tcp(t, x, data, size) : receive_tcp(t, x, data, size);
 }
 
 static long on_socket(Thread *t, Transfer *x, char *data, size_t size) {
-    if (x->socket && x->socket->type == SOCK_DGRAM) return on_datagram_socket(t, x, data, size);
-    if (x->socket && !x->socket->connected) return x->writing ? -EPIPE : -ENOTCONN;
-    if (!x->socket && !x->writing) {
-        Timer *timer = find_timerfd(x->status.st_ino);
-        Signalfd *signalfd = find_signalfd(x->status.st_ino);
-        if (timer) return read_timerfd(timer, x->fd, data, size);
-        if (signalfd) return read_signalfd(t, signalfd, x->fd, data, size);
-    }
-    int flags = (x->flags & ~MSG_WAITALL) | MSG_DONTWAIT;
-    long done = x->writing ? send(x->fd, data, size, flags) : recv(x->fd, data, size, flags);
-    if (done < 0) done = -errno;
-    if (!x->socket) return done;
-    if (!x->writing && x->name) give(t, x->name_size, &(socklen_t){0}, sizeof(socklen_t));
-    if (done == -ECONNRESET) x->socket->error = 0;
-    return size && (done == 0 || done == -EPIPE) && x->socket->error ? take_error(x->socket) : done;
+    if (x->socket && x->flags & MSG_ERRQUEUE) x->flags |= MSG_DONTWAIT;
+    Timer *timer = x->socket ? NULL : find_timerfd(x->status.st_ino);
+    Signalfd *signalfd = x->socket ? NULL : find_signalfd(x->status.st_ino);
+    if (x->writing && (timer || signalfd)) return -EINVAL;
+    if (timer) return read_timerfd(timer, x->fd, data, size);
+    if (signalfd) return read_signalfd(t, signalfd, x->fd, data, size);
+    if (!size && t->call.number == SYS_read) return 0;
+    return x->socket ? on_inet_socket(t, x, data, size) : on_unix_socket(x, data, size);
 }
 
 static void mirror_output(const char *data, size_t size) {
@@ -159,15 +216,12 @@ static long on_descriptor(Thread *t, Transfer *x, char *data, size_t size) {
     return on_other(x, data, size);
 }
 
-static bool may_block(const Transfer *x) {
-    return !S_ISREG(x->status.st_mode) && !(x->flags & MSG_DONTWAIT) && !(fcntl(x->fd, F_GETFL) & O_NONBLOCK);
-}
-
 /* Names, credentials and descriptors on Unix and netlink sockets must pass through the thread itself. */
 static long in_thread(Thread *t, const Transfer *x) {
     u64 *args = t->call.args;
     long number = t->call.number, result;
     if (number == SYS_sendmmsg || number == SYS_recvmmsg) unsupported(t, "a Unix socket");
+    if (x->writing && x->name) TRY(check_unix_address(t, x->name, x->name_size));
     if (number == SYS_sendmsg || number == SYS_recvmsg)
         result = native_as(t, number, args[0], args[1], args[2] | MSG_DONTWAIT, 0);
     else result = native_as(t, number, args[0], args[1], args[2], args[3] | MSG_DONTWAIT);
@@ -189,12 +243,17 @@ static long attempt(Thread *t, Transfer *x) {
     return done;
 }
 
+static bool is_stream(const Transfer *x) {
+    int type = 0;
+    getsockopt(x->fd, SOL_SOCKET, SO_TYPE, &type, &(socklen_t){sizeof type});
+    return type == SOCK_STREAM;
+}
+
 static long transfer_on(Thread *t, Transfer *x) {
     size_t size = total_size(x);
     skip(x, t->call.transferred);
     long done = attempt(t, x);
-    bool is_datagram = x->socket && x->socket->type == SOCK_DGRAM;
-    bool wants_all = x->writing || (x->flags & MSG_WAITALL && !(x->flags & MSG_PEEK) && !is_datagram);
+    bool wants_all = x->writing || (x->flags & MSG_WAITALL && !(x->flags & MSG_PEEK) && is_stream(x));
     if (done > 0) t->call.transferred += done;
     bool is_short = done > 0 && wants_all && t->call.transferred < size;
     if ((done == -EAGAIN || is_short) && may_block(x)) {
@@ -273,7 +332,9 @@ static long transfer_message(Thread *t, bool writing, u64 address, int flags) {
                   .name_size = writing ? message.msg_namelen : address + offsetof(struct msghdr, msg_namelen),
                   .has_control = message.msg_controllen};
     bool by_engine = false;
-    long result = peek_parts(t, &x, (u64)message.msg_iov, message.msg_iovlen) ?: transfer(t, &x, true, &by_engine);
+    if (message.msg_iovlen > IOV_MAX) return -EMSGSIZE;
+    TRY(peek_parts(t, &x, (u64)message.msg_iov, message.msg_iovlen));
+    long result = transfer(t, &x, true, &by_engine);
     if (result >= 0 && by_engine && !writing) {
         poke(t, address + offsetof(struct msghdr, msg_controllen), &(size_t){0}, sizeof(size_t));
         poke(t, address + offsetof(struct msghdr, msg_flags), &x.result_flags, sizeof x.result_flags);
@@ -292,7 +353,8 @@ long call_messages(Thread *t) {
     if (!(unsigned)args[2]) return 0;
     long result = transfer_message(t, t->call.number == SYS_sendmmsg, args[1], args[3] & ~MSG_WAITFORONE);
     if (result < 0) return result;
-    return give(t, args[1] + offsetof(struct mmsghdr, msg_len), &(unsigned){result}, sizeof(unsigned)) ?: 1;
+    TRY(give(t, args[1] + offsetof(struct mmsghdr, msg_len), &(unsigned){result}, sizeof(unsigned)));
+    return 1;
 }
 
 static long send_from(Thread *t, Transfer *x, int source) {
@@ -317,7 +379,8 @@ static long send_from(Thread *t, Transfer *x, int source) {
     io_happened = true;
     offset += done;
     if (!args[2]) lseek(source, offset, SEEK_SET);
-    return give(t, args[2], &offset, sizeof offset) ?: done;
+    TRY(give(t, args[2], &offset, sizeof offset));
+    return done;
 }
 
 long call_sendfile(Thread *t) {

@@ -1,14 +1,16 @@
-/* UDP. In the receiver's Unix socket, each datagram starts with the address of its sender. */
+/* UDP. A Unix socket queues few datagrams, so the engine keeps them. The socket holds empty ones, as wake-ups. */
 #include "inspection.h"
 
 #define PAYLOAD_MAX 65507
-#define FULL_RETRY_NS MILLISECOND
-#define FULL_RETRIES_MAX 100 /* A Unix socket queues few datagrams, so the engine keeps the others for a while. */
+#define PAYLOAD_MAX_IPV6 65527
+#define OVERHEAD_BYTES 832 /* What Linux charges to the receive buffer for a small datagram. */
+#define BUFFER_BYTES_MAX (8l << 20)
 
 typedef struct Datagram {
     struct Datagram *next;
-    const Socket *receiver;
-    u64 due, retries, message;
+    Socket *receiver;
+    Address source;
+    u64 due, message;
     size_t size;
     char data[];
 } Datagram;
@@ -16,17 +18,41 @@ typedef struct Datagram {
 u64 next_datagram = NEVER;
 static Datagram *under_way;
 
-long send_datagram(Socket *socket, int fd, Address target, const void *data, size_t size) {
-    if (size > PAYLOAD_MAX) return -EMSGSIZE;
-    if (!is_local(target)) return -ENETUNREACH;
-    long error = socket->bound ? 0 : bind_socket(socket, fd, (Address){0});
-    if (error) return error;
-    const Socket *receiver = find_receiver(socket, target);
+static void append(Datagram **list, Datagram *datagram) {
+    while (*list) list = &(*list)->next;
+    *list = datagram;
+    datagram->next = NULL;
+}
+
+/* Return whether the socket is still open. Each arrival sends a wake-up, for the sake of edge-triggered polling. */
+static bool wake(Socket *receiver) {
+    struct sockaddr_un name = name_of(receiver);
+    int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK, 0);
+    MUST(fd >= 0);
+    long result = or_error(sendto(fd, "", 0, 0, (void *)&name, sizeof name));
+    close(fd);
+    if (!result) receiver->wakeups++;
+    io_happened = true;
+    return result != -ECONNREFUSED;
+}
+
+/* Leave one wake-up in the socket if it has anything to report, and otherwise none. */
+void drain_wakeups(Socket *socket, int fd) {
+    int needed = socket->received || socket->error;
+    for (; socket->wakeups > needed; socket->wakeups--) recv(fd, NULL, 0, MSG_DONTWAIT);
+}
+
+long send_datagram(Socket *socket, Address target, const void *data, size_t size) {
+    if (size > (target.is_ipv6 ? PAYLOAD_MAX_IPV6 : PAYLOAD_MAX)) return -EMSGSIZE;
+    Address source = source_address(socket, target);
+    Socket *receiver = find_receiver(socket, source, target);
     if (!receiver) {
-        if (socket->connected) socket->error = ECONNREFUSED;
+        if (socket->connected && is_same_address(socket->peer, target)) {
+            socket->error = ECONNREFUSED;
+            wake(socket);
+        }
         return size;
     }
-    Address source = {socket->own.ip ?: source_ip(socket->node, target), socket->own.port};
     u64 message = log_sent("udp", (Party){socket->node, source}, (Party){receiver->node, target}, data, size);
     Link *link = link_between(socket->node, receiver->node);
     if (link->settings[LINK_HELD] || link->settings[LINK_RESETS]) {
@@ -34,47 +60,67 @@ long send_datagram(Socket *socket, int fd, Address target, const void *data, siz
         log_fate(message, false);
         return size;
     }
-    if (receiver->connected && (receiver->peer.ip != source.ip || receiver->peer.port != source.port)) return size;
-    Datagram *datagram = allocate(sizeof *datagram + sizeof source + size), **place = &under_way;
-    *datagram = (Datagram){.receiver = receiver, .due = arrival_time(link, size), .size = sizeof source + size};
+    Datagram *datagram = allocate(sizeof *datagram + size);
+    *datagram = (Datagram){.receiver = receiver, .source = source, .due = arrival_time(link, size), .size = size};
     datagram->message = message;
-    memcpy(datagram->data, &source, sizeof source);
-    memcpy(datagram->data + sizeof source, data, size);
-    while (*place) place = &(*place)->next;
-    *place = datagram;
+    memcpy(datagram->data, data, size);
+    if (socket->node == receiver->node) { /* Only a network reorders datagrams. */
+        datagram->due = MAX(datagram->due, link->last_arrival);
+        link->last_arrival = datagram->due;
+    }
+    append(&under_way, datagram);
     next_datagram = MIN(next_datagram, datagram->due);
     return size;
 }
 
-/* Return the datagram's full size, which can exceed `size`. */
-long receive_datagram(int fd, void *data, size_t size, int flags, Address *source) {
-    struct iovec parts[] = {{source, sizeof *source}, {data, size}};
-    struct msghdr message = {.msg_iov = parts, .msg_iovlen = LENGTH(parts)};
-    ssize_t length = recvmsg(fd, &message, (flags & MSG_PEEK) | MSG_DONTWAIT | MSG_TRUNC);
-    return length < 0 ? -errno : MAX(length - (long)sizeof *source, 0);
+size_t next_datagram_size(const Socket *socket) {
+    return socket->received ? socket->received->size : 0;
 }
 
-/* Return whether the datagram has arrived or is lost. */
-static bool deliver(Datagram *datagram) {
-    struct sockaddr_un name = name_of(datagram->receiver);
-    int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK, 0);
-    MUST(fd >= 0);
-    ssize_t sent = sendto(fd, datagram->data, datagram->size, 0, (void *)&name, sizeof name);
-    bool is_full = sent < 0 && errno == EAGAIN;
-    if (!is_full) log_fate(datagram->message, sent >= 0);
-    close(fd);
-    io_happened = true;
-    datagram->due = NOW + FULL_RETRY_NS;
-    return !is_full || ++datagram->retries > FULL_RETRIES_MAX;
+static void drop_first(Socket *socket) {
+    Datagram *datagram = socket->received;
+    socket->received = datagram->next;
+    socket->received_bytes -= datagram->size + OVERHEAD_BYTES;
+    free(datagram);
+}
+
+void drop_datagrams(Socket *socket) {
+    while (socket->received) drop_first(socket);
+}
+
+/* Return the datagram's full size, which can exceed `size`. */
+long receive_datagram(Socket *socket, int fd, void *data, size_t size, int flags, Address *source) {
+    const Datagram *datagram = socket->received;
+    if (!datagram) return -EAGAIN;
+    size_t length = datagram->size;
+    memcpy(data, datagram->data, MIN(size, length));
+    *source = datagram->source;
+    if (!(flags & MSG_PEEK)) drop_first(socket);
+    drain_wakeups(socket, fd);
+    return length;
+}
+
+static void deliver(Datagram *datagram) {
+    Socket *receiver = datagram->receiver;
+    long capacity = MIN(2l * option_of(receiver, SOL_SOCKET, SO_RCVBUF), BUFFER_BYTES_MAX);
+    bool arrives = receiver->received_bytes <= MAX(capacity, 0);
+    if (arrives) arrives = wake(receiver);
+    log_fate(datagram->message, arrives);
+    if (!arrives) {
+        free(datagram);
+        return;
+    }
+    receiver->received_bytes += datagram->size + OVERHEAD_BYTES;
+    append(&receiver->received, datagram);
 }
 
 void deliver_datagrams(void) {
     next_datagram = NEVER;
     for (Datagram **place = &under_way; *place;) {
         Datagram *datagram = *place;
-        if (datagram->due <= NOW && deliver(datagram)) {
+        if (datagram->due <= NOW) {
             *place = datagram->next;
-            free(datagram);
+            deliver(datagram);
         } else {
             next_datagram = MIN(next_datagram, datagram->due);
             place = &datagram->next;

@@ -22,6 +22,11 @@ static void report_site(uint64_t frame) {
 }
 
 int __vdso_clock_gettime(int id, long *out) {
+    if (is_cpu_clock(id) || !is_known_clock(id)) {
+        long result = SYS_clock_gettime;
+        __asm__ volatile("syscall" : "+a"(result) : "D"((long)id), "S"(out) : "rcx", "r11", "memory");
+        return result;
+    }
     const Shared *shared = (Shared *)SHARED_ADDRESS;
     if (shared->clock_sites && is_wall_clock(id)) report_site(*(uint64_t *)__builtin_frame_address(0));
     uint64_t time = read_clock(id);

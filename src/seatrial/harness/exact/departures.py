@@ -1,0 +1,45 @@
+"""What programs asked of the engine and did not get, and what that means for a verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+from seatrial.checkers.base import Validity, Verdict, merge
+
+
+@dataclass(frozen=True, slots=True)
+class Departures:
+    """System calls, with their options or flags, as `engine/departures.c` names them.
+
+    Attributes:
+        refused: Those that Linux would have carried out.
+        absent: Those that also fail on some Linux hosts, so that a program must manage without them.
+    """
+
+    refused: list[str] = field(default_factory=list)
+    absent: list[str] = field(default_factory=list)
+
+    def describe(self) -> str:
+        parts = []
+        if self.refused:
+            parts.append(f"the engine did not carry out {', '.join(self.refused)}, so try --env local")
+        if self.absent:
+            parts.append(f"like some Linux hosts, the engine lacks {', '.join(self.absent)}")
+        return "; ".join(parts)
+
+    def review(self, verdicts: Sequence[Verdict]) -> list[Verdict]:
+        """Add the departures to the verdicts of a run that is not VALID. After a refusal, none stays INVALID."""
+        if merge(verdicts) is Validity.VALID or not self.describe():
+            return list(verdicts)
+        if not self.refused:
+            return [*verdicts, Verdict(checker="engine", validity=Validity.VALID, reason=self.describe())]
+        return [*map(_excuse, verdicts), Verdict(checker="engine", validity=Validity.UNKNOWN, reason=self.describe())]
+
+
+def _excuse(verdict: Verdict) -> Verdict:
+    if verdict.validity is not Validity.INVALID:
+        return verdict
+    kinds = ", ".join(sorted({anomaly.name for anomaly in verdict.anomalies}))
+    reason = f"the check failed ({kinds}), but the engine may be the cause"
+    return replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)

@@ -1,0 +1,299 @@
+"""`generated_calls.py TOPIC FIRST LAST` makes a random sequence of calls for each seed, and prints their results.
+
+The output shows no times, ports or other values that Linux may choose freely, so it is the same on every run. The calls
+depend only on the seed, never on earlier results.
+"""
+
+import contextlib
+import ctypes
+import errno
+import fcntl
+import os
+import random
+import re
+import select
+import signal
+import socket
+import struct
+import sys
+import termios
+import time
+from collections import Counter
+from pathlib import Path
+
+STEPS = 20
+SETTLE_S = 0.002  # Longer than a round trip under the engine. Linux delivers on loopback before the call returns.
+libc = ctypes.CDLL(None, use_errno=True)
+handled = Counter()
+
+# Each topic has a set-up and a list of steps. Each <x|y> in them is replaced by one of its alternatives.
+OPTION = (
+    "<SOL_SOCKET, SO_KEEPALIVE|SOL_SOCKET, SO_REUSEADDR|SOL_TCP, TCP_NODELAY|SOL_TCP, TCP_KEEPCNT|SOL_TCP, TCP_KEEPIDLE"
+    "|SOL_TCP, TCP_KEEPINTVL|SOL_TCP, TCP_USER_TIMEOUT|SOL_SOCKET, SO_BROADCAST>"
+)
+ON_SOCKETS = [
+    "<a|b>.send(b'<x|y>' * <0|1|5|3000>)",
+    "<a|b>.sendmsg([b'ab', b'c'])",
+    "<a|b>.recv(<1|4|9000>, <0|0|MSG_PEEK|MSG_WAITALL>)",
+    "<a|b>.recvmsg(<2|9000>)[:3]",
+    "read(<a|b>.fileno(), <0|3>)",
+    "polled(<a|b>)",
+    "selected(<a|b>)",
+    "unread(<a|b>)",
+    "<a|b>.getsockopt(SOL_SOCKET, <SO_ERROR|SO_ERROR|SO_TYPE|SO_DOMAIN|SO_PROTOCOL|SO_ACCEPTCONN>)",
+    "<a|b>.getpeername()[:1]",
+    "<a.close()|polled(b)>",
+]
+TOPICS = {
+    "tcp": (
+        "a, b = tcp_pair(<'127.0.0.1', '127.0.0.1'|'::1', '::1'|'::', '127.0.0.1'|'0.0.0.0', '::ffff:127.0.0.1'>)",
+        [
+            *ON_SOCKETS,
+            "<a.shutdown(SHUT_WR)|b.shutdown(SHUT_WR)|b.shutdown(SHUT_RD)|b.shutdown(SHUT_RDWR)>",
+            "a.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack('ii', <0|1|1>, <0|0|1>))",
+            "tcp_state(<a|b>)",
+            "epolled(<a|b>)",
+            f"<a|b>.setsockopt({OPTION}, <0|5000|-1|40000>)",
+            f"<a|b>.getsockopt({OPTION}) > 0",
+        ],
+    ),
+    "udp": (
+        "a, b, at_a, at_b = udp_pair(<'127.0.0.1'|'::1'>)",
+        [
+            *ON_SOCKETS,
+            "<a|b>.sendto(b'z' * <0|2|2000>, <at_a|at_b>)",
+            "<a|b|b>.connect(<at_a|at_a|at_b>)",
+            "<a|b>.recvfrom(3)[1] == at_a",
+            "<a|b>.shutdown(<SHUT_RD|SHUT_WR|9|9>)",
+            f"a.setsockopt({OPTION}, 1)",
+        ],
+    ),
+    "unix": (
+        "a, b = socketpair(AF_UNIX, <SOCK_STREAM|SOCK_DGRAM|SOCK_SEQPACKET> + SOCK_NONBLOCK)",
+        [*ON_SOCKETS, "<a|b>.shutdown(<SHUT_RD|SHUT_WR>)", "epolled(<a|b>)"],
+    ),
+    "binding": (
+        "kind = <SOCK_STREAM|SOCK_DGRAM>; a, b, c = unbound(AF_INET, kind, <0|1>), unbound(AF_INET6, kind, <0|1>), "
+        "unbound(AF_INET, kind, <0|1>)",
+        [
+            "<a|c>.bind((<'0.0.0.0'|'127.0.0.1'|'127.0.0.2'>, port))",
+            "b.bind((<'::'|'::1'|'::ffff:127.0.0.1'>, port))",
+            "b.setsockopt(IPPROTO_IPV6, IPV6_V6ONLY, <0|1>)",
+            "<a|b|c>.listen()",
+            "<a|b|c>.getsockname()[0]",
+            "polled(<a|b|c>)",
+            "<a|b|c>.recv(1)",
+            "<a.close()|polled(a)>",
+        ],
+    ),
+    "connecting": (
+        "a, b = unbound(AF_INET, SOCK_STREAM, 1), unbound(AF_INET, SOCK_STREAM, 1); a.bind(('127.0.0.1', port))",
+        [
+            "a.listen()",
+            "connect_once(b, ('127.0.0.1', port))",
+            "(c := a.accept()[0]).getsockopt(SOL_SOCKET, SO_REUSEADDR)",
+            "<a.close()|c.close()|polled(a)>",
+            "<polled|epolled|selected|tcp_state>(<a|b|b>)",
+            "<b.send(b'x')|b.recv(1)|b.getpeername()[0]|b.getsockopt(SOL_SOCKET, SO_ERROR)>",
+        ],
+    ),
+    "files": (
+        "a = open('a', O_RDWR + O_CREAT); b = open('<a|b>', O_CREAT + <O_RDONLY|O_WRONLY|O_RDWR + O_APPEND>)",
+        [
+            "write(<a|b>, b'<x|y>' * <0|3|5000>)",
+            "pwritev(<a|b>, [b'p', b'q'], <-1|0|7|-2>, <0|RWF_DSYNC|RWF_APPEND>)",
+            "pwrite(<a|b>, b'r', <-1|2|5000>)",
+            "<read(a, 9)|read(b, 9)|pread(a, 9, 1)|pread(b, 9, 1)>",
+            "lseek(<a|b>, <0|2>, <SEEK_SET|SEEK_CUR|SEEK_END>)",
+            "truncate(<a|b|'a'|'c'>, <-1|0|4>)",
+            "posix_fallocate(<a|b>, 0, <0|20>)",
+            "<fsync|fdatasync>(<a|b|999>)",
+            "sendfile(b, a, <0|None>, 2)",
+            "<rename|link|symlink>('<a|b|c>', '<a|b|c>')",
+            "<unlink|mkdir|rmdir>('<a|b|c>')",
+            "close(open('<a|c>', O_RDWR + <O_TRUNC|O_CREAT|O_CREAT + O_EXCL|O_NOFOLLOW>))",
+            "sorted(listdir('<.|c>'))",
+            "fstat(<a|b>)[3:7:3]",
+            "fcntl.flock(<a|b>, fcntl.LOCK_NB + fcntl.<LOCK_SH|LOCK_EX|LOCK_UN>)",
+        ],
+    ),
+    "polling": (
+        "r, w = pipe2(O_NONBLOCK); e = eventfd(0, EFD_NONBLOCK + <0|EFD_SEMAPHORE>); p = epoll()",
+        [
+            "write(w, b'x' * <1|70000>)",
+            "len(read(r, <1|70000>))",
+            "<eventfd_write(e, 2)|eventfd_read(e)|read(e, 1)|pread(r, 1, 0)>",
+            "p.<register|modify>(<r|w|e>, <EPOLLIN|EPOLLOUT> + <0|EPOLLET|EPOLLONESHOT>)",
+            "sorted((fd - r, events) for fd, events in p.poll(<0|0.001>))",
+            "<polled|selected>(<r|w|e|p>)",
+            "<p.unregister(e)|close(r)|close(w)|unread(r)>",
+        ],
+    ),
+    "timers": (
+        "t = call('timerfd_create', <0|1>, O_NONBLOCK)",
+        [
+            "set_timerfd(t, <0|1|8>, <0|1|10**12>, <0|0|-1>)",
+            "<read(t, 8)|read(t, 4)|write(t, bytes(8))>",
+            "<polled|selected>(t)",
+            "close(call('timerfd_create', <1|2|99>, <0|1>))",
+            "[round(x, -3) for x in setitimer(ITIMER_REAL, <0|5000>, <0|7000>)]",
+            "round(alarm(<0|9000>), -3)",
+            "time.<clock_gettime|clock_getres>(<0|1|2|3|7|99>) >= 0",
+        ],
+    ),
+    "signals": (
+        "s = signalfd(SIGUSR1, SIGRTMIN)",
+        [
+            "kill(getpid(), <SIGUSR1|SIGRTMIN|SIGCONT|0|99>)",
+            "raise_signal(<SIGUSR1|SIGRTMIN|SIGCONT>)",
+            "sorted(pthread_sigmask(<SIG_BLOCK|SIG_BLOCK|SIG_UNBLOCK>, [<SIGUSR1|SIGRTMIN|SIGCONT>]))",
+            "sorted(sigpending()), sorted(handled.items())",
+            "(sigtimedwait([<SIGUSR1|SIGRTMIN|SIGCONT>], <0|0.001>) or ())[:2]",
+            "read(s, <8|128|512>)[::128]",
+            "polled(s)",
+            "<stop_and_continue()|polled(s)|selected(s)>",
+        ],
+    ),
+}
+
+
+def call(name, *arguments):
+    result = getattr(libc, name)(*arguments)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), name)
+    return result
+
+
+def family_of(host):
+    return socket.AF_INET6 if ":" in host else socket.AF_INET
+
+
+def unbound(family, kind, reuses):
+    new = socket.socket(family, kind | socket.SOCK_NONBLOCK)
+    new.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, reuses)
+    return new
+
+
+def tcp_pair(listening, target):
+    with socket.socket(family_of(listening)) as listener:
+        listener.bind((listening, 0))
+        listener.listen()
+        client = socket.socket(family_of(target))
+        client.connect((target, listener.getsockname()[1]))
+        pair = client, listener.accept()[0]
+    for end in pair:
+        end.setblocking(False)
+        end.setsockopt(socket.SOL_TCP, socket.TCP_NODELAY, 1)
+    return pair
+
+
+def udp_pair(host):
+    pair = [unbound(family_of(host), socket.SOCK_DGRAM, 0) for _ in range(2)]
+    for end in pair:
+        end.bind((host, 0))
+    return *pair, *(end.getsockname() for end in pair)
+
+
+def connect_once(client, address):
+    """Connect, and ask for the result if it is a success. The engine cannot reuse a socket that was once connected."""
+    result = client.connect_ex(address)
+    if tcp_state(client) == "established":
+        return result, client.connect_ex(address)
+    return result
+
+
+def tcp_state(end):
+    """Return the state. Those that differ by a delayed acknowledgement have the same name."""
+    names = {1: "established", 4: "fin-wait", 5: "fin-wait", 7: "closed", 8: "close-wait", 9: "closed", 10: "listen"}
+    return names[end.getsockopt(socket.SOL_TCP, socket.TCP_INFO, 1)[0]]
+
+
+def polled(file, kind=select.poll):
+    poller = kind()
+    poller.register(file, select.POLLIN | select.POLLOUT | select.POLLRDHUP)
+    return [hex(events) for _, events in poller.poll(0)]
+
+
+def epolled(file):
+    return polled(file, select.epoll)
+
+
+def selected(file):
+    return [len(ready) for ready in select.select([file], [file], [file], 0)]
+
+
+def unread(file):
+    return struct.unpack("i", fcntl.ioctl(file, termios.FIONREAD, bytes(4)))
+
+
+def set_timerfd(timer, flags, value_ns, interval_ns):
+    """Set a timer that is due at once or much later. In the first case, wait for it."""
+    if flags and value_ns > 1:
+        value_ns *= 4 * 10**6
+    old = (ctypes.c_long * 4)()
+    call("timerfd_settime", timer, flags, struct.pack("4q", 0, interval_ns, *divmod(value_ns, 10**9)), old)
+    if value_ns == 1:
+        select.select([timer], [], [], 60)
+    return old[2] > 0
+
+
+def signalfd(*numbers):
+    mask = sum(1 << number - 1 for number in numbers)
+    return call("signalfd", -1, mask.to_bytes(128, "little"), os.O_NONBLOCK)
+
+
+def stop_and_continue():
+    child = os.fork()
+    while not child:
+        signal.pause()
+    statuses = []
+    for number, flags in [(signal.SIGSTOP, os.WUNTRACED), (signal.SIGCONT, os.WCONTINUED), (signal.SIGKILL, 0)]:
+        os.kill(child, number)
+        statuses.append(os.waitpid(child, flags)[1])
+    return statuses
+
+
+def outcome(step, names):
+    try:
+        result = repr(eval(step, names))
+    except OSError as error:
+        return errno.errorcode[error.errno]
+    except (ValueError, NameError):
+        return "no such socket"
+    return result if len(result) < 80 else f"{result[:40]}...{result[-20:]} ({len(result)})"
+
+
+def run(topic, seed):
+    rng = random.Random(seed)
+
+    def expand(template):
+        return re.sub(r"<(.*?)>", lambda match: rng.choice(match[1].split("|")), template)
+
+    for number in (signal.SIGUSR1, signal.SIGRTMIN, signal.SIGCONT):
+        signal.signal(number, lambda number, frame: handled.update([number]))
+    names = vars(socket) | vars(os) | vars(select) | vars(signal) | globals() | {"port": 2000 + seed}
+    setup, steps = TOPICS[topic]
+    lines = [f"seed {seed}", expand(setup)]
+    exec(lines[-1], names)
+    for _ in range(STEPS):
+        step = expand(rng.choice(steps))
+        lines.append(f"{step} -> {outcome(step, names)}")
+        if topic in ("tcp", "udp", "connecting"):
+            time.sleep(SETTLE_S)
+    print(*lines, sep="\n", end="\n\n", flush=True)
+
+
+def main(topic, first, last):
+    with socket.socket() as control, contextlib.suppress(PermissionError):  # Under the engine, loopback is up already.
+        fcntl.ioctl(control, 0x8914, struct.pack("16sH22x", b"lo", 1))
+    for seed in range(int(first), int(last)):
+        if not os.fork():
+            Path(str(seed)).mkdir()
+            os.chdir(str(seed))
+            run(topic, seed)
+            os._exit(0)
+        assert os.wait()[1] == 0, seed
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
