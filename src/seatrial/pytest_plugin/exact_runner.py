@@ -87,6 +87,8 @@ def run_outside(
     divergence = launcher.divergence(execution)
     for report in reports:
         report.user_properties.append(("trace", execution.digest))
+        if report.failed and (departures := execution.departures.describe()):
+            report.sections.append(("engine", departures))
         if launcher.recorded is not None and report.failed:
             report.sections.append(("replay", divergence or f"replayed exactly, digest {execution.digest}"))
     if keep or any(report.failed for report in reports):

@@ -28,7 +28,7 @@ from seatrial.harness.spawn import spawn_cluster
 # The errors that a program gets from the engine, but would not get from the host.
 DEPARTURES: Final = {
     errno.ENOSYS: "a system call that the engine lacks",
-    errno.EAFNOSUPPORT: "IPv6, which the engine lacks",
+    errno.EAFNOSUPPORT: "a kind of socket that the engine lacks",
     errno.EROFS: "write access outside its own directories and /tmp, which the engine denies",
 }
 # The seed picks one of these: (one in how many preemptions stalls a thread, the longest stall in milliseconds).

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.harness.exact.build import built
+from seatrial.harness.exact.departures import Departures
 
 WORK_DIRECTORY: Final = Path("/seatrial/run")
 ORDER: Final = "order.json"  # These two files are given to a harness in the work directory.
@@ -80,6 +81,7 @@ class Execution:
     digest: str = ""
     checkpoints: list[tuple[int, str]] = field(default_factory=list)
     inputs: list[str] = field(default_factory=list)
+    departures: Departures = field(default_factory=Departures)
     paths: list[tuple[str, str]] = field(default_factory=list)
 
 
@@ -155,6 +157,10 @@ def _parse(lines: Iterable[str]) -> Execution:
         elif kind == "checkpoint":
             at, digest = rest.split()
             execution.checkpoints.append((int(at), digest))
+        elif kind == "refused":
+            execution.departures.refused.append(rest)
+        elif kind == "absent":
+            execution.departures.absent.append(rest)
         elif kind == "begin":
             execution.checkpoints.clear()
         elif kind == "failure":

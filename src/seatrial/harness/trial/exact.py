@@ -135,7 +135,8 @@ class ExactRun:
         outcome = msgspec.json.decode(path.read_bytes(), type=Outcome)
         path.unlink()
         if outcome.problem:
-            raise CouldNotRun("; ".join(filter(None, [outcome.problem, self.launcher.divergence(execution)])))
+            causes = [outcome.problem, self.launcher.divergence(execution), execution.departures.describe()]
+            raise CouldNotRun("; ".join(filter(None, causes)))
         return outcome
 
     def conclude(self, execution: Execution) -> dict[str, Json]:
@@ -165,7 +166,8 @@ class ExactRun:
             faults_ns=outcome.faults_ns,
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
-        return conclude(self._prepared, self.run, collected, tested, self._started, more=more)
+        review = execution.departures.review
+        return conclude(self._prepared, self.run, collected, tested, self._started, more=more, review=review)
 
     def pack(self, execution: Execution) -> None:
         """Store the bundle. If that fails, the verdict stands."""

@@ -154,10 +154,12 @@ def conclude(
     started: str,
     *,
     more: Sequence[Verdict] = (),
+    review: Callable[[list[Verdict]], list[Verdict]] = list,
 ) -> dict[str, Json]:
     """Check a finished run, write verdict.json and the report, and return the content of verdict.json.
 
     `started` is the run's start time. `more` holds additional verdicts, such as that of the simulator's own checks.
+    With `review`, the environment accounts for its own limits.
     """
     trial = prepared.trial
     history: History = collected.recorder.history
@@ -193,6 +195,7 @@ def conclude(
     if merge(verdicts) is Validity.UNKNOWN and (full := nearly_full(run)):
         reason = "; ".join(filter(None, [verdicts[-1].reason, full]))
         verdicts[-1] = replace(verdicts[-1], validity=Validity.UNKNOWN, reason=reason)
+    verdicts = review(verdicts)
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
     verdict = with_system(verdict, cluster.driver, run, verdicts, evidence)
     with writing(run.root):

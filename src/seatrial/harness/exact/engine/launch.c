@@ -34,7 +34,7 @@ static struct sock_filter filter[] = {
     ALLOW(munmap), ALLOW(mprotect), ALLOW(madvise), ALLOW(brk),
     ALLOW(rt_sigprocmask), ALLOW(rt_sigaction), ALLOW(rt_sigreturn), ALLOW(sigaltstack),
     ALLOW(getpid), ALLOW(gettid), ALLOW(getppid), ALLOW(getuid), ALLOW(geteuid), ALLOW(getgid), ALLOW(getegid),
-    ALLOW(lseek), ALLOW(pread64), ALLOW(getcwd), ALLOW(set_robust_list), ALLOW(arch_prctl),
+    ALLOW(lseek), ALLOW(getcwd), ALLOW(set_robust_list), ALLOW(arch_prctl),
     IF_EQUAL(SYS_fcntl, 0, 4),
     LOAD(args[1]), IF_EQUAL(F_SETLKW, 2, 0), IF_EQUAL(F_OFD_SETLKW, 1, 0), RETURN(SECCOMP_RET_ALLOW),
     RETURN(SECCOMP_RET_TRACE),

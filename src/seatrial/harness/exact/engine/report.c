@@ -54,6 +54,7 @@ void digest_written(const void *data, size_t size) {
 void begin_recording(void) {
     NOW = (NOW / BEGINNING_NS + 1) * BEGINNING_NS;
     hash = calls = 0;
+    EACH_THREAD(t) t->cpu_time = t->process->cpu_time = 0;
     seed_streams(~options.seed);
     report("begin");
 }
