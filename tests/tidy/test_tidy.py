@@ -54,7 +54,8 @@ MAY_IMPORT = {
     "harness.cluster": "harness.node harness.proxy",
     "harness.workloads": "harness.node harness.program checkers",
     "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
-    "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
+    "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client "
+    "harness.workloads.resting",
     "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
     "harness.systems harness.packages harness.proxy harness.rundir harness.workloads",
     "harness.containers": "harness.cluster harness.node harness.packages",

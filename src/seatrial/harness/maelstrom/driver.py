@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-from seatrial.checkers.txn.ops import identity
 from seatrial.env import Rng
 from seatrial.harness import program
 from seatrial.harness.cluster.cluster import LinkControl, RoutedDriver
@@ -22,7 +21,6 @@ from seatrial.harness.maelstrom.leniency import Leniency
 from seatrial.harness.maelstrom.pipes import pipe_paths
 from seatrial.harness.maelstrom.router import DISTRIBUTIONS, TOPOLOGIES, Router
 from seatrial.harness.node import Node
-from seatrial.harness.workloads.gossip import ACTIVE_KEYS
 from seatrial.harness.workloads.program_client import MessageClient
 from seatrial.harness.workloads.resting import Probe, RestingClient
 from seatrial.inputs.durations import seconds
@@ -31,6 +29,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 LATENCY_S_MAX: Final = 1.0
 RECOVERY_S: Final = 10.0  # Maelstrom's pause before the final reads
 SILENCE_S: Final = 1.0  # Nodes that send nothing for this long are not made to wait for the rest of it.
+_LOGS_PER_POLL: Final = 4
 _OPTIONS: Final = ("latency", "latency_dist", "topology")
 _NO_OPERATIONS: Final = ("init", "topology", "commit_offsets")  # Maelstrom counts a commit as part of its poll.
 _LAUNCH: Final = 'exec >"$2" <"$1" && cd "$3" && shift 3 && exec "$@"'
@@ -136,7 +135,7 @@ class _Set(_Adding):
     async def read(self, key: Any) -> Any:
         """Return the elements without repetitions, which Maelstrom ignores."""
         elements = (await self.ask("read", {}, self.result))[self.result]
-        return [*{identity(one): one for one in elements}.values()] if isinstance(elements, list) else elements
+        return [*{repr(one): one for one in elements}.values()] if isinstance(elements, list) else elements
 
 
 class _Broadcast(_Set):
@@ -160,7 +159,7 @@ class _Log(_Node):
     async def poll(self, key: str, offset: int) -> Any:
         """Ask for several logs at once, as Maelstrom does, and return the records of one."""
         others = [item for item in self._positions.items() if item[0] != _log(key)]
-        self._positions = dict([*others, (_log(key), offset)][-ACTIVE_KEYS:])
+        self._positions = dict([*others, (_log(key), offset)][-_LOGS_PER_POLL:])
         offsets = dict(sorted(self._positions.items()))
         return (await self._by_log("poll", {"offsets": offsets}, "msgs")).get(_log(key)) or []
 
