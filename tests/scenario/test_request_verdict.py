@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 from types import SimpleNamespace
@@ -52,19 +53,20 @@ def test_the_verdict_names_and_counts_every_wrong_request():
 
 
 @pytest.mark.parametrize(
-    ("verdict", "reason"),
+    ("judge", "reason"),
     [
-        (judged("??", []), "no request was acknowledged; the last error: why"),
-        (judged("+??", [1]), "no request that was sent after 'kill node 1' began"),
-        (judged("++", [1, 2], bit=False), "no kill had an observable effect: TLS"),
-        (judged("++", [1, 2], fault_at=9), "no kill was injected while requests were being sent"),
-        (judged("++", [1, 2], kinds=["pause"]), "no pause was injected"),
-        (judged("++", [1], pending=3), "`pending` is still 3, with no effect yet for 1 acknowledged request:"),
-        (judged("++", [1, 2], pending=1), "`pending` is still 1:"),
-        (judged("++", ["p-1", "p-2"]), "must return request numbers, not 'p-1'"),
+        (partial(judged, "??", []), "no request was acknowledged; the last error: why"),
+        (partial(judged, "+??", [1]), "no request that was sent after 'kill node 1' began"),
+        (partial(judged, "++", [1, 2], bit=False), "no kill had an observable effect: TLS"),
+        (partial(judged, "++", [1, 2], fault_at=9), "no kill was injected while requests were being sent"),
+        (partial(judged, "++", [1, 2], kinds=["pause"]), "no pause was injected"),
+        (partial(judged, "++", [1], pending=3), "`pending` is still 3, with no effect yet for 1 acknowledged request:"),
+        (partial(judged, "++", [1, 2], pending=1), "`pending` is still 1:"),
+        (partial(judged, "++", ["p-1", "p-2"]), "must return request numbers, not 'p-1'"),
     ],
 )
-def test_a_test_that_proves_nothing_is_unknown(verdict, reason):
+def test_a_test_that_proves_nothing_is_unknown(judge, reason):
+    verdict = judge()
     assert verdict.validity.name == "UNKNOWN" and reason in verdict.reason
 
 

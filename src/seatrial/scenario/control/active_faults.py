@@ -19,6 +19,7 @@ from seatrial.harness.faults.plan import build_fault
 from seatrial.scenario import ScenarioCluster
 
 BEGIN_TIMEOUT_S = 60.0
+EXPIRY_TIMEOUT_S = 60.0
 
 
 @dataclass(slots=True, kw_only=True)
@@ -29,6 +30,7 @@ class ActiveFault:
     fault: str
     injection: Injection | None = None  # set once the fault is injected
     links: Sequence[Link] | None = None
+    expires: bool = False  # whether it has a duration
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
     def to_json(self) -> dict[str, Any]:
@@ -81,7 +83,7 @@ class ActiveFaults:
             else self._cluster.inject(built, cast("str | int | list[int]", target))
         )
         self._numbers += 1
-        active = ActiveFault(id=self._numbers, fault=fault, links=links or None)
+        active = ActiveFault(id=self._numbers, fault=fault, links=links or None, expires=duration_s is not None)
         begun: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         async def live() -> None:
@@ -111,6 +113,11 @@ class ActiveFaults:
         active.over.set()
         await asyncio.shield(task)
         return active
+
+    async def until_expired(self) -> None:
+        """Wait for the end of the faults that have a duration. A verdict reports those that are still active then."""
+        if tasks := [task for fault, task in self._tasks.values() if fault.expires]:
+            await asyncio.wait(tasks, timeout=EXPIRY_TIMEOUT_S)
 
     async def end_all(self) -> list[ActiveFault]:
         """Heal all faults. If any fail, raise the first ClusterError after the others have finished."""

@@ -296,6 +296,7 @@ class ControlApi:
         applications = self._cluster.applications
         if applications.requests.endless_since_ns is None:
             await applications.finish()
+        await self.faults.until_expired()  # Their evidence is complete only then.
         async with self._without_planned_faults(shape) as kinds:
             await applications.finish()
             found = await applications.verdict(self._cluster.bootstrap_servers, shape, kinds)
