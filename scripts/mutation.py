@@ -6,6 +6,7 @@ tests/mutation.toml names the modules and their tests. Cosmic Ray generates the 
 place, a seeded choice keeps one. A mutant exists only in the memory of a forked process, so the checkout never changes.
 """
 
+import ast
 import gc
 import importlib
 import os
@@ -53,7 +54,12 @@ def mutants(source: str) -> Iterator[tuple[int, str]]:
                     choices[place].append((operator, occurrence))
     rng = random.Random(0)
     for ((line, _), _), some in sorted(choices.items()):
-        yield line, mutate_code(source, *rng.choice(some))
+        mutant = mutate_code(source, *rng.choice(some))
+        try:
+            ast.parse(mutant)
+        except SyntaxError:  # For example, `{**a}` has become `{//a}`.
+            continue
+        yield line, mutant
 
 
 def is_executed(node: parso.tree.NodeOrLeaf) -> bool:

@@ -24,6 +24,7 @@ from seatrial.scenario import CheckFailed, ScenarioCluster, WaitTimeout, eventua
 from seatrial.scenario.application import Applications
 from seatrial.scenario.application_shape import Shape
 from seatrial.scenario.control.api import ControlApi
+from seatrial.scenario.control.planned_faults import PlannedFaults
 from seatrial.scenario.topic_reader import Topic, administered
 
 pytestmark = pytest.mark.slow
@@ -42,9 +43,8 @@ class Bench:
         self.cluster, self.run = cluster, run
         self.group = f"app{next(_names)}"
         self.source, self.second, self.out, self.dead = (f"{self.group}-{end}" for end in ("in", "in2", "out", "dead"))
-        self.control = httpx.AsyncClient(
-            transport=httpx.ASGITransport(ControlApi(cluster).app), base_url="http://127.0.0.1"
-        )
+        self.api = ControlApi(cluster)
+        self.control = httpx.AsyncClient(transport=httpx.ASGITransport(self.api.app), base_url="http://127.0.0.1")
         run(create(cluster, [self.source, self.second, self.out, self.dead]))
 
     def feed(self, topic: str | None = None, **settings: Any) -> None:
@@ -185,6 +185,7 @@ def test_without_a_journal_commits_are_sampled_and_the_verdict_says_so(app: Benc
 def test_a_stall_is_measured_by_the_broker_although_timestamps_are_kept(app: Bench) -> None:
     async def stall() -> None:
         async with app.cluster.inject("slow-clients", 1):
+            await Topic(app.cluster.bootstrap_servers, app.source).read_on()  # so that the fault has an effect
             await asyncio.sleep(0.5)
 
     app.run(stall())  # a fault before the first input does not count
@@ -194,6 +195,17 @@ def test_a_stall_is_measured_by_the_broker_although_timestamps_are_kept(app: Ben
     assert app.check() == outcome(False)
     (stall_ms,) = app.answer["stood_still_ms"].values()
     assert 450 <= stall_ms < 600_000
+
+
+def test_each_kind_of_fault_must_take_effect(app: Bench) -> None:
+    app.feed()
+    app.work(app.copy)
+    fault = {"fault": "fence-producer", "target": "all", "duration_s": 0.01}
+    app.run(app.control.post("/faults", json=fault)).raise_for_status()
+    assert app.check()[0] == "UNKNOWN" and app.answer["reason"] == "no fence-producer had an observable effect"
+    app.api.planned = PlannedFaults(app.cluster, None, [("kill", "app")])
+    app.run(app.api.planned.stop(for_good=True))
+    assert app.check()[0] == "UNKNOWN" and app.answer["reason"].startswith("no kill was injected")
 
 
 def test_commits_in_an_earlier_topic_of_the_same_name_do_not_count(app: Bench) -> None:

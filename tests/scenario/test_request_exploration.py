@@ -130,15 +130,6 @@ def verdict_of_up(options, *requests):
 
 
 @pytest.mark.slow
-@pytest.mark.full
-def test_a_kafka_application_is_unknown_if_a_requested_fault_had_no_effect():
-    feed = "/records", {"topic": "orders", "count": 2}
-    check = "/verdict", {"input": "orders", "results": [1, 2]}
-    verdict = verdict_of_up(["--topic", "orders", "--faults", "fence-producer"], feed, check)
-    assert verdict["validity"] == "UNKNOWN" and verdict["reason"].startswith("no fence-producer")
-
-
-@pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.timeout(300)
 def test_up_runs_and_kills_the_application():

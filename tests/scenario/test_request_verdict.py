@@ -12,6 +12,8 @@ import pytest
 
 from seatrial.api import Failed
 from seatrial.env import RealClock
+from seatrial.harness.cluster.database_proxies import DatabaseProxy
+from seatrial.harness.proxy.proxy import Proxy
 from seatrial.history import FaultEvent, OpType
 from seatrial.scenario import request_feed, request_results
 from seatrial.scenario.application_conditions import Coverage, missed_transactions
@@ -50,6 +52,7 @@ def test_the_verdict_names_and_counts_every_wrong_request():
     assert verdict.stats["requests"] == {"lost": [1], "duplicated": [2, *range(4, 104)], "rejected-but-applied": [3]}
     assert "request 2, sent at 2.000 s, was applied 2 times" in str(CheckFailed([verdict]))
     assert str(CheckFailed([verdict])).endswith("and 98 more")
+    assert [one.detail for one in verdict.anomalies[:2]] == [{"request": 1, "first_ns": SECOND + 1}, {"request": 2}]
 
 
 @pytest.mark.parametrize(
@@ -253,3 +256,41 @@ def test_the_faults_of_an_exploration_are_chosen_by_name():
     assert [way.name for way in ways_named(["kill", "drop-request"])] == ["drop-request", "kill-before", "kill-after"]
     with pytest.raises(ValueError, match="power"):
         ways_named(["power"])
+
+
+def test_only_the_commits_since_the_first_request_must_be_hit():
+    class Server(dict):
+        """Real proxies by name, without the HTTP API in between."""
+
+        async def watch_commits(self, proxy, is_on):
+            self[proxy].watch_commits(is_on=is_on)
+
+        async def counters(self, proxy):
+            return self[proxy].counters.as_json()
+
+    unused = dict.fromkeys(("listen", "upstream", "rng", "events", "segments", "callers", "sources"))
+
+    async def check(kind):
+        server = Server({name: Proxy(name=name, protocol=name, **unused) for name in ("postgres", "redis")})
+        server["postgres"].counters.commits["earlier"] = 1
+        proxies = [DatabaseProxy(server=server, name=name, protocol=name) for name in server]
+        coverage = Coverage(proxies)
+        await coverage.begin()
+        for name, proxy in server.items():
+            proxy.counters.commits[f"in {name}"] = int(proxy.counts_commits)
+        fault = {"id": 1, "fault": kind, "description": ""}
+        evidence = {} if kind == "kill" else {"transactions": {"other": 1}}
+        faults = [
+            FaultEvent(type="inject", time_ns=0, **fault),
+            FaultEvent(type="heal", time_ns=2 * SECOND, bit=True, evidence=evidence, **fault),
+        ]
+        feed = RequestFeed(lambda: 0)
+        feed.sent = requests("+")
+        shape = Shape.of(None, None, None, results=[1])
+        verdict = await check_requests(SimpleNamespace(database_proxies=proxies), feed, faults, shape, (), coverage)
+        assert not server["redis"].counts_commits and verdict.stats["stood_still_ms"]
+        return verdict.reason
+
+    assert asyncio.run(check("drop-request")).startswith("no drop-request hit `in postgres`, `in redis`:")
+    assert asyncio.run(check("request-error")).startswith("no request-error hit `in postgres`:")
+    assert "single commits were not tested" in asyncio.run(check("kill"))

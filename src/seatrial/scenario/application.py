@@ -57,7 +57,9 @@ class Applications:
     write no such file.
     """
 
-    def __init__(self, cluster: Cluster, records: Records, journal: Path | None, faults: FaultLog) -> None:
+    def __init__(
+        self, cluster: Cluster, records: Records, journal: Path | None, faults: FaultLog | None = None
+    ) -> None:
         self.watch = CommitWatch()
         self.requests = RequestFeed(records.now_ns)
         self.coverage = Coverage(cluster.database_proxies)
@@ -65,8 +67,8 @@ class Applications:
         self._cluster = cluster
         self._records = records
         self._journal = journal
-        self._faults = faults
-        self._began_ns = 0  # when the current test first fed a topic
+        self._faults = faults or FaultLog(records, cluster.connected_majority)
+        self._began_ns = records.now_ns()  # when the current test first fed a topic
         self._is_checked = True  # After a check, the next feed starts a new test.
         self._feeds: dict[asyncio.Task[None], bool] = {}  # whether each sends requests
 

@@ -176,7 +176,6 @@ def _write_run(run: RunDirectory, cluster: ScenarioCluster, verdict: Verdict) ->
     """Write the records, the verdict and the report. Return the content of verdict.json."""
     _write_records(run.history, _operations(cluster.applications.requests.sent))
     _write_records(run.faults, cluster.records.faults)
-    _write_records(run.status, cluster.records.statuses)
     evidence = Evidence(history=run.load_history(), faults=cluster.records.faults, nodes=cluster.nodes)
     document = results([verdict], evidence) | {
         "seed": cluster.seed,
