@@ -99,8 +99,12 @@ class Applications:
         ways: Sequence[Way],
         budget_s: float,
         progress: Callable[[str], None] = lambda line: None,
+        services: Sequence[str] = (),
     ) -> Verdict:
-        """Fail each commit of one request in each way. Raises ValueError, ClusterError."""
+        """Fail each commit of one request in each way. Raises ValueError, ClusterError.
+
+        `services` names the Compose services that kills affect, besides the programs.
+        """
         if not self._cluster.database_proxies:
             raise NotSupported("exploring a request requires PostgreSQL, MySQL or Redis")
         if not takes_requests(feed.topic):
@@ -115,6 +119,7 @@ class Applications:
             bench = Bench(
                 cluster=self._cluster,
                 programs=[*self.programs.values()],
+                services=[self._cluster.driver.named_nodes[name] for name in services],
                 faults=self._faults,
                 requests=self.requests,
                 http=http,

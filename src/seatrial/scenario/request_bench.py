@@ -14,6 +14,7 @@ import httpx
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.database_proxies import CommitToxic, commit_counts, commit_toxic
+from seatrial.harness.faults.base import start_again
 from seatrial.harness.faults.single_requests import TRANSACTIONS
 from seatrial.harness.proxy.database_session import DELAY_REQUEST
 from seatrial.history import OpType
@@ -51,12 +52,14 @@ class Bench:
     """An application under exploration.
 
     Attributes:
+        services: The nodes that run the application's Compose services.
         last_number: The number of the latest request.
         idle_names: The transactions that the application commits without a request.
     """
 
     cluster: Cluster
     programs: Sequence[Application]
+    services: Sequence[int]
     faults: FaultLog
     requests: RequestFeed
     http: httpx.AsyncClient
@@ -70,6 +73,10 @@ class Bench:
     @property
     def last(self) -> Sent:
         return self.requests.sent[self.last_number]
+
+    @property
+    def can_kill(self) -> bool:
+        return bool(self.programs or self.services)
 
     def is_acknowledged(self) -> bool:
         return self.last.outcome is OpType.OK
@@ -153,8 +160,11 @@ class Bench:
         async with AsyncExitStack() as stack:
             for program in self.programs:
                 await stack.enter_async_context(program.stopped_by("kill"))
+            running = [node for node in self.services if self.cluster.node_state(node).state != "down"]
+            await asyncio.gather(*map(self.cluster.kill, running))
             if meanwhile:
                 await meanwhile()
+        await start_again(self.cluster, self.services)
         await self.until_serving()
 
     async def _until_finished(self, timeout_s: float, quiet_s: float) -> None:

@@ -28,6 +28,7 @@ from seatrial.harness.trial.run_command import require_place_for_junit
 from seatrial.harness.trial.verdict import results
 from seatrial.history import AnyRecord, Op, OpType
 from seatrial.inputs import cancellation
+from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.terminal import printable_line
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.scenario.application_process import require_free
@@ -38,6 +39,7 @@ from seatrial.scenario.request_findings import Way, ways_named
 
 LEADER_TIMEOUT_S: Final = 60.0
 SETUP_TIMEOUT_S: Final = 600.0
+SERVICE: Final = "service:"
 NOTES_SHOWN_MAX: Final = 6
 _REQUEST: Final = re.compile(r"\s*(?:(?P<method>[A-Za-z]+)\s+)?(?P<url>https?://\S+)\s*(?P<body>.+)?", re.S)
 _HEADER: Final = re.compile(r"([\w-]+):\s*([ -~]*)", re.A)
@@ -65,6 +67,15 @@ class RequestOptions:
     faults: Sequence[str] = ()
     budget_s: float = 600.0
 
+    @property
+    def commands(self) -> list[str]:
+        return [text for text in self.app if not text.startswith(SERVICE)]
+
+    @property
+    def services(self) -> list[str]:
+        """The services of a Compose project that make up the application."""
+        return [text.removeprefix(SERVICE) for text in self.app if text.startswith(SERVICE)]
+
 
 def explore_request_command(
     options: RequestOptions, *, out: Path | None, as_json: bool, junit_file: Path | None
@@ -78,11 +89,7 @@ def explore_request_command(
     ways = ways_named(options.faults)
     checks = {name: getattr(options, name) for name in ("results", "pending", "ignore", "settle_s")}
     shape = Shape.of(None, None, None, **checks)
-    service = registry.by_name(options.system, options.version, dict(options.options)).service
-    if service is None or not service.protocol:
-        raise ValueError(
-            f"--request requires PostgreSQL, MySQL or Redis, such as --system postgres, not {options.system}"
-        )
+    _check_system(options)
     root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-request"
     if root.exists() and (not root.is_dir() or any(root.iterdir())):
         raise ValueError(f"{root} is not an empty directory; give another --out")
@@ -101,6 +108,16 @@ def explore_request_command(
     return EXIT_STATUS[document["validity"]] if "checkers" in document else print_error(document["reason"])
 
 
+def _check_system(options: RequestOptions) -> None:
+    driver = registry.by_name(options.system, options.version, dict(options.options))
+    has_protocol = driver.service is not None and driver.service.protocol
+    if not has_protocol and not driver.named_nodes:  # The databases of a Compose project are found when it starts.
+        raise ValueError(f"--request requires PostgreSQL, MySQL or Redis as --system, not {options.system}")
+    for name in options.services:
+        if name not in driver.named_nodes:
+            raise ValueError(f"--app: {unknown_name_message('Compose service', name, driver.named_nodes)}")
+
+
 def _feed(options: RequestOptions) -> Feed:
     if not (request := _REQUEST.fullmatch(options.request)):
         raise ValueError(f"--request {options.request!r}: write 'METHOD URL [BODY]', with an http:// or https:// URL")
@@ -111,8 +128,8 @@ def _feed(options: RequestOptions) -> Feed:
         headers[header[1]] = header[2]
     if not any("{n}" in text for text in (options.request, *headers.values())):
         raise ValueError("--request or a --header must contain {n}, which stands for the request's number")
-    if "{port}" in request["url"] and not options.app:
-        raise ValueError("{port} in --request requires --app")
+    if "{port}" in request["url"] and not options.commands:
+        raise ValueError("{port} in --request requires --app COMMAND")
     with socket.create_server(("127.0.0.1", 0)) as free:
         url = request["url"].replace("{port}", str(free.getsockname()[1]))
     feed = Feed(
@@ -142,16 +159,20 @@ async def _explore(
             options=dict(options.options),
             seed=options.seed,
             directory=run.root.absolute(),
-            well_known=not options.app,  # An application that runs elsewhere needs a known address.
+            well_known=not options.commands,  # An application that runs elsewhere needs a known address.
         )
         cluster = await stack.enter_async_context(database)
         if cluster.driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        if not options.app and cluster.variables:
+            _print_progress(f"waiting for an application that uses {cluster.url}")
         if options.setup:
             await _set_up(options.setup, cluster.variables, run.root / "setup")
-        for command in options.app:
+        for command in options.commands:
             await stack.enter_async_context(cluster.application(command, env={"PORT": str(port)}))
-        verdict = await cluster.applications.explore(feed, shape, ways, options.budget_s, _print_progress)
+        verdict = await cluster.applications.explore(
+            feed, shape, ways, options.budget_s, _print_progress, options.services
+        )
     return _write_run(run, cluster, verdict)
 
 

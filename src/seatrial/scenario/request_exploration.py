@@ -159,8 +159,8 @@ class Exploration:
     def _ways_for(self, commit: Commit) -> Iterator[Way]:
         can_conflict = commit.is_sql and "commit prepared" not in commit.transaction.lower()
         for way in self._ways:
-            if way.kills and not self._bench.programs:
-                self._log.untested["kills"] = "Seatrial did not start the application"
+            if way.kills and not self._bench.can_kill:
+                self._log.untested["kills"] = "there is no --app or `cluster.application`"
             elif can_conflict or way.toxic != REQUEST_ERROR:
                 yield way
 
@@ -205,7 +205,7 @@ class Exploration:
             if bench.is_acknowledged():
                 return
         problem = f"the application acknowledged no request after {experiment}; the last error: {bench.last.error}"
-        if not bench.programs:
+        if not bench.can_kill:
             raise ClusterError(problem)
         self._log.problems.append(problem)
         await bench.restart()

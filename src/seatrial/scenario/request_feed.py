@@ -10,6 +10,7 @@ import asyncio
 import inspect
 import math
 from collections.abc import Callable, Coroutine, Iterator
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -197,10 +198,13 @@ async def is_listening(host: str, port: int) -> bool:
 
 async def _connect_error(host: str, port: int) -> OSError | None:
     try:
-        _, writer = await asyncio.wait_for(asyncio.open_connection(host, port), CONNECT_TIMEOUT_S)
+        reader, writer = await asyncio.wait_for(asyncio.open_connection(host, port), CONNECT_TIMEOUT_S)
+        # A port forwarder accepts connections while the application is down, but closes them at once.
+        with closing(writer), suppress(TimeoutError):
+            if not await asyncio.wait_for(reader.read(1), PAUSE_S):
+                return ConnectionResetError("the connection was closed at once")
     except OSError as error:
         return error
-    writer.close()
     return None
 
 
