@@ -4,6 +4,8 @@ The start-up is the time from executing the unmodified command to its first succ
 the directory, records the node, reads every key, checks the history, writes twice and kills the node. The two
 alternate, so that a change of the machine's speed affects both.
 With --against, it instead compares the experiments per CPU second of whole explorations with those of another release.
+The default systems are then a tiny Python store and a native server. Releases plan different experiments for the same
+modes, so it prints their numbers too.
 Usage: python benchmarks/explore.py [--rounds 20] [--systems own,etcd,nats] [--against OTHER/bin/seatrial]
 """
 
@@ -20,6 +22,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from pathlib import Path
 
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.explore.bench import Bench
@@ -34,6 +37,7 @@ from seatrial.history import OpType
 
 POLL_S = 0.005
 TARGET = 1.5
+TINY = f"{Path(__file__).with_name('explore_store.py')}:Tiny"
 
 
 async def start_up(bench: Bench, state: State) -> float:
@@ -70,7 +74,8 @@ async def compare(system: str, rounds: int) -> None:
         pairs = []
         for number in range(rounds):  # The experiments are spread evenly over the recording.
             experiment = experiments[number * len(experiments) // rounds]
-            outcome = await run_experiment(bench, experiment, bench.full_timeout / 4)
+            with bench.fork_server.in_use():
+                outcome = await run_experiment(bench, experiment, bench.full_timeout / 4)
             if experiment.state and not outcome.symptoms and not outcome.error:
                 pairs.append((await start_up(bench, experiment.state), outcome.seconds))
     own, cost = (statistics.median(times) * 1000 for times in zip(*pairs, strict=True))
@@ -85,18 +90,22 @@ def experiments_per_cpu_second(command: list[str], system: str, faults: str) -> 
         options = ["--system", system, "--faults", faults, "--operations", "15", "--jobs", "1", "--out", out, "--json"]
         before = sum(os.times()[2:4])
         ran = subprocess.run([*command, "explore", *options], capture_output=True, check=False)
-    return int(json.loads(ran.stdout)["coverage"]["experiments"]) / (sum(os.times()[2:4]) - before)
+    seconds = sum(os.times()[2:4]) - before
+    experiments = int(json.loads(ran.stdout)["coverage"]["experiments"])
+    print(f"  {command[0]}: {experiments} experiments in {seconds:.1f} CPU s", flush=True)
+    return experiments / seconds
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=20)
-    parser.add_argument("--systems", default="own,etcd,nats")
+    parser.add_argument("--systems")
     parser.add_argument("--against", help="the command of another release")
-    parser.add_argument("--faults", default="kill,power,EMFILE,ENOSPC", help="the fault modes for --against")
+    parser.add_argument("--faults", default="all", help="the fault modes for --against")
     options = parser.parse_args()
     logging.disable()  # Client libraries log every lost connection.
-    for system in options.systems.split(","):
+    systems = options.systems or (f"{TINY},redis" if options.against else "own,etcd,nats")
+    for system in systems.split(","):
         if options.against:
             commands = ([sys.executable, "-m", "seatrial"], [options.against])
             new, old = (experiments_per_cpu_second(command, system, options.faults) for command in commands)

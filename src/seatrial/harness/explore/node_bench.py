@@ -31,6 +31,7 @@ from seatrial.harness.explore.records import (
 )
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
 from seatrial.harness.local.linux.disk_faults import CallFault
+from seatrial.harness.local.persistence import Tree
 
 # Each file operation is delayed by this much, so that a response that does not wait for it arrives first.
 HOLD_S: Final = 0.002
@@ -96,7 +97,7 @@ class NodeBench(Bench):
         recovery = last = await self._incarnate(_Run.recovery, state, timeout, reads=experiment.records_reads)
         outcome = replace(outcome, recovery=recovery, recovery_s=time.monotonic() - began)
         logs = [*outcome.logs, ("the next start, without faults", recovery.log)]
-        if not recovery.symptoms and experiment.mode in RESTARTED_TWICE:
+        if not recovery.symptoms and _needs_second_start(experiment.mode, state, recovery):
             last = await self._incarnate(_Run.recovery, recovery.killed(), timeout)
             logs.append((SECOND_START, last.log))
         if not last.symptoms:
@@ -238,6 +239,16 @@ class _Run(Run):
 
 
 _Script = Callable[[_Run], Coroutine[Any, Any, None]]
+
+
+def _needs_second_start(mode: str, state: State, recovery: Incarnation) -> bool:
+    """Return whether damage may remain after a recovery. `reorder` often hits only a file that is then discarded."""
+    if mode != "reorder":
+        return mode in RESTARTED_TWICE
+    files = {one.file for one in damage.dropped(state)}
+    damaged = {path for path, file in Tree(state.operations).paths().items() if file in files}
+    own = (one for one in recovery.operations if not one.external)
+    return not damaged <= {one.path for one in own if one.kind in ("unlink", "truncate") and not one.offset}
 
 
 def _sooner(run: Incarnation, fault: Injection, final: State) -> Iterator[tuple[Injection, State]]:
