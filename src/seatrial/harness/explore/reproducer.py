@@ -42,7 +42,7 @@ WITH_STRACE: Final = "with strace's fault injection"
 BY_ORDER: Final = "from the saved directory and the order of the program's calls"
 FROM_SAVED: Final = "from the saved directory"
 CANNOT_VERIFY: Final = "This script only reads the saved files, so it cannot verify a fix of the code that writes them."
-TIMEOUT_S: Final = 60
+TIMEOUT_S: Final = 40
 NEEDS_STRACE: Final = "strace -o /dev/null true || { echo 'this script needs a working strace' >&2; exit 2; }"
 TRACE: Final = 'strace -f -qq -y -s 0 -e trace=%file,%desc,sync -o "$work/calls"'
 ATTEMPTS: Final = 12
@@ -186,6 +186,8 @@ class Script:
         if not (fault.is_live and fault.mode != "short" and point and point.kind in CALLS and shutil.which("strace")):
             return []
         if not (self._commands or self._protocol or point.phase in (Phase.FIRST_BOOT, Phase.RECOVERY)):
+            return []
+        if self._protocol == "http" and point.phase.startswith(Phase.MAINTENANCE):  # Only the driver can request it.
             return []
         first = len(start.operations) if start and start.unsynced_remain else 0
         own = [one for one in self._state.before[first:] if not one.external]
