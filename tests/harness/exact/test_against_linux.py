@@ -49,7 +49,7 @@ def on_linux(directory, *arguments):
 
 @pytest.mark.skipif(not shutil.which("unshare"), reason="unshare is not installed")
 @pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="this kernel has no IPv6")
-@pytest.mark.parametrize("count", [15, pytest.param(1000, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("count", [15, pytest.param(1000, marks=[pytest.mark.nightly, pytest.mark.timeout(900)])])
 @pytest.mark.parametrize("topic", TOPICS)
 def test_generated_calls_have_the_same_results(topic, count, engine, tmp_path):
     """A busy kernel can defer a packet, so a sequence that differs gets further attempts on Linux."""

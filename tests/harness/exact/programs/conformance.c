@@ -218,6 +218,9 @@ static void udp(void) {
     for (int i = 0; i < 30; i++) CHECK(sendto(a, "hello", 5, 0, (void *)&second, sizeof second) == 5);
     for (int i = 0; i < 30; i++) CHECK(recvfrom(b, text, 3, 0, (void *)&source, &(socklen_t){16}) == 3);
     CHECK(source.sin_port == first.sin_port && !memcmp(text, "hel", 3));
+    struct mmsghdr batch[2] = {{{&second, sizeof second, &(struct iovec){text, 2}, 1}}};
+    batch[1] = batch[0];
+    CHECK(sendmmsg(a, batch, 2, 0) == 2 && read(b, text, 8) == 2 && read(b, text, 8) == 2);
     CHECK(!close(b) && !connect(a, (void *)&second, sizeof second) && write(a, "x", 1) == 1);
     FAILS(read(a, text, 1), ECONNREFUSED);
 }
@@ -273,6 +276,7 @@ static void files(void) {
     CHECK(!fstat(fd, &before) && !usleep(30000) && write(fd, "x", 1) == 1 && !fsync(fd) && !stat("file", &after));
     CHECK(before.st_ino == after.st_ino && memcmp(&before.st_mtim, &after.st_mtim, sizeof after.st_mtim));
     CHECK(!futimens(fd, (struct timespec[]){{5, 0}, {7, 0}}) && !fstat(fd, &after) && after.st_mtime == 7);
+    CHECK(after.st_atime == 5);
     CHECK(!flock(fd, LOCK_EX));
     pid_t child = fork();
     if (!child) {

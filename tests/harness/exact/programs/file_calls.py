@@ -71,7 +71,7 @@ def write_during_sync(descriptor, data, offset):
 def is_in_fsync(thread):
     try:
         return os.read(os.open(f"/proc/self/task/{thread.native_id}/syscall", os.O_RDONLY), 3) == b"74 "
-    except FileNotFoundError:  # The engine has no such file, but its time passes only when all threads wait.
+    except OSError:  # The engine has no such file, but its time passes only when all threads wait.
         time.sleep(0.01)
         return True
 

@@ -16,6 +16,12 @@ static long absent(Thread *t) {
     return lack(t, "", -ENOSYS);
 }
 
+static long too_new(Thread *t) {
+    char what[32];
+    snprintf(what, sizeof what, "number %ld", t->call.number);
+    return lack(t, what, -ENOSYS);
+}
+
 static long replaced_by_library(Thread *t) {
     (void)t;
     return -ENOSYS;
@@ -342,7 +348,7 @@ const char *call_name(long number) {
 long attempt_call(Thread *t) {
     long number = t->call.number;
     if (number == SYS_control) return call_control(t);
-    if (number > LAST_KNOWN_CALL || !has_name(number)) return absent(t);
+    if (number > LAST_KNOWN_CALL || !has_name(number)) return too_new(t);
     if (!handlers[number]) unsupported(t, "");
     return handlers[number](t);
 }

@@ -8,13 +8,13 @@ static bool copy_content(int from, int to) {
     static char block[1 << 16];
     static const char zeros[sizeof block];
     off_t at = 0;
-    for (ssize_t size; (size = read(from, block, sizeof block)); at += size) {
+    for (;;) {
+        ssize_t size = pread(from, block, sizeof block, at);
+        if (!size) return !ftruncate(to, at);
+        if (size > 0 && memcmp(block, zeros, size)) size = pwrite(to, block, size, at);
         if (size < 0) return false;
-        if (!memcmp(block, zeros, size)) continue;
-        for (ssize_t done = 0, part; done < size; done += part)
-            if ((part = pwrite(to, block + done, size - done, at + done)) < 0) return false;
+        at += size;
     }
-    return !ftruncate(to, at);
 }
 
 static bool copy_link(int from, int to, const char *name) {

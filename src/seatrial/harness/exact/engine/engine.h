@@ -306,7 +306,7 @@ Handler call_read_write, call_send_receive, call_message, call_messages, call_se
 
 /* files.c, metadata.c, listing.c, procfs.c, disk.c, names.c and aio.c */
 typedef struct Inode {
-    u64 number, modified, size;
+    u64 number, modified, accessed, size; /* Reading does not change `accessed`, as with the mount option noatime. */
     bool reported;
     struct Dirty *dirty;
 } Inode;

@@ -116,6 +116,7 @@ long call_open(Thread *t) {
     int directory = t->call.number == SYS_openat ? (int)t->call.args[0] : AT_FDCWD;
     if (!resolve_path(t, directory, args[0], path)) *path = 0;
     long fd = open_path(t, directory, args[0], path, flags);
+    if (fd == -EINVAL && flags & O_DIRECT) return lack(t, "O_DIRECT before Linux 6.6", fd);
     return check_opened(t, fd, path, flags);
 }
 
@@ -135,7 +136,8 @@ long call_readlink(Thread *t) {
     if (stat(own, &status)) return size;
     size = snprintf(text, sizeof text, "%s:[%lu]", kind, inode_of(status.st_dev, status.st_ino)->number);
     size = MIN(size, (int)args[2]);
-    return give(t, args[1], text, size) ?: size;
+    TRY(give(t, args[1], text, size));
+    return size;
 }
 
 /* Requests on terminals, sockets and the loopback device are reproducible. Those of file systems are declined. */

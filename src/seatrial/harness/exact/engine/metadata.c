@@ -10,6 +10,7 @@ Inode *inode_of(dev_t device, ino_t number) {
     if (!inode) {
         inode = allocate(sizeof *inode);
         *inode = (Inode){.number = inodes.count + 2, .modified = time_of(0, CLOCK_REALTIME)};
+        inode->accessed = inode->modified;
         map_put(&inodes, device, number, inode);
     }
     return inode;
@@ -36,6 +37,7 @@ static void normalize(const Thread *t, struct stat *status) {
     if (is_installed) status->st_nlink = 1;
     else status->st_mtim = (struct timespec){inode->modified / SECOND, inode->modified % SECOND};
     status->st_atim = status->st_ctim = status->st_mtim;
+    if (is_private) status->st_atim = (struct timespec){inode->accessed / SECOND, inode->accessed % SECOND};
     status->st_dev = 1;
     status->st_ino = inode->number;
     status->st_blksize = PAGE_SIZE;
@@ -56,19 +58,24 @@ long call_stat(Thread *t) {
     return poke(t, address, &status, sizeof status) ? 0 : -EFAULT;
 }
 
+static void set_time(const Thread *t, u64 *time, struct timespec value) {
+    if (value.tv_nsec == UTIME_NOW) *time = time_of(t->process->node, CLOCK_REALTIME);
+    else if (value.tv_nsec != UTIME_OMIT) *time = value.tv_sec * SECOND + value.tv_nsec;
+}
+
 long call_utimensat(Thread *t) {
     u64 *args = t->call.args;
     struct timespec times[2] = {{0, UTIME_NOW}, {0, UTIME_NOW}};
     struct stat status;
     char path[PATH_BYTES];
-    long result = native(t);
-    if (result || (args[2] && !peek(t, args[2], times, sizeof times)) || times[1].tv_nsec == UTIME_OMIT) return result;
+    TRY(native(t));
+    if (args[2] && !peek(t, args[2], times, sizeof times)) return -EFAULT;
     bool found = args[1] ? resolve_path(t, args[0], args[1], path) && !fstatat(AT_FDCWD, path, &status, args[3])
                          : stat_descriptor(t, args[0], &status);
     if (!found) return 0;
     Inode *inode = inode_of(status.st_dev, status.st_ino);
     inode->size = status.st_size;
-    if (times[1].tv_nsec == UTIME_NOW) touch(t, &status);
-    else inode->modified = times[1].tv_sec * SECOND + times[1].tv_nsec;
+    set_time(t, &inode->accessed, times[0]);
+    set_time(t, &inode->modified, times[1]);
     return 0;
 }

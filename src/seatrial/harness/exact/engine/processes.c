@@ -104,6 +104,6 @@ long call_set_tid_address(Thread *t) {
 long call_prctl(Thread *t) {
     int option = t->call.args[0];
     if (option == PR_SET_TSC) unsupported(t, "PR_SET_TSC");
-    if (option == PR_SET_SECCOMP || option == PR_GET_SECCOMP) return -EINVAL; /* As in a kernel without seccomp. */
+    if (option == PR_SET_SECCOMP || option == PR_GET_SECCOMP) return lack(t, "seccomp", -EINVAL);
     return option == PR_SET_DUMPABLE ? 0 : native(t); /* The engine must keep its access to the process. */
 }

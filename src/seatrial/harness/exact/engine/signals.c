@@ -102,11 +102,18 @@ void send_signal(Process *process, pid_t tid, siginfo_t *info) {
     after_signal(process, tid, info->si_signo);
 }
 
+static bool stops_by_default(pid_t target, int number) {
+    if (number != SIGTSTP && number != SIGTTIN && number != SIGTTOU) return false;
+    SignalState state = signal_state(target);
+    return !((state.caught | state.ignored | state.blocked) & SIGNAL_BIT(number));
+}
+
 /* Let the kernel execute a call that signals the process of the thread `target`. */
 static long signal_one(Thread *t, pid_t target, bool whole_process, int number) {
     if (target == getpid()) return -EPERM;
     Thread *receiver = find_thread(target);
     if (!receiver || !number) return native(t); /* The target is a zombie, or does not exist. */
+    if (stops_by_default(target, number)) refuse(t, "a terminal's stop signal", 0);
     apply_job_control(receiver->process, number);
     if (!needs_kernel(receiver->process, number)) return 0;
     long result = native(t);

@@ -347,14 +347,24 @@ long call_message(Thread *t) {
     return transfer_message(t, t->call.number == SYS_sendmsg, t->call.args[1], t->call.args[2]);
 }
 
-/* sendmmsg and recvmmsg may transfer fewer messages than they were given. Here, they transfer one. */
+/* sendmmsg and recvmmsg. Only the first message waits, as with MSG_WAITFORONE. */
 long call_messages(Thread *t) {
     u64 *args = t->call.args;
-    if (!(unsigned)args[2]) return 0;
-    long result = transfer_message(t, t->call.number == SYS_sendmmsg, args[1], args[3] & ~MSG_WAITFORONE);
-    if (result < 0) return result;
-    TRY(give(t, args[1] + offsetof(struct mmsghdr, msg_len), &(unsigned){result}, sizeof(unsigned)));
-    return 1;
+    unsigned count = MIN((unsigned)args[2], IOV_MAX);
+    int flags = args[3] & ~MSG_WAITFORONE;
+    int fd = borrow(t, args[0]);
+    const Socket *socket = socket_of(fd);
+    close(fd);
+    if (!socket || socket->type != SOCK_DGRAM) count = MIN(count, 1); /* A short write must be the last. */
+    for (unsigned done = 0; done < count; done++) {
+        u64 message = args[1] + done * sizeof(struct mmsghdr);
+        long size = transfer_message(t, t->call.number == SYS_sendmmsg, message, flags);
+        if (size < 0) return done ? done : size;
+        TRY(give(t, message + offsetof(struct mmsghdr, msg_len), &(unsigned){size}, sizeof(unsigned)));
+        t->call.transferred = 0;
+        flags |= MSG_DONTWAIT;
+    }
+    return count;
 }
 
 static long send_from(Thread *t, Transfer *x, int source) {
