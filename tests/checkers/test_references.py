@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 from tests.checkers.references import containers, isolation, registers
-from tests.checkers.references.calls import evidence_of
+from tests.checkers.references.calls import Call, evidence_of
 from tests.checkers.references.subjects import ISOLATION_LEVELS, NAMES, subjects
 
 from seatrial.checkers.base import Validity, merge
@@ -38,6 +38,11 @@ def test_the_checker_agrees_with_its_reference(name, cases):
     print(name, dict(verdicts))
     assert verdicts["VALID"] > cases / 5
     assert verdicts["INVALID"] > cases / 100
+
+
+def test_a_slow_dequeue_does_not_hide_one_that_ended_before_the_enqueue():
+    calls = [Call(0, 0, 9, "dequeue", result=6), Call(1, 1, 2, "dequeue", result=6), Call(2, 3, 4, "enqueue", None, 6)]
+    assert validity([by_model("total-queue")], evidence_of(calls)) is Validity.INVALID
 
 
 @pytest.mark.parametrize("cases", [40, LONG])

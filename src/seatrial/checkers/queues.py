@@ -157,9 +157,11 @@ class _Judged:
     def unexpected(self) -> Iterator[Anomaly]:
         """Yield the elements that were dequeued without having been enqueued before."""
         for element in self.elements:
-            if not element.taken or element.begin < element.taken[0][1]:
+            if not element.taken:
                 continue
-            begin, end = element.taken[0]
+            begin, end = min(element.taken, key=lambda dequeue: dequeue[1])
+            if element.begin < end:
+                continue
             if element.tried:
                 why, ops = "before it was enqueued", [element.begin]
             elif element.refused is not None:

@@ -88,6 +88,15 @@ def test_a_cas_creates_a_key_without_from(network):
     network.play(body)
 
 
+def test_a_transaction_may_read_zero_from_an_empty_register(network):
+    async def body(node, *_):
+        reading = network.client("txn-rw-register").perform(Request("txn", value=[["r", "txn.1", None]]))
+        done, _ = await asyncio.gather(reading, node.answer(txn=[["r", driver.key_number("txn.1"), 0]]))
+        assert done.value == [["r", "txn.1", None]]
+
+    network.play(body)
+
+
 def test_a_node_can_ask_a_peer_before_it_answers_init(network):
     async def body(first, _, starting, __):
         await starting.receive()

@@ -103,7 +103,8 @@ class _Node(MessageClient, RestingClient):
         keys = {key_number(key): key for _, key, _ in operations}
         done = await super().txn([[f, key_number(key), value] for f, key, value in operations])
         try:
-            return [[f, keys[key], value] for f, key, value in done]
+            # Maelstrom accepts 0, which no client writes, for a key without a value.
+            return [[f, keys[key], None if value == 0 else value] for f, key, value in done]
         except (TypeError, ValueError, KeyError):
             return done  # The workload reports this answer.
 
