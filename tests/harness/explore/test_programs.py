@@ -131,3 +131,10 @@ def test_a_script_tells_the_bug_from_a_fix_and_from_a_program_that_cannot_run(ex
     for status, text in enumerate(("echo new > tmp && sync tmp && mv tmp conf", bug, "exit 127")):
         (directory / "code/edit.sh").write_text(text)
         assert subprocess.run([directory / "reproduce.sh"], capture_output=True, timeout=120).returncode == status
+
+
+@pytest.mark.full
+def test_a_file_that_is_moved_in_from_outside_is_never_empty(explore, project):
+    script = "echo new > ../new && sync ../new && mv ../new conf && sync ."
+    verdict = explore(*SETUP, "--faults", "power", "--", "sh", "-c", script)
+    assert verdict["validity"] == "VALID" and "outside the directory" in verdict["notes"][0]

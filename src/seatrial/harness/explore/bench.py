@@ -8,6 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +29,7 @@ from seatrial.inputs.terminal import printable_line
 
 NODE: Final = 1  # The only node of a bench that is not a cluster.
 LOG_BYTES: Final = 32_000
+MOVED_IN: Final = "{} was written outside the directory, so its writes were not tested. Check TMPDIR."
 
 
 class WorkloadFailed(Exception):
@@ -135,7 +137,11 @@ class Bench(ABC):
         record.fired = bool(triggers) and await recording.fired(triggers[0])
         record.problems = await recording.problems()
         # Reuse the operation objects of `history`, so that all recoveries share them in memory.
-        own = _with_times((await recording.finish())[len(history) :], self._modified_ns[node])
+        own = list(_with_times((await recording.finish())[len(history) :], self._modified_ns[node]))
+        if moved_in := _moved_in(own):
+            record.problems = [*record.problems, MOVED_IN.format(own[moved_in[-1]].path)]
+        for index in moved_in:  # Such a file is never empty under its new name, so its creation is no crash point.
+            own[index] = own[index]._replace(external=True)
         record.operations = [*history, *random_names.masked(own, self.subject.random_names)]
         record.log = self._take_log(node)
         disconnect(self.cluster.data_directory(node))
@@ -177,3 +183,13 @@ def _with_times(operations: Sequence[Operation], at_start: Mapping[str, int]) ->
     for one in operations:
         called_ns = boot_ns + int(one.time * 1e9)
         yield one._replace(modified_ns=at_start.get(one.path, called_ns) if one.external else called_ns)
+
+
+def _moved_in(operations: Sequence[Operation]) -> list[int]:
+    """Return the index of the creation of each file that the node moved into its directory, with its content."""
+    found = []
+    for index, (one, following) in enumerate(pairwise(operations)):
+        has_content = following.external and (following.kind, following.file) == ("truncate", one.file)
+        if has_content and one.kind == "create" and not one.external:
+            found.append(index)
+    return found

@@ -10,9 +10,9 @@ from seatrial.harness.explore.records import Injection, Outcome
 
 # These are shares of the budget.
 REQUIRED_FROM: Final = 0.6  # From here on, the experiments that VALID requires come first.
-RESERVE_MAX: Final = 0.35
+RESERVE_MAX: Final = 0.5
 SHRINKING: Final = 0.05  # For each finding.
-CANCEL_AT: Final = 1.05
+CANCEL_AT: Final = 1.1
 SCRIPTS_UNTIL: Final = 1.15
 CONFIRMATION_RUNS: Final = 8  # A confirmation takes about as long as this many experiments.
 

@@ -127,6 +127,10 @@ def _unsynced_write(fault: Injection, state: State, position: int, survivors: Se
         if one.file == write.file and one.target:
             target = pattern_of_path(one.target, one.masks)
             return missing_sync(f"it becomes {_name(one, one.target)}", file=target, before="named")
+    inputs = {one.file for one in state.before if one.external} if fault.at.phase == Phase.COMMAND else set()
+    for one in survivors:
+        if one.kind == "unlink" and one.file in inputs:
+            return missing_sync(f"{_name(one)} is deleted", before="unlink", other=pattern_of_path(one.path, one.masks))
     if position < state.acknowledged:
         return missing_sync(_success(fault), before="success")
     for one in reversed(survivors):

@@ -18,7 +18,7 @@ from seatrial.checkers.base import Verdict
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.budget import CANCEL_AT, REQUIRED_FROM, SHRINKING, Budget
 from seatrial.harness.explore.cluster_bench import LAGGING
-from seatrial.harness.explore.confirmation import LIVE, Confirmation, Confirmer, Contradicted
+from seatrial.harness.explore.confirmation import LIVE, SHRINK_TIMEOUTS, Confirmation, Confirmer, Contradicted
 from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment, take_verdict
 from seatrial.harness.explore.findings import Failure, Finding, group
 from seatrial.harness.explore.logs import routine_patterns
@@ -390,6 +390,8 @@ class _Explorer:
             return
         # Without the facts of the first fault, a second one could be blamed for them.
         if (first.entry, first.symptom.kind) in self._shrunk or first.entry.experiment.inherited:
+            return
+        if first.symptom.timed_out and SHRINKING * self._budget.seconds < SHRINK_TIMEOUTS * self._result.timeout:
             return
         self._shrunk.add((first.entry, first.symptom.kind))
         deadline = time.monotonic() + min(SHRINKING * self._budget.seconds, self._budget.left_s(1))

@@ -43,7 +43,7 @@ ERROR_NTH_MAX = 8
 OCCURRENCES_MAX = 30  # How many of a site's last occurrences are searched for one at which a crash mode applies.
 REPEATS_MAX = 16  # How many occurrences of a site within one request, recovery or command get their own crashes.
 PIECES_ENOUGH = 6  # `reorder` prefers the occurrence with the most unsynced pieces, up to this number.
-LOSSES_AFTER_RECOVERY = 6  # The subsets that `reorder` tries for requests that it has explored in the workload.
+LOSSES_REPEATED = 6  # The subsets that `reorder` tries again after a later operation, or after a recovery.
 LARGE_OPERATIONS = 3000
 LARGE_BYTES = 8 << 20
 # Skip the mode "posix" after this many failures. One missing directory fsync fails at every site, and each failure may
@@ -330,7 +330,8 @@ class NodePlan(Plan):
         def add_orderings(place: Place, candidates: Sequence[int]) -> None:
             index = max(reversed(candidates), key=partial(_unsynced_size, run))
             rng = self._rng.child(repr(place))
-            limit = LOSSES_AFTER_RECOVERY if place.site.phase == Phase.RECOVERED else None
+            is_repetition = place.site.phase == Phase.RECOVERED or run.operations[index].kind != "write"
+            limit = LOSSES_REPEATED if is_repetition else None
             for rank, lost in enumerate(orderings.losses(run.operations[: index + 1], rng)[:limit]):
                 defer("reorder", place, index, partial(add_crash, "reorder", place, [index], lost, rank), rank)
 

@@ -23,7 +23,8 @@ _SCRIPT: Final = re.compile(
 # Prints the version of the program "$1", or else that of its package.
 _VERSION: Final = """
 text=$("$1" --version 2>&1) && printf '%s\\n' "$text" | grep -m 1 '[0-9]\\.[0-9]' && exit
-package=$(dpkg-query -S "$(realpath "$1")" 2>/dev/null) &&
+file=$(realpath "$1")
+package=$(dpkg-query -S "$file" "${file#/usr}" 2>/dev/null | grep -v -m 1 '^diversion') &&
   exec dpkg-query -W -f '${Package} ${Version}' "${package%%:*}"
 rpm -qf "$1" 2>/dev/null
 """

@@ -204,7 +204,11 @@ class Script:
         is_random = masked != mask_path(path, ()) or re.search(r"[#*]|(?<![0-9a-f])(?!00)[0-9a-f]{8}", path)
         # The path of a kill is that of the whole recording, and fewer requests lead to other numbers in names.
         if is_random or (fault.omitted and not fault.is_error and masked != path):
-            file = "/data.*" + ".*".join(re.sub(r"[^\w/-]", ".", part) for part in re.split(r"[#*]", masked)) + '[">]'
+            file = (
+                '(/data.*|"(./)?)'
+                + ".*".join(re.sub(r"[^\w/-]", ".", part) for part in re.split(r"[#*]", masked))
+                + '[">]'
+            )
             count = '{ split($2, call, "("); n = ++seen[$1 call[1]] } $0 ~ ENVIRON["file"] { print n }'
             lines += ["# The name of the file varies, so a run without a fault finds the numbers of its calls."]
             lines += self._steps(f'{strace} -y -o "$work/calls"')[:2]
