@@ -1,4 +1,4 @@
-"""What programs asked of the engine and did not get, and what that means for a verdict."""
+"""Accounts in a verdict for the calls that the engine did not carry out."""
 
 from __future__ import annotations
 
