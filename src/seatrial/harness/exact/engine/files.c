@@ -103,6 +103,7 @@ static long open_path(Thread *t, int directory, u64 name, const char *path, int 
     }
     if (starts_with(path, "/proc/")) return open_proc(t, path, flags);
     if (!strcmp(path, "/etc/mtab")) return open_proc(t, "/proc/mounts", flags);
+    if (!strcmp(path, "/dev/ptmx")) return refuse(t, "a pseudoterminal", -ENOENT);
     if (!exists && flags & O_CREAT) return create_file(t);
     return native(t);
 }
