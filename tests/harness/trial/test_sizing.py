@@ -11,6 +11,7 @@ from msgspec.structs import asdict, replace
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
+from seatrial.harness.trial.phases import _essential
 from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.resolver import describe_plan, resolve
 from seatrial.harness.trial.run import begin
@@ -198,3 +199,14 @@ def test_a_replay_uses_the_stored_plan_until_a_setting_that_it_came_from_changes
 
     assert kinds() == kinds(rate=5.0) == {"terminate"}
     assert kinds(seed=2) == kinds(duration_s=99.0) == {"kill"}
+
+
+def test_a_late_run_keeps_its_obligations_and_a_short_one_its_closing_outage():
+    def essential(duration_s):
+        trial = Trial(faults=("kill", "partition"), planner=2, duration_s=duration_s, seed=1)
+        plan = plan_for(trial, Driver())
+        return [plan.faults[number].obligation for number in _essential(trial, Driver(), plan)]
+
+    assert len(set(essential(60))) == 7
+    (closing,) = essential(10)
+    assert closing.startswith("kill of node ")

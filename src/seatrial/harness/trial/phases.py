@@ -236,13 +236,18 @@ def _nemesis(trial: Trial, plan: FaultPlan, quiet: QuietCheck, sinks: Sinks) -> 
 
 
 def _essential(trial: Trial, driver: Driver, plan: FaultPlan) -> set[int] | None:
-    """Return the faults for which a late run is extended: the obligations, unless the user chose too short a run."""
+    """Return the faults for which a late run is extended.
+
+    These are the obligations. If the user chose too short a run for them, it is only the closing outage.
+    """
     numbers = {number for number, fault in enumerate(plan.faults) if fault.obligation}
     if not numbers:
         return None
     if not omitted_obligations(trial, driver, plan.faults):
         return numbers
-    return numbers if len(driver.named_nodes) > trial.nodes else set()  # Every group of services gets its turn.
+    if len(driver.named_nodes) > trial.nodes:  # Every group of services gets its turn.
+        return numbers
+    return set() if plan.faults[-1].target is Target.LEADER else numbers & {len(plan.faults) - 1}
 
 
 def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:

@@ -20,7 +20,7 @@ def redirect_of(response: Any, endpoints: Sequence[Endpoint]) -> str | None:
     if response.status_code not in REDIRECTS:
         return None
     try:
-        location = urlsplit(response.headers.get("location", ""))
+        location = urlsplit(str(response.headers.get("location", "")))
     except ValueError:
         return None
     for endpoint in endpoints:

@@ -19,7 +19,7 @@ PARSE_ERRORS: Final = (ValueError, LookupError, TypeError, struct.error)
 
 
 class Parsing(Enum):
-    """What an exception of a read shows about its response."""
+    """The conclusion from the exception of a read about its response."""
 
     NOTHING = auto()
     FAILED = auto()  # The response was complete, and reported success.
