@@ -45,11 +45,17 @@ def test_a_slow_dequeue_does_not_hide_one_that_ended_before_the_enqueue():
     assert validity([by_model("total-queue")], evidence_of(calls)) is Validity.INVALID
 
 
+def test_another_read_does_not_hide_a_read_of_the_transactions_later_write():
+    steps = [[["w", "x", 4]], [["r", "x", 3], ["r", "x", 4], ["w", "x", 3]]]
+    evidence = evidence_of([Call(client, 0, 1, "txn", None, one, one) for client, one in enumerate(steps)])
+    assert validity([replace(by_model("rw-register"), consistency="read-committed")], evidence) is Validity.INVALID
+
+
 @pytest.mark.parametrize("cases", [40, LONG])
 @pytest.mark.parametrize(
     ("generate", "strongest_first"),
     [
-        (registers.with_final, [*map(register_checkers, REGISTER_LEVELS)]),
+        (registers.at_rest, [*map(register_checkers, REGISTER_LEVELS)]),
         (containers.queues, [[by_model(name)] for name in ("fifo-queue", "queue", "total-queue")]),
         (containers.sets, [[by_model(name)] for name in ("set", "set-full")]),
     ],

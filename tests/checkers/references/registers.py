@@ -189,6 +189,16 @@ def strings(rng):
 
 
 with_final = partial(generate, has_final=True)
+
+
+def at_rest(rng):
+    """Return a history in which no unanswered write may be arriving during the final reads, as convergence assumes."""
+    calls = with_final(rng)
+    unanswered = {new_value(call) for call in possible(calls, *WRITES) if call.outcome == "info"}
+    differing = {a.result for a, b in product(_final(calls), repeat=2) if a.key == b.key and a.result != b.result}
+    return at_rest(rng) if unanswered & differing else calls
+
+
 _ALL = ("read", "read", *WRITES)
 MODELS = {
     "register": Reference(partial(generate, names=("read", "write"), may_repeat=True), is_linearizable),

@@ -77,13 +77,12 @@ class RwRegister(TransactionObjects[_Register]):
             seen = identity(value)
             if part[0] == WRITE:
                 here.writers[seen] = NOBODY if seen in here.writers else number
+                if number in here.readers.get(seen, ())[-1:]:
+                    here.ahead.append(number)
                 if name in latest:
                     here.followed.add(latest[name])
-                elif name in known:
-                    if identity(known[name]) == seen:
-                        here.ahead.append(number)
-                    else:
-                        here.updates.setdefault(identity(known[name]), []).append(number)
+                elif name in known and identity(known[name]) != seen:
+                    here.updates.setdefault(identity(known[name]), []).append(number)
                 latest[name] = seen
                 known[name] = value
             elif one.is_ok:
