@@ -140,7 +140,7 @@ def test_under_eventual_consistency_a_fresh_value_must_become_visible_in_time(de
     assert all(anomaly.message.endswith("4 s later (wait)") for anomaly in verdict.anomalies)
 
 
-@pytest.mark.parametrize("link", itertools.product((1, 2, 3), repeat=2))
+@pytest.mark.parametrize("link", list(itertools.product((1, 2, 3), repeat=2)))
 def test_under_linearizability_it_must_be_visible_at_once_over_every_link(link):
     anomaly, *_ = audited(delay=lambda *nodes: 0.01 * (nodes == link)).anomalies
     assert (anomaly.name, anomaly.detail["written_through"], anomaly.node) == ("invisible-write", *link)
@@ -177,3 +177,11 @@ def test_the_audit_between_episodes_leaves_the_keys_in_use_alone(refusing):
     refusals, in_use = audited(store, act=check, accepts=lambda node, key: node not in refusing)
     assert len(refusals) == len(refusing)
     assert store.written and in_use.isdisjoint(key for _, key in store.written)
+
+
+@pytest.mark.parametrize(("accepts", "keys"), [(True, 8), (False, 4)])
+def test_the_workloads_are_audited_until_one_fails(accepts, keys):
+    def twice(workload):
+        return audit_recovery([workload, workload], NODES, rng=Rng(1), timeout=TIMEOUT, advice="wait", shards=1)
+
+    assert audited(act=twice, accepts=lambda node, key: accepts).stats["keys"] == keys

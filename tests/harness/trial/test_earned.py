@@ -6,9 +6,10 @@ import pytest
 
 from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.checkers.registry import by_model
+from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.checking import Checks
-from seatrial.harness.trial.earned import Claims, check_assumptions, excused_kinds
+from seatrial.harness.trial.earned import Claims, check_assumptions, checkers_could_fail, excused_kinds
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.recovery import Recovery
 from seatrial.harness.trial.verdict import claims_of
@@ -228,3 +229,80 @@ def test_a_kind_is_not_excused_if_only_some_of_its_faults_found_the_resource_unu
     assert excused_kinds(claims, unused) == {"slow-disk": "no sync"}
     assert not excused_kinds(claims, [*fault("slow-disk", 1, bit=False), *unused])
     assert not excused_kinds(claims, [*fault("slow-disk", 1), *unused])
+
+
+def test_a_fault_without_an_effect_does_not_count_as_one_under_load():
+    faults = [*BOTH, *fault("pause", 2, 15, 17, bit=False)]
+    assert_unknown(judged(load([*range(7), *range(14, 20)]), faults), "the clients were idle during every pause")
+
+
+def test_the_clients_may_be_idle_for_less_than_half_of_a_fault():
+    assert judged(load([*range(8), *range(10, 20)])).validity is Validity.VALID
+
+
+def test_clients_that_stop_for_good_are_idle():
+    assert "the clients were idle during every pause" in judged(load(range(5))).reason
+
+
+def test_a_client_that_waits_for_a_response_is_not_idle():
+    others = list(history(*load(range(5))))
+    ops = History(replace(op, index=index) for index, op in enumerate([replace(others[0], client=99), *others]))
+    assert "idle" not in check_assumptions(claims_of(TRIAL), Evidence(history=ops, faults=BOTH)).reason
+
+
+def test_a_longer_wait_is_advised_only_after_faults():
+    assert "--convergence-timeout" in judged(load(write="fail")).reason
+    assert "--convergence-timeout" not in judged(load(write="fail"), [], trial=Trial()).reason
+
+
+def test_the_method_that_blocked_longest_is_named_with_the_length_of_the_whole_run():
+    stalls = [
+        Standstill(time_ns=0, end_ns=SECOND, place="brief"),
+        Standstill(time_ns=SECOND, end_ns=9 * SECOND, place="long"),
+    ]
+    assert_unknown(judged(load([*range(20), 39.5]), standstills=stalls), "long blocked the harness for 9 of 40 s")
+
+
+def test_a_network_fault_is_excused_if_the_nodes_send_nothing():
+    assert excused_kinds(Claims(kinds={"partition": ""}), fault("partition", 0, bit=False, **{NO_TRAFFIC: True}))
+
+
+@pytest.mark.parametrize(("old", "outcome", "shows"), [(1, "ok", True), (None, "ok", False), (1, "fail", False)])
+def test_a_compare_and_set_shows_a_write_only_if_it_replaced_a_value(old, outcome, shows):
+    evidence = Evidence(history=history((0, "cas", "kv.0", [old, 2], outcome, [old, 2])))
+    assert (not list(checkers_could_fail(Claims(stores={"kv": "kv."}), evidence))) is shows
+
+
+def followed(*operations, f="write", key="kv.0", **options):
+    """Follow (second, node, outcome) through a fault from 2 s to 4 s."""
+    recovery = Recovery(4 * SECOND, 2 * SECOND, **options)
+    for second, node, outcome in operations:
+        for op in history((second, f, key, 1, outcome, 1)):
+            recovery.add(replace(op, node=node))
+    return recovery
+
+
+@pytest.mark.parametrize(
+    ("options", "nodes"),
+    [({}, [2]), ({"audited": ["kv"]}, []), ({"f": "read"}, []), ({"f": "append", "key": "t/0"}, [])],
+)
+def test_single_nodes_are_followed_only_for_writes_that_any_node_takes_and_no_audit_covers(options, nodes):
+    operations = [(0, 1, "ok"), (0, 2, "ok"), (0, 3, "fail"), (1, 2, "mismatch"), (5, 1, "ok"), (5, 2, "fail")]
+    assert [part.node for part in followed(*operations, **options).missing()] == nodes
+
+
+def test_a_former_leader_need_not_accept_writes():
+    assert not followed((0, 1, "ok"), (5, 1, "fail"), (5, 2, "ok")).missing()
+
+
+@pytest.mark.parametrize(
+    ("second", "later", "error"), [(4, "cut off", "first"), (3, "cut off", "cut off"), (5, "second", "second")]
+)
+def test_the_last_informative_error_since_the_fault_is_reported(second, later, error):
+    assert list(followed((second, 1, "first"), (6, 1, later)).missing().values()) == [error]
+
+
+@pytest.mark.parametrize(("f", "services"), [("read", []), ("write", ["t"]), ("append", ["t/0"])])
+def test_between_episodes_only_the_writes_of_each_service_count(f, services):
+    missing = followed((5, 1, "fail"), f=f, key="t/0").missing(only_writes=True)
+    assert [part.service for part in missing] == services
