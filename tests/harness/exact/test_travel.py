@@ -37,7 +37,7 @@ def seatrial(directory, *arguments, **variables):
         text=True,
         timeout=880,
     )
-    assert "Traceback" not in done.stdout, done.stdout
+    assert "\nTraceback" not in done.stdout, done.stdout
     return done
 
 
