@@ -20,6 +20,8 @@ jobs:
         with:
           python-version: "3.12"
       - run: pip install "git+$SEATRIAL_REPOSITORY"
+      - name: Allow the user namespaces that --env exact needs
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: seatrial doctor
       - name: One trial for a pull request, a search at night
         env:
@@ -37,6 +39,8 @@ jobs:
         with:
           report_paths: trial.xml
           annotate_only: true # needs no write permission
+      # With --env exact in TRIAL, this includes the bundle of each failure, which holds your programs. To replay one:
+      #   gh run download --name trial && seatrial run trial/trial.toml --allow-code
       - uses: actions/upload-artifact@v4
         if: always()
         with:
