@@ -228,6 +228,7 @@ def run(
     """
     changes = parse_options(locals())
     from seatrial.harness.trial.exact_stored import read_trial
+    from seatrial.harness.trial.model import Trial
     from seatrial.harness.trial.resolver import compose_system, resolve
     from seatrial.harness.trial.run_command import read_plan
 
@@ -238,7 +239,8 @@ def run(
     changes |= {} if plan is None else {"plan": read_plan(plan)}
     changes |= {} if option is None else {"options": dict(map(key_and_value, option))}
     changes |= {"bundle": False} if no_bundle else {}
-    stored = None if trial_file is None else read_trial(trial_file, changes, allow_code=allow_code)
+    read = Trial.read_fields if repeat or budget else partial(read_trial, changes=changes, allow_code=allow_code)
+    stored = None if trial_file is None else read(trial_file)
     trial = resolve(changes, stored, system_binary, upgrade_from)
     if until is not None and not dry_run:
         from seatrial.harness.trial.exact_debug import until_command

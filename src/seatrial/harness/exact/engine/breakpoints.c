@@ -125,8 +125,7 @@ static void unload_watchpoints(const Thread *t) {
 
 /* Activate everything for one thread. `extra` is the address of one more breakpoint, or 0. */
 void arm(const Thread *t, u64 extra) {
-    for (size_t i = 0; i < breakpoint_count; i++)
-        patch(breakpoints[i]);
+    for (size_t i = 0; i < breakpoint_count; i++) patch(breakpoints[i]);
     if (extra) patch(extra);
     if (watchpoint_count) load_watchpoints(t);
 }

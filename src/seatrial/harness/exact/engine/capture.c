@@ -22,7 +22,8 @@ bool close_capture(void) {
 
 void print_address(FILE *out, Address address) {
     uint32_t ip = address.ip;
-    fprintf(out, "%u.%u.%u.%u:%u", ip >> 24, ip >> 16 & 255, ip >> 8 & 255, ip & 255, address.port);
+    if (address.is_ipv6) fprintf(out, "[%s]:%u", ip ? "::1" : "::", address.port);
+    else fprintf(out, "%u.%u.%u.%u:%u", ip >> 24, ip >> 16 & 255, ip >> 8 & 255, ip & 255, address.port);
 }
 
 static void print_party(Party party) {

@@ -98,8 +98,8 @@ bool awaits_debugger(const Thread *t) {
 
 /* Stop before a signal that means a crash is delivered. */
 void show_signal(const Thread *t, int signal) {
-    u64 crashes = SIGNAL_BIT(SIGSEGV) | SIGNAL_BIT(SIGBUS) | SIGNAL_BIT(SIGFPE) | SIGNAL_BIT(SIGILL) |
-                  SIGNAL_BIT(SIGABRT);
+    u64 crashes =
+        SIGNAL_BIT(SIGSEGV) | SIGNAL_BIT(SIGBUS) | SIGNAL_BIT(SIGFPE) | SIGNAL_BIT(SIGILL) | SIGNAL_BIT(SIGABRT);
     if (crashes & SIGNAL_BIT(signal) && is_observed(t)) stop_for_gdb(t, signal, "");
 }
 

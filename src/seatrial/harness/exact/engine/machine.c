@@ -13,7 +13,8 @@
 
 long call_times(Thread *t) {
     long ticks = time_of(t->process->node, CLOCK_MONOTONIC) / TICK_NS;
-    return give(t, t->call.args[0], &(struct tms){0}, sizeof(struct tms)) ?: ticks;
+    TRY(give(t, t->call.args[0], &(struct tms){0}, sizeof(struct tms)));
+    return ticks;
 }
 
 long call_getrusage(Thread *t) {
@@ -27,13 +28,15 @@ long call_getpriority(Thread *t) {
 
 long call_getcpu(Thread *t) {
     unsigned zero = 0;
-    return give(t, t->call.args[0], &zero, sizeof zero) ?: give(t, t->call.args[1], &zero, sizeof zero);
+    TRY(give(t, t->call.args[0], &zero, sizeof zero));
+    return give(t, t->call.args[1], &zero, sizeof zero);
 }
 
 long call_sched_getaffinity(Thread *t) {
     u64 mask = (1ul << CPUS) - 1;
     if ((unsigned)t->call.args[1] < sizeof mask) return -EINVAL;
-    return give(t, t->call.args[2], &mask, sizeof mask) ?: (long)sizeof mask;
+    TRY(give(t, t->call.args[2], &mask, sizeof mask));
+    return (long)sizeof mask;
 }
 
 long call_sysinfo(Thread *t) {

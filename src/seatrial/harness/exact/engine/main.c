@@ -57,7 +57,9 @@ static void parse(int argc, char **argv) {
     };
     options.shares = resize(NULL, argc, sizeof *options.shares);
     options.sources = resize(NULL, argc, sizeof *options.sources);
-    for (int option; (option = getopt_long(argc, argv, "+", known, NULL)) != -1;) {
+    for (;;) {
+        int option = getopt_long(argc, argv, "+", known, NULL);
+        if (option == -1) break;
         switch (option) {
         case 's': options.seed = number(optarg); break;
         case 'u': options.until = number(optarg); break;

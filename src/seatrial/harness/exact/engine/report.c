@@ -92,7 +92,7 @@ _Noreturn void fail(const char *format, ...) {
     va_start(arguments, format);
     vsnprintf(message, sizeof message, format, arguments);
     va_end(arguments);
-    for (char *end; (end = strchr(message, '\n'));) *end = ' ';
+    for (char *end = strchr(message, '\n'); end; end = strchr(end, '\n')) *end = ' ';
     report("failure %s", message);
     finish("failed", 0);
 }

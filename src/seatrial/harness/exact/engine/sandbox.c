@@ -88,7 +88,7 @@ static void become_first_process(void) {
 static void make_directories(const char *path, bool including_last) {
     char partial[PATH_BYTES];
     MUST(snprintf(partial, sizeof partial, "%s%s", path, including_last ? "/" : "") < PATH_BYTES);
-    for (char *slash = partial; (slash = strchr(slash + 1, '/'));) {
+    for (char *slash = strchr(partial + 1, '/'); slash; slash = strchr(slash + 1, '/')) {
         *slash = 0;
         MUST(!mkdir(partial, 0755) || errno == EEXIST);
         *slash = '/';
