@@ -5,6 +5,7 @@ import os
 import random
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -158,3 +159,15 @@ class TestUnderTheEngine:
         settings = Settings(seed=1, shares=[str(tmp_path)])
         first, again, other = (execute([str(tmp_path / "program"), word], settings).digest for word in "aab")
         assert first == again != other
+
+    def test_the_kernels_answers_about_interfaces_are_normalized_and_still_understood(self):
+        script = """if True:
+            import socket, struct
+            links = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
+            links.send(struct.pack("IHHII16x", 32, 18, 0x301, 1, 0))  # A dump of RTM_GETLINK.
+            print(len(links.recv(9999, socket.MSG_PEEK)), links.recvfrom(9999)[1], socket.if_nameindex())
+            print(socket.getaddrinfo("127.0.0.1", 80, flags=socket.AI_ADDRCONFIG)[0][4])
+        """
+        lines, shares = [], [path for path in {sys.prefix, sys.base_prefix} if path.startswith("/tmp/")]
+        execute([sys.executable, "-IS", "-c", script], Settings(seed=1, shares=shares), output=lines.append)
+        assert lines == [b"100 (0, 0) [(1, 'lo')]\n", b"('127.0.0.1', 80)\n"]

@@ -23,5 +23,10 @@ void rewrite_stack(Thread *t);
 const char *signature_of(const Call *call);
 void digest_arguments(const Thread *t);
 
+/* netlink.c */
+bool is_netlink(int fd);
+long receive_netlink(int fd, ino_t inode, void *data, size_t size, int flags);
+long give_kernel_address(const Thread *t, u64 address, u64 size_address);
+
 /* final_files.c */
 void digest_final_files(void);

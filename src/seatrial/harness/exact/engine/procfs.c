@@ -112,6 +112,7 @@ static bool write_maps(FILE *out, pid_t pid) {
     for (int name; fgets(line, sizeof line, maps);) {
         if (sscanf(line, "%39s %7s %19s %*s %*s%n", range, access, offset, &name) != 3) continue;
         if (strstr(line, "[vsyscall]")) continue; /* Only some kernels have it. */
+        if (strstr(line, " [heap]")) strcpy(line + name, "\n"); /* Older ones give this name to the bss too. */
         fprintf(out, "%s %s %s 00:00 0 %s", range, access, offset, line + name + strspn(line + name, " "));
     }
     fclose(maps);

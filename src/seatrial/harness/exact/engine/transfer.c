@@ -1,5 +1,6 @@
 /* Reads and writes. The engine performs them on a duplicate of the descriptor, without blocking. */
 #include "network.h"
+#include "portable.h"
 
 #include <limits.h>
 #include <sys/sysmacros.h>
@@ -22,6 +23,7 @@ typedef struct {
     int fd;
     struct stat status;
     Socket *socket;
+    bool reads_netlink;
 } Transfer;
 
 static struct iovec parts[IOV_MAX];
@@ -159,7 +161,16 @@ static long on_inet_socket(Thread *t, Transfer *x, char *data, size_t size) {
     return x->writing ? send_tcp(t, x, data, size) : receive_tcp(t, x, data, size);
 }
 
+static long from_netlink(Thread *t, Transfer *x, char *data, size_t size) {
+    long length = receive_netlink(x->fd, x->status.st_ino, data, size, x->flags);
+    if (length < 0) return length;
+    if ((size_t)length > size) x->result_flags = MSG_TRUNC;
+    TRY(give_kernel_address(t, x->name, x->name_size));
+    return x->flags & MSG_TRUNC ? length : MIN(length, (long)size);
+}
+
 static long on_socket(Thread *t, Transfer *x, char *data, size_t size) {
+    if (x->reads_netlink) return from_netlink(t, x, data, size);
     if (x->socket && x->flags & MSG_ERRQUEUE) x->flags |= MSG_DONTWAIT;
     Timer *timer = x->socket ? NULL : find_timerfd(x->status.st_ino);
     Signalfd *signalfd = x->socket ? NULL : find_signalfd(x->status.st_ino);
@@ -271,7 +282,8 @@ static long transfer(Thread *t, Transfer *x, bool needs_socket, bool *by_engine)
     MUST(!fstat(x->fd, &x->status));
     bool is_socket = S_ISSOCK(x->status.st_mode);
     x->socket = is_socket ? find_socket(x->status.st_ino) : NULL;
-    *by_engine = x->socket || !(x->name || x->has_control);
+    if (is_socket && !x->socket) x->reads_netlink = !x->writing && is_netlink(x->fd);
+    *by_engine = x->socket || x->reads_netlink || !(x->name || x->has_control);
     long result;
     if (needs_socket && !is_socket) result = -ENOTSOCK;
     else if (x->status.st_dev == proc_device) result = native(t); /* The kernel checks who writes these files. */
