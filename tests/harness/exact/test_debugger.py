@@ -103,6 +103,12 @@ def test_no_sequence_of_commands_changes_the_execution(seed, debuggee, tmp_path,
     assert "SIGTRAP" not in printed
 
 
+def test_the_time_of_a_crash_is_reported(debuggee):
+    child, crash = execute([debuggee, "crash"], settings_of([debuggee])).error_exits
+    assert (child.status, crash.node, crash.status) == (7, 1, -11)
+    assert child.time_ns < 10**9 < crash.time_ns
+
+
 def core_of(command, directory):
     def write(inspector):
         process = inspector.matching(1, None)[0]

@@ -2,17 +2,20 @@
 
 import json
 import random
+import sys
 
 import cramjam
 import msgspec
 import pytest
 
+from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.exact import trust
 from seatrial.harness.exact.bundle import ENGINE, Bundle, Entry, Manifest, digest_of
 from seatrial.harness.exact.execution import Execution
 from seatrial.harness.exact.messages import EXCERPT_MESSAGES, around, read_capture
-from seatrial.harness.exact.recording import CHECKPOINT_NS, Launch, Recording
+from seatrial.harness.exact.recording import CHECKPOINT_NS, Launch, Recording, fingerprint
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.crash_watch import store_crashes
 from seatrial.harness.trial.exact_debug import find_moment
 from seatrial.harness.trial.exact_replay import decisive_count
 from seatrial.harness.trial.exact_stored import has_bundled_system, has_recorded_settings, identity_of, read_trial
@@ -118,9 +121,43 @@ def test_either_event_of_an_operation_means_its_start_on_the_node_that_served_it
     assert find_moment(RunDirectory(tmp_path), at)[:2] == expected
 
 
+@pytest.mark.parametrize(("started_s", "expected_s"), [(1, 4), (14.5, 4.5)])
+def test_a_crash_is_debugged_from_a_time_at_which_its_program_runs(started_s, expected_s, recorded, tmp_path):
+    exits = [(1, -11, 0, 1), (2, 1, 0, 2), (2, -11, int(started_s * 1e9), 15 * 10**9)]
+    msgspec.structs.replace(recorded, origin_ns=10 * 10**9, error_exits=exits).save(tmp_path / "exact.json")
+    store_crashes(RunDirectory(tmp_path), [NodeExited("node 2", -11, "")])
+    assert find_moment(RunDirectory(tmp_path), None)[:2] == (expected_s * 1e9, 2)
+
+
 def test_the_excerpt_has_the_nodes_messages_on_both_sides_and_no_control_character(tmp_path):
     lines = [f"sent {n} {n * 1000} data {n % 2} 127.0.0.1:5 2 127.0.0.2:6 9 1b0a41\n" for n in range(200)]
     (tmp_path / "capture").write_text("".join(lines) + "lost 101 150000\n")
     excerpt = around(read_capture(tmp_path / "capture", 0), 100_000)
     assert [message.sent_ns // 1000 for message in excerpt] == list(range(61, 141, 2))
     assert excerpt[EXCERPT_MESSAGES].text() == r"0.000101 node 1:5 > node 2:6 (lost 0.000150) data 9: \x1b\nA..."
+
+
+def test_a_launch_is_repeated_only_with_its_python_order_and_cache(tmp_path):
+    launch = Launch(sys.executable, {"XDG_CACHE_HOME": str(tmp_path)}, [], "m", "")
+    assert [launch.can_repeat(order) for order in "amz"] == [False, True, False]
+    tmp_path.rmdir()
+    assert not launch.can_repeat("m")
+
+
+@pytest.mark.parametrize(("count", "end"), [(5, "$3, $4"), (6, "$4 and 1 more"), (13, "$4 and 8 more")])
+def test_a_divergence_names_its_time_and_the_first_changed_inputs(count, end, recorded):
+    inputs = {f"${n}": "m" for n in range(count)}
+    recorded = msgspec.structs.replace(recorded, inputs=inputs, origin_ns=7)
+    assert recorded.divergence_ns(Execution(ending="exited")) == 0
+    assert "during start-up" in recorded.describe_divergence(6, inputs)
+    assert "at 0.0 s" in recorded.describe_divergence(7, inputs)
+    for value in "az":
+        assert recorded.describe_divergence(7, dict.fromkeys(inputs, value)).endswith(end)
+
+
+def test_a_directory_is_the_same_input_until_a_visible_entry_appears(tmp_path):
+    before = fingerprint([str(tmp_path)], {})
+    (tmp_path / "__pycache__").mkdir()
+    assert fingerprint([str(tmp_path)], {}) == before
+    (tmp_path / "new").touch()
+    assert fingerprint([str(tmp_path)], {}) != before

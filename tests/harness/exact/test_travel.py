@@ -102,6 +102,33 @@ def test_what_cannot_be_debugged_is_refused(laptop, arguments, message):
     assert (done.returncode, message in done.stdout) == (64, True), done.stdout
 
 
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("gdb"), reason="gdb is not installed")
+def test_gdb_finds_the_lost_write_with_the_libraries_of_the_bundle(laptop):
+    commands = ["break *write", "continue", "x/s $rsi", "info sharedlibrary libc.so"]
+    done = seatrial(laptop, "debug", "found", "--", "-nx", "-batch", *(f"-ex={command}" for command in commands))
+    assert done.returncode == 0, done.stdout
+    expected = r'before op \d+ \(write (set\S+)\).*Breakpoint 1, .*"\1.*/sysroot/\S+/libc.*replayed exactly'
+    assert re.search(expected, done.stdout, re.DOTALL), done.stdout
+
+
+@pytest.mark.nightly
+@pytest.mark.external
+@pytest.mark.skipif(not (shutil.which("gdb") and shutil.which("go")), reason="gdb or go is not installed")
+def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
+    guide = (Path(__file__).parents[3] / "docs/guides/exact-replay.md").read_text()
+    (tmp_path / "crash.toml").write_text(re.search(r"# file: crash.toml\n(.*?)```", guide, re.DOTALL)[1])
+    command = re.search(r"^seatrial (run --env exact [^#]*)", guide, re.MULTILINE)[1].replace("3.5.1", "3.5.4")
+    for seed in range(1, 9):  # The execution depends on the installation, and the crash can miss the window.
+        if "lost-write" in seatrial(tmp_path, *command.split(), f"--seed={seed}").stdout:
+            break
+        shutil.rmtree(tmp_path / "found")
+    steps = [f"-ex={step}" for step in re.findall(r"^\(gdb\) (.*)", guide, re.MULTILINE)]
+    printed = seatrial(tmp_path, "debug", "found", "--", "-nx", "-batch", *steps).stdout
+    expected = r"\$1 = (\d+)\n\$2 = \1\n.*r\.applyc <- ap.*s\.w\.Trigger.*SIGKILL.*replayed exactly"
+    assert re.search(expected, printed, re.DOTALL), printed
+
+
 @pytest.mark.nightly
 def test_shrinking_names_the_decisive_fault(laptop):
     printed = seatrial(laptop, "run", "found/trial.toml", "--shrink", "--out", "shrunk").stdout

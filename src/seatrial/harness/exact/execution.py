@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from seatrial.harness.exact.build import built
 from seatrial.harness.exact.departures import Departures
@@ -60,6 +60,15 @@ class Settings:
     spin_s: int = 60
 
 
+class ErrorExit(NamedTuple):
+    """The end of a node's process with an error. A negative `status` is a signal."""
+
+    node: int
+    status: int
+    started_ns: int
+    time_ns: int
+
+
 @dataclass(slots=True, kw_only=True)
 class Execution:
     """The engine's report.
@@ -82,6 +91,7 @@ class Execution:
     checkpoints: list[tuple[int, str]] = field(default_factory=list)
     inputs: list[str] = field(default_factory=list)
     departures: Departures = field(default_factory=Departures)
+    error_exits: list[ErrorExit] = field(default_factory=list)
     paths: list[tuple[str, str]] = field(default_factory=list)
 
 
@@ -151,6 +161,8 @@ def _parse(lines: Iterable[str]) -> Execution:
         kind, _, rest = line.partition(" ")
         if kind == "input":
             execution.inputs.append(rest)
+        elif kind == "error_exit":
+            execution.error_exits.append(ErrorExit(*map(int, rest.split())))
         elif kind == "path":
             use, _, path = rest.partition(" ")
             execution.paths.append((use, path))

@@ -87,6 +87,7 @@ class Launcher:
             calls=execution.calls,
             digest=execution.digest,
             checkpoints=execution.checkpoints,
+            error_exits=execution.error_exits,
             inputs=self._inputs(execution),
         )
 

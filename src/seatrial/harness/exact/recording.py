@@ -17,7 +17,7 @@ from typing import Final, Literal
 import msgspec
 
 from seatrial.harness.exact.build import short_digest, source_digest
-from seatrial.harness.exact.execution import Execution
+from seatrial.harness.exact.execution import ErrorExit, Execution
 
 CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.
 HIDDEN: Final = ("__pycache__", ".pytest_cache", ".hypothesis")  # The engine omits these from listings.
@@ -57,6 +57,7 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
     digest: str
     checkpoints: list[tuple[int, str]]
     inputs: dict[str, str]
+    error_exits: list[ErrorExit] = []
 
     @classmethod
     def load(cls, path: Path) -> Recording:

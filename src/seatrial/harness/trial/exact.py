@@ -22,7 +22,7 @@ from seatrial.harness import registry as systems
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact import messages
 from seatrial.harness.exact.bundle import Bundle
-from seatrial.harness.exact.execution import WORK_DIRECTORY, Execution, Settings
+from seatrial.harness.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.harness.exact.launcher import BundleLauncher, Launcher
 from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.console import Console
@@ -194,9 +194,23 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
     return verdict
 
 
+def first_crash(run: RunDirectory) -> ErrorExit | None:
+    """Return the first crash of a node that the run has reported, with times of the history."""
+    crashes = {(crash.who, crash.exit_status) for crash in load_crashes(run)}
+    if not crashes:
+        return None
+    recorded = Recording.load(run.root / RECORDING)
+    for node, status, started_ns, time_ns in recorded.error_exits:
+        if (f"node {node}", status) in crashes:
+            return ErrorExit(node, status, started_ns - recorded.origin_ns, time_ns - recorded.origin_ns)
+    return None
+
+
 def _report_messages(run: RunDirectory, capture: Path) -> None:
     """Add the messages around the first anomaly to the report."""
     time_ns = next((anomaly.time_ns for _, anomaly in load_summary(run.verdict).anomalies), None)
+    if time_ns is None and (crash := first_crash(run)):
+        time_ns = crash.time_ns
     if time_ns is None:
         return
     captured = messages.read_capture(capture, Recording.load(run.root / RECORDING).origin_ns)

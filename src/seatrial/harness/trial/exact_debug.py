@@ -24,7 +24,7 @@ from seatrial.harness.exact.pcap import write_pcap
 from seatrial.harness.report.console import Console
 from seatrial.harness.report.summary import load_summary
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.exact import ExactRun
+from seatrial.harness.trial.exact import ExactRun, first_crash
 from seatrial.harness.trial.exact_stored import read_trial
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial, parse_duration
 from seatrial.harness.trial.phases import CouldNotRun
@@ -107,9 +107,11 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
     for _, anomaly in load_summary(run.verdict).anomalies:
         if anomaly.ops:
             return _invocation(run, anomaly.ops[0])
-        if anomaly.time_ns is not None:  # It may be a crash, so the process must still exist.
+        if anomaly.time_ns is not None:
             node = anomaly.node if isinstance(anomaly.node, int) else None
             return Moment(max(0, anomaly.time_ns - CALLS_BEFORE_NS), node, f", before the {anomaly.name}")
+    if crash := first_crash(run):
+        return Moment(max(crash.started_ns, crash.time_ns - CALLS_BEFORE_NS), crash.node, ", before the first crash")
     return Moment(0)
 
 

@@ -11,6 +11,8 @@
 
 static pid_t early_child; /* A new thread whose first stop was reported before its parent's. */
 
+static Map exec_times; /* By process. */
+
 static int event_of(int stop) {
     return stop < 0 ? 0 : stop >> 8;
 }
@@ -26,6 +28,15 @@ static void replace_leader(Thread *t) {
 
 static bool is_ordinary(const Thread *t) {
     return !t->in_call || (t->call.executed && t->call.number != SYS_exit_group && t->call.number != SYS_execve);
+}
+
+/* A debugger starts shortly before a crash, but not before the program that crashed. */
+static void report_error_exit(pid_t pid, int status) {
+    const Thread *t = find_thread(pid);
+    if (!t || !t->process->node || pid != t->process->pid) return;
+    int code = WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
+    if (!code || code == -SIGKILL) return;
+    report("error_exit %d %d %lu %lu", t->process->node, code, (u64)map_get(&exec_times, 0, pid), NOW);
 }
 
 /* Return the thread's next stop, or EXITED. With `may_be_overdue`, return OVERDUE if it runs for a whole tick. */
@@ -48,6 +59,7 @@ int next_stop(Thread *t, bool may_be_overdue) {
             if (t->in_call) check_progress(t, ticks);
         } else if (!WIFSTOPPED(status)) {
             show_exit(tid, status);
+            report_error_exit(tid, status);
             note_exit(tid, status);
         } else if (tid == t->tid) {
             return status >> 8;
@@ -185,6 +197,7 @@ long native(Thread *t) {
     if (!replaced) return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
     ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
     show_exit(t->tid, 0); /* gdb knows only the previous program. */
+    map_put(&exec_times, 0, t->tid, (void *)(NOW + 1));
     prepare_image(t);
     return 0;
 }
