@@ -155,9 +155,12 @@ def test_a_divergence_names_its_time_and_the_first_changed_inputs(count, end, re
         assert recorded.describe_divergence(7, dict.fromkeys(inputs, value)).endswith(end)
 
 
-def test_a_directory_is_the_same_input_until_a_visible_entry_appears(tmp_path):
+def test_a_directory_is_the_same_input_until_a_visible_entry_appears(recorded, tmp_path):
     before = fingerprint([str(tmp_path)], {})
     (tmp_path / "__pycache__").mkdir()
     assert fingerprint([str(tmp_path)], {}) == before
     (tmp_path / "new").touch()
-    assert fingerprint([str(tmp_path)], {}) != before
+    after = fingerprint([str(tmp_path)], {})
+    recorded = msgspec.structs.replace(recorded, inputs=before | {"$A": "old"})
+    assert recorded.describe_divergence(0, after | {"$A": "old"}).endswith(f"differ: {tmp_path}")
+    assert recorded.describe_divergence(0, after | {"$A": "new"}).endswith("differ: $A")

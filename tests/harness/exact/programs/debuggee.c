@@ -31,6 +31,12 @@ static void *work(void *amount) {
     return NULL;
 }
 
+/* No test stops in this thread. A thread that is stepped keeps its turn, so `next` would never leave the loop. */
+static void *spin(void *result) {
+    while (finished < WORKERS) continue;
+    return result;
+}
+
 int main(int argc, char **argv) {
     syscall(SYS_CONTROL, SET_NEXT_NODE, 1);
     if (fork()) return wait(NULL) < 0;
@@ -48,7 +54,9 @@ int main(int argc, char **argv) {
     wait(&status);
     dprintf(1, "child %d\n", status);
     pthread_join(workers[0], NULL);
-    while (finished < WORKERS) continue;
+    setitimer(ITIMER_REAL, &(struct itimerval){0}, NULL);
+    pthread_create(&workers[0], NULL, spin, NULL);
+    pthread_join(workers[0], NULL);
     if (argc > 1) *(volatile char *)NULL = *argv[1];
     return 3;
 }
