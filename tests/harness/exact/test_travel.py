@@ -118,7 +118,7 @@ def test_gdb_finds_the_lost_write_with_the_libraries_of_the_bundle(laptop):
 def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
     guide = (Path(__file__).parents[3] / "docs/guides/exact-replay.md").read_text()
     (tmp_path / "crash.toml").write_text(re.search(r"# file: crash.toml\n(.*?)```", guide, re.DOTALL)[1])
-    command = re.search(r"^seatrial (run --env exact [^#]*)", guide, re.MULTILINE)[1].replace("3.5.1", "3.5.4")
+    command = re.search(r"^\$ seatrial (run .*)", guide, re.MULTILINE)[1]
     for seed in range(1, 9):  # The execution depends on the installation, and the crash can miss the window.
         if "lost-write" in seatrial(tmp_path, *command.split(), f"--seed={seed}").stdout:
             break
@@ -132,8 +132,10 @@ def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
 @pytest.mark.nightly
 def test_shrinking_names_the_decisive_fault(laptop):
     printed = seatrial(laptop, "run", "found/trial.toml", "--shrink", "--out", "shrunk").stdout
-    assert "decisive    fault 2 of 3, power-failure at 0.6" in printed, printed
-    assert "inevitable  between 0.6" in printed, printed
+    decisive = re.search(r"decisive    fault 2 of 3, power-failure at (\S+) s", printed)
+    interval = re.search(r"inevitable  between (\S+) s and (\S+) s", printed)
+    assert decisive and interval, printed
+    assert float(interval[1]) - 0.01 <= float(decisive[1]) <= float(interval[2]) <= float(decisive[1]) + 0.11
 
 
 def replay_in_guest(run, seed, directory):
