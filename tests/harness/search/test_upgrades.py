@@ -45,6 +45,12 @@ def test_an_unusable_older_build_is_rejected(source, message):
         resolve({}, upgrade_from=source)
 
 
+def test_a_plan_that_would_never_run_the_newer_build_is_rejected():
+    plan = ({"at_us": 0, "duration_us": 1, "kind": "kill", "target": "one"},)
+    with pytest.raises(BadTrial, match="no fault of the kind upgrade"):
+        resolve({"system": "etcd", "plan": plan}, upgrade_from="3.5.0")
+
+
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(

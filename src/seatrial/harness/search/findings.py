@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.harness.explore.logs import complaint_in
 from seatrial.harness.record_file import FileHistory, RecordFile
@@ -16,7 +17,7 @@ from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.earned import faults_took_effect
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import DOCUMENTED_FAILED, claims_of
-from seatrial.history import FaultEvent, Op
+from seatrial.history import FaultEvent, History, Op, OpType
 
 HELD_SITE: Final = re.compile(r"held at: site (\w+:[0-9a-f]{8})")
 LOG_LINES_MAX: Final = 50_000  # of one file
@@ -29,7 +30,7 @@ class Symptom(msgspec.Struct, frozen=True):
 
     Attributes:
         time_ns: The time at which the anomaly was seen, if it has one.
-        written_ns: The time at which the first of its lost writes was acknowledged.
+        written_ns: The time at which the write that it misses was acknowledged.
         documented: The statement of the system's manual that permits it, or "".
     """
 
@@ -55,16 +56,18 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
         return Examination(doubt=verdict["reason"])
     trial = Trial.load(run.trial)
     events = run.load_faults()
+    history = FileHistory(RecordFile(run.history, Op))
+    evidence = Evidence(history=history, faults=events)
     injected = {event.id for event in events if event.type == "inject"}
     return Examination(
-        symptoms=symptoms_of(verdict),
-        doubt=_doubt(run, trial, verdict, events) if verdict["validity"] == "UNKNOWN" else "",
+        symptoms=symptoms_of(verdict, history),
+        doubt=_doubt(trial, verdict, evidence) if verdict["validity"] == "UNKNOWN" else "",
         rounds=len({fault.get("episode") for number, fault in enumerate(trial.plan) if number in injected}),
         situations=sorted({*fault_situations(events), *_log_templates(run)}),
     )
 
 
-def symptoms_of(verdict: Mapping[str, Any]) -> list[Symptom]:
+def symptoms_of(verdict: Mapping[str, Any], history: History | None = None) -> list[Symptom]:
     """Return the first anomaly of each kind. Crashes are of one kind if their last error lines are alike."""
     quoted = [one for one in verdict.get("documented", ()) if not one["statement"].startswith(DOCUMENTED_FAILED)]
     statements = {name: one["statement"] for one in quoted for name in one["anomalies"]}
@@ -72,30 +75,31 @@ def symptoms_of(verdict: Mapping[str, Any]) -> list[Symptom]:
     symptoms: dict[str, Symptom] = {}
     for checker in failed:
         for anomaly in checker["anomalies"] or [{"name": checker["checker"], "message": checker["reason"]}]:
-            symptom = _symptom(anomaly, statements.get(anomaly["name"], ""))
+            symptom = _symptom(anomaly, statements.get(anomaly["name"], ""), history)
             symptoms.setdefault(symptom.key, symptom)
     if "lost-write" in symptoms and not symptoms["lost-write"].documented:
         symptoms.pop("nonlinearizable", None)  # Every lost write causes it.
     return list(symptoms.values())
 
 
-def _symptom(anomaly: Mapping[str, Any], statement: str) -> Symptom:
+def _symptom(anomaly: Mapping[str, Any], statement: str, history: History | None) -> Symptom:
     detail = anomaly.get("detail", {})
     complaint = complaint_in(detail.get("log_tail", ""))
+    cited = [history[index] for index in anomaly.get("ops", ()) if history and 0 <= index < len(history)]
+    written_ns = [op.time_ns for op in cited if op.type is OpType.OK and access_of(op) == "write"]
     return Symptom(
         key=f"{anomaly['name']} {template_of(complaint)}".strip(),
         name=anomaly["name"],
         message=anomaly["message"] + ("" if complaint in anomaly["message"] else f": {complaint}"),
         time_ns=anomaly.get("time_ns"),
-        written_ns=detail.get("first_ns"),
+        written_ns=detail.get("first_ns", max(written_ns, default=None)),
         documented=statement,
     )
 
 
-def _doubt(run: RunDirectory, trial: Trial, verdict: Mapping[str, Any], events: Sequence[FaultEvent]) -> str:
+def _doubt(trial: Trial, verdict: Mapping[str, Any], evidence: Evidence) -> str:
     """Return why the run is UNKNOWN, apart from faults without an effect. A search counts those over all its runs."""
     reason = "; ".join(checker["reason"] for checker in verdict["checkers"] if checker["validity"] == "UNKNOWN")
-    evidence = Evidence(history=FileHistory(RecordFile(run.history, Op)), faults=events)
     rest = reason or "no checker examined anything"
     for sentence in faults_took_effect(claims_of(trial), evidence):
         rest = rest.replace(f"{sentence}; ", "").replace(sentence, "")

@@ -44,11 +44,18 @@ def resolve(
     """
     try:
         if upgrade_from is not None:
-            given = {**(file or {}), **options}.get("options", {})
-            options = {**options, "options": {**given, older_build.OPTION: older_build.resolved(upgrade_from)}}
+            options = {**options, "options": _with_older_build({**(file or {}), **options}, upgrade_from)}
         return _resolve(options, None if file is None else upgraded(file, options), binary)
     except ValueError as error:
         raise BadTrial(str(error)) from error
+
+
+def _with_older_build(request: Mapping[str, Any], source: str) -> dict[str, str]:
+    """Return the system's options with the value of `--upgrade-from`. Raises ValueError."""
+    planned = [fault.get("kind") for fault in request.get("plan", ())]
+    if planned and "upgrade" not in (*planned, *request.get("faults", ())):
+        raise BadTrial("--upgrade-from: the plan has no fault of the kind upgrade; add one, or --faults upgrade")
+    return {**request.get("options", {}), older_build.OPTION: older_build.resolved(source)}
 
 
 def _resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None, binary: Path | None) -> Trial:
