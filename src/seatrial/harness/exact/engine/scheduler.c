@@ -7,6 +7,7 @@
  * 4. A call takes 2 us, a clock read less, and computation no time. If no thread can run, time jumps to the next event.
  * 5. If the harness has enabled stalls, a node's thread sometimes loses the CPU for a random time. That opens the
  *    windows of races, which instant computation would close.
+ * 6. A rule or a watched site can hold a thread before a call (holds.h). Its process's other threads run on.
  */
 #include "holds.h"
 #include "network.h"
@@ -76,11 +77,16 @@ static void take_turn(Thread *t) {
     shared->budget = CLOCK_READS_PER_TURN;
     if (turn != FULL_TURN) shared->budget = draw(SCHEDULE, CLOCK_READS_PER_SHORT_TURN);
     show_clock(node);
+    shared->clock_sites = stops_at_clock(node);
     u64 began = NOW;
     resume(t);
     t->cpu_time += CALL_NS + NOW - began;
     t->process->cpu_time += CALL_NS + NOW - began;
     count_clock_reads(node);
+    if (t->in_call && !t->dead) {
+        apply_rules(t);
+        visit_site(t);
+    }
     if (turn != TURN_BEFORE_STALL || !t->in_call) return;
     bool stalls = t->call.number == SYS_sched_yield;
     if (!stalls) stalls = draw_one_in(STALL_RARITY_AT_CALLS);
@@ -90,6 +96,7 @@ static void take_turn(Thread *t) {
 static void step(Thread *t) {
     t->blocked = false;
     if (t->tid == t->process->pid) t->process->leader_first = false;
+    if (t->call.held_until > NOW) return;
     bool can_run = true;
     if (t->in_call) can_run = finish_call(t);
     if (can_run && !t->process->paused) take_turn(t); /* A process can stop itself. */
