@@ -382,7 +382,7 @@ def explore(
     if of_request := {name: value for name, value in of_request.items() if value is not None}:
         if any(value is not None for value in (command, check, workload, client, operations, jobs, on, replay, resume)):
             raise BadTrial("--request and its options exclude those for crash points, such as --workload and --check")
-        of_request |= {"setup": setup, "faults": words(faults or "all"), "budget_s": parse_duration(budget)}
+        of_request |= {"setup": setup, "faults": words(faults or "all"), "budget_s": parse_duration(budget or "10m")}
         return _explore_request(given | of_request, out=out, as_json=json, junit_file=junit)
     if replay is not None:
         if given or (faults, jobs, on, out, resume, command, setup, check) != (None,) * 8:
