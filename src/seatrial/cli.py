@@ -39,7 +39,7 @@ App = Annotated[
     Option(help="A shell command that runs your application, named app, app2 and so on as a target; repeatable."),
 ]
 
-Compose = Annotated[Path | None, Option(help="A Compose file to run instead of --system. Its replicas are the nodes.")]
+Compose = Annotated[Path | None, Option(help="A Compose file to run instead of --system. Faults reach every service.")]
 
 
 def main() -> NoReturn:

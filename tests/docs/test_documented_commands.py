@@ -29,6 +29,8 @@ from pathlib import Path
 
 import pytest
 
+from seatrial.harness.compose.project import parser
+
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
 LATEST_RELEASE = "10572d9d"
@@ -216,6 +218,10 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...]) 
     assert words[1] != "run" or "could not run" not in done.stderr, done.stderr[-3000:]
 
 
+def has_containers() -> bool:
+    return parser() is not None and all(map(shutil.which, ("skopeo", "redis-server")))
+
+
 def with_tier(page: Page):
     """Leave the pages of all releases but the latest to `make nightly`."""
     is_old = not isinstance(page, Path) and Path(page.root.filename).stem != LATEST_RELEASE
@@ -241,6 +247,8 @@ def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_fa
             pytest.skip("this example is in JavaScript, and there is no Node.js here")
         if "postgres" in words:
             pytest.importorskip("psycopg")
+        if "examples/compose" in shlex.join(words) and not has_containers():
+            pytest.skip("this example requires Docker Compose, skopeo and Redis")
         if is_first(shortened(words), shared):
             check_command(words, tmp_path, stated_statuses(page, words))
     if left := untested(page):

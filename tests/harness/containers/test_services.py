@@ -65,6 +65,7 @@ services:
     command: redis-server --protected-mode no --save ''
     healthcheck: {test: redis-cli ping}
     restart: always
+    init: true
   app:
     image: redis-client.tar
     command: [sh, -c, 'redis-server --port 80 --protected-mode no & redis-cli -h db blpop nothing 0; exit 1']
@@ -136,6 +137,10 @@ def test_faults_reach_each_service_and_a_restart_policy_hides_no_crash(build, co
             assert [proxy.protocol for proxy in cluster.database_proxies] == ["redis"]
 
             redis = join_command(cluster.data_directory(app), ["redis-cli", "-h", "db"])
+            await output_of([*redis, "rpush", "list", "7", "a b"], {})
+            assert await cluster.database_proxies[0].select("LRANGE list 0 -1") == [(7,), ("a b",)]
+            with pytest.raises(ValueError, match="read-only"):
+                await cluster.database_proxies[0].select("DEL list")
             async with injected(Partition(peer="db", mode="reset"), cluster, [app], Rng(1)) as cut:
                 assert cluster.connected_majority() is None
                 with pytest.raises(NoAnswer):
@@ -148,7 +153,7 @@ def test_faults_reach_each_service_and_a_restart_policy_hides_no_crash(build, co
             await cluster.until_passes("the application", lambda: output_of([*redis, "ping"], {}))
             assert cluster.crashes() == []
 
-            crash = join_command(cluster.data_directory(1), ["sh", "-c", "kill -SEGV 1"])
+            crash = join_command(cluster.data_directory(1), ["sh", "-c", "kill -KILL 2"])
             await asyncio.to_thread(subprocess.run, crash, timeout=60)
             await eventually(cluster, lambda: cluster.node_state(1).incarnation > 2)
             assert [(exited.node, exited.cause) for exited in cluster.crashes()] == [(1, None)]

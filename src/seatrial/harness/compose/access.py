@@ -77,12 +77,15 @@ class Access:
         self._stack.callback(claim.close)
         return claim.claim()
 
+    def _is_database(self, name: str, port: int) -> bool:
+        return name in self._driver.databases and self._driver.databases[name].port == port
+
     def _place(self, name: str, node: int) -> Node:
         inside = self._driver.ports_of(name)
         numbers = {label: self._driver.on_host(port) for label, port in inside.items()}
         clients = {}
         if self._spec.clients and node <= self._spec.nodes:
-            published = {port: address for address, port in self._published.items()}
+            published = {port: address for address, port in self._published.items() if not self._is_database(*port)}
             for label, port in inside.items():
                 clients[label] = published.get((name, port)) or self._lease.address(CLIENT_SLOT + node, numbers[label])
         numbers["peer"] = self._driver.ports["peer"]
@@ -101,7 +104,7 @@ class Access:
                 await network.forward(self.places[node].ports[label], node, Address(driver.addresses.of[name][0], port))
         for address, (name, port) in self._published.items():
             node = driver.named_nodes[name]
-            if address not in self.places[node].clients.values():
+            if address not in self.places[node].clients.values() and not self._is_database(name, port):
                 await network.forward(Address.of(address), node, Address(driver.addresses.of[name][0], port))
         driver.addresses.fronts.clear()
         if network.clients is not None:
@@ -111,20 +114,21 @@ class Access:
     async def _add_proxy(self, network: Network, server: ProxyClient, name: str, database: Database) -> None:
         place = self.places[self._driver.named_nodes[name]]
         listen = Address.of(self._lease.address(CLIENT_SLOT + place.id, self._driver.ports["peer"]))
-        proxy = {
-            "name": client_proxy(place.id, database.protocol),
-            "listen": str(listen),
-            "upstream": self._lease.address(place.id, database.port),
-            "protocol": database.protocol,
-        }
-        try:
-            await server.populate([{**proxy, "enabled": True}])
-        except ProxyError as error:
-            raise ClusterError(f"the proxy of {name} cannot be created: {error}") from error
-        select = partial(database.select, place.directory) if database.speaks_sql else None
-        self.database_proxies.append(
-            DatabaseProxy(server=server, name=proxy["name"], protocol=database.protocol, select=select)
-        )
+        upstream = self._lease.address(place.id, database.port)
+        published = [address for address, port in self._published.items() if port == (name, database.port)]
+        for number, address in enumerate([str(listen), *published]):
+            proxy = DatabaseProxy(
+                server=server,
+                name=client_proxy(place.id, f"{database.protocol}{number}"),
+                protocol=database.protocol,
+                select=partial(database.select, place.directory),
+            )
+            settings = {"name": proxy.name, "listen": address, "upstream": upstream, "protocol": proxy.protocol}
+            try:
+                await server.populate([{**settings, "enabled": True}])
+            except ProxyError as error:
+                raise ClusterError(f"the proxy of {name} cannot be created: {error}") from error
+            self.database_proxies.append(proxy)
         path = Path(self._stack.enter_context(tempfile.TemporaryDirectory(prefix="seatrial-")), "proxy")
         relay = await asyncio.start_unix_server(partial(self._accept, listen), path, backlog=1024)
         self._stack.callback(relay.close)

@@ -263,6 +263,8 @@ class ComposeCluster(ProjectCluster):
             self.unexpected_exits.remove(exited)
             self._completed.add(node)
             self.services = tuple(other for other in self.services if other != node)
+        if exited in self.unexpected_exits:  # The services that fail in turn are not blamed for it.
+            self._returned_at[node] = monotonic()
         if not self._is_judged(node):
             exited.cause = f"{exited.summary}; it may be a job or a client, so this says nothing about the system"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -29,7 +30,8 @@ export MYSQL_PWD="${MARIADB_ROOT_PASSWORD:-${MYSQL_ROOT_PASSWORD:-$(cat "${file:
 exec "$(command -v mariadb || echo mysql)" -BN -uroot -e "START TRANSACTION READ ONLY; $1" \\
     "${MARIADB_DATABASE:-$MYSQL_DATABASE}"
 """
-INVALID_QUERY: Final = re.compile(r"ERROR(:| 1\d{3}) .*")
+REDIS: Final = ("redis-cli", "-e", "EVAL_RO", "return redis.call(unpack(ARGV))", "0")
+INVALID_QUERY: Final = re.compile(r"\b(ERROR:|ERROR 1\d{3}|ERR|WRONGTYPE|NOAUTH) .*")
 
 
 class Database(NamedTuple):
@@ -44,9 +46,11 @@ class Database(NamedTuple):
         return self.protocol != "redis"
 
     async def select(self, directory: Path, query: str) -> Sequence[Sequence[Any]]:
-        """Run read-only SQL in the container with this data directory. Raises NoAnswer or ValueError."""
+        """Run a read-only query in the container with this data directory. Raises NoAnswer or ValueError."""
         script = PSQL if self.protocol == "postgres" else MYSQL
         command = ["/bin/sh", "-c", script, "select", query.strip().rstrip(";")]
+        if not self.speaks_sql:
+            command = [*REDIS, *shlex.split(query)]
         try:
             output = await output_of(join_command(directory, command), {})
         except NoAnswer as error:
@@ -56,7 +60,7 @@ class Database(NamedTuple):
         lines = output.split("\n")[:-1]
         if self.protocol == "postgres":
             return [tuple(json.loads(line).values()) for line in lines]
-        return [tuple(map(_mysql_value, line.split("\t"))) for line in lines]
+        return [tuple(map(_value, line.split("\t"))) for line in lines if line]
 
 
 DATABASES: Final = (
@@ -79,7 +83,7 @@ def database_of(service: Service) -> Database | None:
     return None
 
 
-def _mysql_value(text: str) -> int | str | None:
+def _value(text: str) -> int | str | None:
     if re.fullmatch(r"0|-?[1-9]\d{0,19}", text):
         return int(text)
     return None if text == "NULL" else text

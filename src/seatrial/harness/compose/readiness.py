@@ -9,6 +9,7 @@ from time import monotonic
 from typing import Final
 
 from seatrial.harness.cluster.driver import NoAnswer, NotReady, accepts
+from seatrial.harness.compose.databases import database_of
 from seatrial.harness.compose.service import Service
 from seatrial.harness.containers.container import incarnation_of, join_command
 from seatrial.harness.containers.images import HealthCheck, Image
@@ -42,7 +43,8 @@ class Readiness:
         self._command = () if service.healthcheck.disable else _command(service.healthcheck.test or default.test)
         self._timeout_s = seconds(service.healthcheck.timeout or "0") or default.timeout / 1e9 or CHECK_TIMEOUT_S
         self._patience_s = patience_s
-        if not self._command and not service.tcp_ports() and patience_s <= PATIENCE_S:
+        may_be_worker = (service.command or service.entrypoint) and database_of(service) is None
+        if may_be_worker and not (self._command or service.tcp_ports()) and patience_s <= PATIENCE_S:
             self._patience_s = min(patience_s, EXPOSED_PATIENCE_S)
         self._first_start: float | None = None
         self._has_given_up = False
