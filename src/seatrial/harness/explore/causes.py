@@ -80,7 +80,7 @@ def _kill(fault: Injection, state: State, symptom: str) -> Cause:
     if last.kind == "truncate" and not last.offset:
         return Cause(f"{_name(last)} is truncated before its replacement is written", key)
     if last.kind == "create" and symptom not in CHANGE_OF:
-        return Cause(f"{_name(last)} is created under its final name before it is complete", key)
+        return Cause(f"{_name(last)} is created before it has its content, and the empty file is not handled", key)
     if symptom in CHANGE_OF and last.kind not in ("unlink", "rename") and fault.at.phase.startswith(Phase.STEADY):
         return Cause(f"An acknowledged {CHANGE_OF[symptom]} does not survive a kill", key)
     return Cause(f"An update is not atomic: the files are inconsistent after `{shown(last)}`", key)

@@ -364,6 +364,7 @@ class _Explorer:
             todo = [one.first for one in result.findings if not one.first.is_remark and not result.confirmation(one)]
             if not todo or self._is_overdue():
                 return
+            todo.sort(key=lambda one: one.symptom.timed_out)  # Waiting for a timeout could use up the budget.
             await _share(benches, partial(next, iter(todo), None), self._confirm)
 
     async def _confirm(self, bench: Bench, failure: Failure) -> None:
