@@ -29,30 +29,33 @@ nav:
       - concepts/environments.md
       - concepts/fault-reach.md
       - concepts/glossary.md
-  - Guides:
+  - A replicated system:
       - guides/your-own-system.md
       - guides/named-systems.md
       - guides/sql-databases.md
-      - guides/kafka-application.md
-      - guides/database-application.md
-      - guides/load.md
+      - guides/images.md
+      - guides/compose.md
+      - guides/maelstrom.md
       - guides/inject-faults.md
-      - guides/machine-faults.md
-      - guides/explore.md
-      - guides/check-history.md
+      - guides/load.md
       - guides/search-and-ci.md
       - guides/exact-replay.md
       - guides/pytest.md
-      - guides/extending.md
       - guides/client-programs.md
-      - guides/maelstrom.md
-      - guides/images.md
-      - guides/compose.md
-      - guides/assertions.md
-      - guides/failpoints.md
       - guides/write-a-driver.md
-      - guides/simulate-asyncio.md
+      - guides/extending.md
       - guides/troubleshooting.md
+  - A storage engine:
+      - guides/explore.md
+      - guides/machine-faults.md
+      - guides/failpoints.md
+      - guides/assertions.md
+  - An application:
+      - guides/database-application.md
+      - guides/kafka-application.md
+      - guides/simulate-asyncio.md
+  - A history:
+      - guides/check-history.md
   - Reference:
       - reference/cli.md
       - reference/scripts.md

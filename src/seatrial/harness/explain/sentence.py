@@ -128,7 +128,7 @@ def _common_role(operations: Sequence[Affected], statuses: Iterable[StatusSample
             sample = next(samples, None)
         oldest_ns = one.response.time_ns - STATUS_AGE_NS_MAX
         roles |= {seen.role for seen in latest[one.node].values() if seen.time_ns >= oldest_ns} or {None}
-    return roles.pop() if len(roles) == 1 else None
+    return roles.pop() if roles in ({"leader"}, {"follower"}, {"replica"}) else None
 
 
 def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[Span]) -> Iterator[Explanation]:
