@@ -215,7 +215,7 @@ def systems_page() -> Iterator[str]:
     yield descriptions("Environment", ENVIRONMENTS)
     yield "## System file"
     yield "To test [your own system](../guides/your-own-system.md), describe it in a TOML file."
-    yield fenced(after_first_paragraph(toml_driver), "toml")
+    yield f"```toml\n{after_first_paragraph(toml_driver)}\n```"
 
 
 def fenced(text: str, language: str) -> str:

@@ -36,7 +36,7 @@ def listed(*kinds):
 
 def printed_words(capsys, *arguments):
     assert run_arguments(list(arguments)) == 0
-    return set(re.findall(r"[\w-]+", capsys.readouterr().out))
+    return set(re.findall(r"[\w-]+(?::[A-Z]+)?", capsys.readouterr().out))
 
 
 def seatrial(directory, *arguments):

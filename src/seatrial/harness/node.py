@@ -84,7 +84,7 @@ class Node:
         http, kafka, endpoints: The addresses at which clients reach it.
         clients: The address of the proxy in front of each client port, if there is one.
         advertised: The peer address that the others use for a node that joins a running cluster; otherwise "".
-        ready: A URL that returns 200 when the node is ready, if the system has one.
+        ready: A URL that returns 2xx when the node is ready, if the system has one.
         sessions: Whether the system applies a write once if it is repeated with the same Seatrial-Client-Id and
             Seatrial-Sequence headers. Clients retry writes only if this is set.
         rack, kafka_login, http_headers: The node's rack, and the credentials for `kafka` and `http`.

@@ -115,6 +115,7 @@ class RecordedCluster(Cluster):
     has_links = _shared("has_links")
     has_packets = _shared("has_packets")
     node_state = _forwarded(Cluster.node_state)
+    last_command = _forwarded(Cluster.last_command)
     process_state = _forwarded(Cluster.process_state)
     addresses = _forwarded(Cluster.addresses)
     log_files = _forwarded(Cluster.log_files)

@@ -23,7 +23,7 @@ BUILT_IN = "seatrial.systems"
 
 
 def session_of(kind: type[Client], address: Address) -> Session:
-    return Session(kind, [Node(id=1, ports={"client": address})], Rng(1), open_http=lambda: None)
+    return Session(kind, [Node(id=1, ports={"client": address})], Rng(1))
 
 
 @pytest.fixture

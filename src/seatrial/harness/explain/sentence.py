@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.harness.cluster.status import UP
 from seatrial.harness.explain.affected import Affected, Group, Symptom, affected_groups
 from seatrial.harness.explain.timing import POWER, Link, Relation, Span, link_of, spans_of
 from seatrial.harness.faults.base import node_names
@@ -128,7 +129,7 @@ def _common_role(operations: Sequence[Affected], statuses: Iterable[StatusSample
             sample = next(samples, None)
         oldest_ns = one.response.time_ns - STATUS_AGE_NS_MAX
         roles |= {seen.role for seen in latest[one.node].values() if seen.time_ns >= oldest_ns} or {None}
-    return roles.pop() if roles in ({"leader"}, {"follower"}, {"replica"}) else None
+    return roles.pop() if len(roles) == 1 and UP not in roles else None
 
 
 def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[Span]) -> Iterator[Explanation]:

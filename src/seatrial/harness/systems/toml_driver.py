@@ -16,6 +16,7 @@ env = "netns"                           # the system needs network namespaces, b
 start_timeout = "60s"                   # the time for a node to become ready (20s)
 failover_time = "8s"                    # until a silent leader is replaced; generated faults scale with it
 node_count = 6                          # only if the system needs exactly this many nodes
+survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
 [ports]
@@ -36,7 +37,7 @@ include_self = true
 "more.conf" = { template = "more.conf.in" }    # a file beside this one, filled in likewise
 
 [health]                                # by default, a node is ready when `peer` accepts connections
-url = "http://{http_address}/health"    # returns 200; or command = [...], which exits with 0
+url = "http://{http_address}/health"    # returns 2xx; or command = [...], which exits with 0
 
 [status]                                # required for faults that target leaders
 url = "http://{http_address}/status"    # or command = [...]; the answer is JSON, or lines such as `key: value`

@@ -1,0 +1,1 @@
+../src/seatrial/systems/pysyncobj_node.py
