@@ -34,13 +34,14 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
     [
         ("hashicorp-raft", "kill,partition"),
         ("nats", "kill:leader,partition"),
-        ("pysyncobj", "kill:leader,isolate"),
+        # With the small batches of this seed, a former leader never catches up (see the known bugs).
+        pytest.param("pysyncobj", "kill:leader,isolate --option appendEntriesBatchSizeBytes=65536", id="pysyncobj"),
         ("rabbitmq", "partition"),
         ("zookeeper", "kill,partition"),
     ],
 )
 def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path) -> None:
-    status, said = exit_status(system, tmp_path, "--faults", faults, "--duration", "8s")
+    status, said = exit_status(system, tmp_path, "--faults", *faults.split(), "--duration", "8s")
     assert status == 0, said
 
 

@@ -202,3 +202,17 @@ def test_a_response_that_is_cut_at_any_byte_is_an_error():
             await http.aclose()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_burst_lasts_for_the_whole_outage_that_builds_a_backlog(seed):
+    async def intervals():
+        shape = LoadShape(Rng(seed), backlogged={0})
+        for kind in ("inject", "heal"):
+            shape.on_fault(FaultEvent(id=0, time_ns=0, type=kind, fault="kill", description="", targets=(2,)))
+            yield shape.interval(1.0, asyncio.get_running_loop().time() + 60)
+
+    async def collect():
+        return [interval async for interval in intervals()]
+
+    assert asyncio.run(collect()) == [0.2, 1.0]

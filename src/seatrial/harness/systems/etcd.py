@@ -39,6 +39,7 @@ FLAGS: Mapping[str, int | str | bool] = {  # options with their defaults; the na
     "unsafe_no_fsync": False,
 }
 COMMAND_TIMEOUT_S = 60
+CATCH_UP_ENTRIES = 5000  # the log that etcd keeps behind a snapshot by default
 _KEY = "aW52YWxpZA=="  # "invalid" in base64
 _SCRATCH_KEY = "c2NyYXRjaA=="  # "scratch"
 # Each of these requests passes through Raft, and fails when it is applied.
@@ -61,7 +62,6 @@ class EtcdDriver(Driver):
     failover_time = 0.6
     default_workloads = ("kv", "set", "kv-txn")
     maintenance = ("defragment", "compact")
-    # A follower needs a snapshot only if it is more than 5,000 entries behind, whatever the snapshot count.
     tunables: Mapping[str, Sequence[object]] = {"snapshot_count": (None, 20, 500), "pre_vote": (None, None, False)}
     log_events: Mapping[str, str] = {
         "snapshot-transfer": "receiving database snapshot",
@@ -114,7 +114,17 @@ class EtcdDriver(Driver):
             *("--initial-cluster-token", "seatrial"),
             *("--logger", "zap"),
             *(f"--{name.replace('_', '-')}={str(value).lower()}" for name, value in sorted(self.options.items())),
+            *self._catch_up_flags(),
         ]
+
+    def _catch_up_flags(self) -> list[str]:
+        """With frequent snapshots, keep a short log. Otherwise only a follower that is very far behind receives one."""
+        release = tuple(map(int, re.findall(r"\d+", self.version or "")))
+        count = str(self.options["snapshot_count"])
+        if release < (3, 5, 14) or not count.isdecimal() or int(count) >= CATCH_UP_ENTRIES:
+            return []
+        prefix = "experimental-" if release < (3, 6) else ""
+        return [f"--{prefix}snapshot-catchup-entries={max(1, int(count) // 4)}"]
 
     def http(self, node: Node) -> str:
         return f"http://{node.address('client')}"

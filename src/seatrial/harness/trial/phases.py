@@ -19,8 +19,9 @@ from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.links import NO_TRAFFIC
+from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.node import through_client_proxies
@@ -212,9 +213,14 @@ def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
         last = len(plan.faults) - 1, plan.faults[-1].duration_us / 1e6
     # Obligations are tested under load, except for the closing outage, which spares the leader.
     loaded = {number for number, fault in enumerate(plan.faults) if fault.obligation}
+    backlogged = {number for number in loaded if _leaves_a_node_behind(plan.faults[number])}
     if last is not None and plan.faults[-1].target is not Target.LEADER:
         loaded.discard(last[0])
-    return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last, loaded)
+    return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last, loaded, backlogged)
+
+
+def _leaves_a_node_behind(fault: PlannedFault) -> bool:
+    return fault.kind in OUTAGES and fault.target not in (Target.LEADER, Target.ALL)
 
 
 def _nemesis(trial: Trial, plan: FaultPlan, quiet: QuietCheck, sinks: Sinks) -> Coroutine[Any, Any, None]:

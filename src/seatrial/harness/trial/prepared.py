@@ -96,7 +96,8 @@ def _require_possible(plan: FaultPlan, trial: Trial, driver: Driver) -> None:
 
 def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) -> None:
     # Faults between clients and nodes can duplicate a response, so connections must not be reused under them.
-    reuse = all(by_name(fault.kind).needs != "clients" for fault in plan.faults)
+    may_duplicate = any(by_name(fault.kind).needs == "clients" for fault in plan.faults)
+    reuse = trial.rate is not None and not may_duplicate
     fast_http = None if trial.environment == "sim" else partial(LeanHttp, reuse=reuse)
     set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
 

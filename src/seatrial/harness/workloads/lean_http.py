@@ -9,6 +9,8 @@ Invariant: `httpx.ConnectError` and `httpx.ConnectTimeout` mean that no byte of 
 from __future__ import annotations
 
 import asyncio
+import os
+import re
 from collections.abc import Mapping
 from json import dumps, loads
 from typing import Any, Final
@@ -21,11 +23,14 @@ from seatrial.harness.workloads.http_outcomes import ANSWER_S, CONNECT_S
 from seatrial.inputs.addresses import parse_address
 
 READ_BYTES: Final = 64 << 10
+_END_OF_HEADERS: Final = re.compile(rb"(?<=\n)\r?\n")
 _JSON: Final = {"content-type": "application/json"}
 
 
 class Response:
     """The part of `httpx.Response` that the clients use."""
+
+    parser: httptools.HttpResponseParser
 
     def __init__(self) -> None:
         self.status_code = 0
@@ -45,10 +50,11 @@ class Response:
             raise httpx.RemoteProtocolError("the server sent two responses to one request")
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        self.headers[name.decode("latin-1").lower()] = value.decode("latin-1")
+        self.headers[name.decode("latin-1").lower()] = value.decode("latin-1").strip()
 
     def on_headers_complete(self) -> None:
         self.has_all_headers = True
+        self.status_code = self.parser.get_status_code()
 
     def on_body(self, body: bytes) -> None:
         self.content += body
@@ -85,7 +91,8 @@ class LeanHttp:
         Raises httpx's ConnectError, ConnectTimeout, ReadTimeout, ReadError or RemoteProtocolError.
         """
         parts = urlsplit(url)
-        path = parts.path + (f"?{urlencode(params)}" if params else "")
+        query = urlencode(params) if params else parts.query
+        path = f"{parts.path}?{query}" if query else parts.path
         body = content or b""
         lines = [f"{method} {path} HTTP/1.1", f"host: {parts.netloc}", f"content-length: {len(body)}"]
         lines += [f"{name}: {value}" for name, value in (headers or {}).items()]
@@ -93,7 +100,7 @@ class LeanHttp:
         try:
             writer.write("\r\n".join([*lines, "", ""]).encode() + body)
             async with asyncio.timeout(self._answer_s):
-                response = await _read(reader)
+                response = await _read(reader, may_be_reused=self._reuse)
         except BaseException as error:
             self._drop(parts.netloc)
             raise _as_httpx(error, self._answer_s) from error
@@ -116,7 +123,7 @@ class LeanHttp:
         except TimeoutError as error:
             raise httpx.ConnectTimeout(f"no connection to {netloc} within {CONNECT_S} s") from error
         except OSError as error:
-            raise httpx.ConnectError(f"{netloc}: {error}") from error
+            raise httpx.ConnectError(os.strerror(error.errno) if error.errno else str(error)) from error
         self._open[netloc] = opened
         return opened
 
@@ -130,9 +137,10 @@ class LeanHttp:
             self._drop(netloc)
 
 
-async def _read(reader: asyncio.StreamReader) -> Response:
+async def _read(reader: asyncio.StreamReader, *, may_be_reused: bool) -> Response:
     response = Response()
-    parser = httptools.HttpResponseParser(response)
+    parser = response.parser = httptools.HttpResponseParser(response)
+    parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)  # Hand-written servers end lines with LF.
     while not response.complete:
         data = await reader.read(READ_BYTES)
         if not data:
@@ -140,11 +148,24 @@ async def _read(reader: asyncio.StreamReader) -> Response:
                 raise httpx.RemoteProtocolError("the server closed the connection without a complete response")
             response.reusable = False  # the end of the connection is the end of the body
             break
-        parser.feed_data(data)
-    response.status_code = parser.get_status_code()
+        try:
+            parser.feed_data(data if response.has_all_headers else _without_repeated_headers(data))
+        except httptools.HttpParserError:
+            if may_be_reused or not response.complete:  # On a new connection, the first response is the right one.
+                raise
     if response.headers.get("connection", "").lower() == "close" or parser.get_http_version() == "1.0":
         response.reusable = False
+    del response.parser  # It refers to the response.
     return response
+
+
+def _without_repeated_headers(data: bytes) -> bytes:
+    """Remove header lines that occur twice. Unlike httpx, httptools rejects a repeated Content-Length."""
+    end = _END_OF_HEADERS.search(data)
+    if end is None:
+        return data
+    lines = data[: end.start()].splitlines(keepends=True)
+    return b"".join(dict.fromkeys(lines)) + data[end.start() :]
 
 
 def _as_httpx(error: BaseException, answer_s: float) -> BaseException:

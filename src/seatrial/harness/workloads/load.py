@@ -43,14 +43,19 @@ class LoadShape:
 
     `last` is the id and the duration in seconds of the plan's last fault. If it is given and that fault allows it, the
     clients fall quiet during that fault and stay so until `resume`. `loaded` holds the ids of the faults during which
-    the clients must keep sending.
+    the clients must keep sending. The faults in `backlogged` get a burst throughout, to leave a node far behind.
     """
 
     def __init__(
-        self, rng: Rng | None = None, last: tuple[int, float] | None = None, loaded: Collection[int] = ()
+        self,
+        rng: Rng | None = None,
+        last: tuple[int, float] | None = None,
+        loaded: Collection[int] = (),
+        backlogged: Collection[int] = (),
     ) -> None:
         self.is_held = False  # whether the clients are stopped for a check
         self._loaded = loaded
+        self._backlogged = backlogged
         self._woken = asyncio.Event()
         self._rng = rng
         self._last = last
@@ -90,7 +95,9 @@ class LoadShape:
         elif event.type == "inject" and not self._need_load and now > self._quiet_until and rng.chance(QUIET_CHANCE):
             self._quiet_from = now + rng.uniform(*QUIET_AFTER_S)
             self._quiet_until, self._quiet_under = self._quiet_from + QUIET_S_MAX, event.id
-        if rng.chance(BURST_CHANCE):
+        if event.id in self._backlogged:
+            self._burst_until = math.inf if event.type == "inject" else now
+        elif rng.chance(BURST_CHANCE):
             self._burst_until = now + rng.uniform(*BURST_S)
 
     @property

@@ -299,7 +299,7 @@ def set_load(
 ) -> None:
     """Set the number of clients and the request rate of each workload. None keeps the workload's own setting.
 
-    If `rate` is given, the built-in key-value workloads open their HTTP clients with `open_fast_http`.
+    The built-in key-value workloads open their HTTP clients with `open_fast_http`.
 
     Raises ValueError if `clients` or `value_size` is given for a workload that does not support it.
     """
@@ -313,8 +313,8 @@ def set_load(
             workload.clients = clients
         if rate is not None:
             workload.rate = rate
-            if isinstance(workload, KvWorkload):
-                workload.open_fast_http = open_fast_http
+        if isinstance(workload, KvWorkload):
+            workload.open_fast_http = open_fast_http
 
 
 def found(reference: str, base: type[T], what: str) -> type[T]:
