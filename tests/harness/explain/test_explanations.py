@@ -102,3 +102,15 @@ def test_only_a_fault_at_the_time_of_a_loss_can_make_it_documented(power_s, coun
     evidence = with_missing_writes(lambda at, *_: 10 < at < 11, fault(0, "power-failure", 2, power_s))
     (anomaly,) = Durability().check(evidence).anomalies
     assert ("power-failure" in kinds_at(anomaly, evidence)) is counts
+
+
+def test_a_long_series_of_losses_is_related_to_the_crash_that_ends_it():
+    faults = fault(0, "isolate", 1, 4) + fault(1, "kill", 2, 30)
+    (one,) = explain(Durability(), with_missing_writes(lambda at, node, _: node == 2 and at < 30, faults))
+    assert one.sentence == 'node 2 acknowledged all 30 lost writes in the 29.5 s before "kill node 2" at 30.0 s'
+
+
+def test_a_node_without_a_role_gets_none():
+    statuses = [StatusSample(time_ns=second * SECOND, node=2, group="g", role="up") for second in range(10)]
+    evidence = with_missing_writes(lambda at, node, _: node == 2 and 7 < at < 10, fault(0, "kill", 2, 10), statuses)
+    assert explain(Durability(), evidence)[0].sentence.startswith("node 2 acknowledged")

@@ -16,6 +16,9 @@ from seatrial.history import History, Op, OpType
 
 LOST: Final = frozenset({"lost", "lost-write", "lost-effect", "lost-transaction"})
 DUPLICATED: Final = frozenset({"duplicate", "duplicated"})
+STALE: Final = frozenset({"stale-read", "read-your-writes", "monotonic-reads"})
+# These are stale reads if their last operation only reads.
+MISORDERED: Final = frozenset({"impossible-order", "G-single-realtime", "G-single-item-realtime"})
 
 
 class Symptom(Enum):
@@ -102,13 +105,19 @@ def _behind(anomaly: Anomaly, operations: Mapping[int, Affected]) -> Iterator[tu
         return
     cited.sort(key=lambda one: one.response.index)
     writes = [one for one in cited if one.is_acknowledged_write]
+    names = {anomaly.name, anomaly.detail.get("kind")}
     if anomaly.name in LOST:
         for write in writes if "acknowledgements" in anomaly.detail else writes[:1]:
             yield Symptom.LOST, write
     elif anomaly.name in DUPLICATED and access_of(cited[0].request) == "write":
         yield Symptom.DUPLICATED, cited[0]
-    elif "stale-read" in (anomaly.name, anomaly.detail.get("kind")):
+    elif names & STALE or (names & MISORDERED and _ends_with_a_read(cited)):
         yield from _stale_read(cited)
+
+
+def _ends_with_a_read(cited: Sequence[Affected]) -> bool:
+    succeeded = [one for one in cited if one.response.type is OpType.OK]
+    return bool(succeeded) and access_of(succeeded[-1].request) == "read"
 
 
 def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]:
@@ -117,7 +126,8 @@ def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]
     if not succeeded:
         return
     read = succeeded[-1]
-    earlier = [one for one in succeeded if one.response.index < read.request.index]
+    answered = [one for one in cited if one.response.type is not OpType.INFO]
+    earlier = [one for one in answered if one.response.index < read.request.index]
     if not earlier:
         return
     yield Symptom.STALE, replace(read, since_ns=earlier[-1].request.time_ns)

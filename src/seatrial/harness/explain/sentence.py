@@ -21,6 +21,7 @@ from seatrial.inputs.wording import plural
 
 OPERATIONS_LISTED: Final = 20
 STATUS_AGE_NS_MAX: Final = 1_000_000_000
+LAST_LOSS_NS_MAX: Final = 1_000_000_000
 VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
 
 
@@ -55,7 +56,22 @@ def _pattern(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]
         if link := link_of(one, group.symptom, spans):
             alike[link.relation, link.fault.kind].append((one, link))
     largest = max(alike.values(), key=len, default=[])
-    return largest if 2 * len(largest) >= len(group.operations) else []
+    if 2 * len(largest) >= len(group.operations):
+        return largest
+    return _ended_by_a_crash(group, spans)
+
+
+def _ended_by_a_crash(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
+    """Relate a long series of lost writes to the crash at which it ends, as when a node starts without its data."""
+    if group.symptom is not Symptom.LOST or len(group.operations) < group.total:
+        return []
+    writes = sorted(group.operations, key=lambda one: one.response.index)
+    link = link_of(writes[-1], group.symptom, spans)
+    if link is None or link.relation != "before":
+        return []
+    if link.fault.begin_ns - writes[-1].response.time_ns > LAST_LOSS_NS_MAX:
+        return []
+    return [(write, link) for write in writes]
 
 
 def _explain(group: Group, linked: Sequence[tuple[Affected, Link]], statuses: Sequence[StatusSample]) -> Explanation:

@@ -12,7 +12,7 @@ from seatrial.harness.explain.affected import LOST, Affected, Symptom
 from seatrial.history import FaultEvent, Json
 
 POWER: Final = frozenset({"power-failure", "ext4-power-failure"})
-CRASHES: Final = POWER | {"kill", "kill-all", "terminate", "restart", "wipe", "replace-node"}
+CRASHES: Final = POWER | {"kill", "kill-all", "terminate", "restart", "wipe", "replace-node", "upgrade"}
 NEAR_NS: Final = 5_000_000_000
 RECORDING_NS: Final = 100_000_000  # A fault is recorded once it is complete, so it can act this much earlier.
 AFTERMATH_NS: Final = 15_000_000_000  # A former leader may serve clients for this long after a fault.
@@ -94,7 +94,7 @@ def _link_of_write(write: Affected, active: Sequence[Span], spans: Sequence[Span
             return Link("during", span)
     involved = (write.node, *write.missing_on)
     later = [span for span in spans if 0 <= span.begin_ns - write.response.time_ns <= NEAR_NS]
-    crashes = [span for span in later if span.kind in CRASHES]
+    crashes = [span for span in later if span.kind in CRASHES or span.observed("panics")]
     crashes = [span for span in crashes if any(map(span.hits, involved))]
     # A crash that is known to have discarded data is a better lead than an earlier one that is not.
     for span in sorted(crashes, key=lambda span: not span.observed("writes_lost")):
