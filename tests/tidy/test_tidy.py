@@ -73,7 +73,7 @@ MAY_IMPORT = {
     "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "
     "harness.systems checkers.base sim.shim",
     "harness.report": "harness.record_file harness.rundir harness.workloads.kv_api checkers",
-    "harness.explain": "harness.faults.base harness.report.summary checkers",
+    "harness.explain": "harness.cluster.status harness.faults.base harness.report.summary checkers",
     "harness.view": "harness.report harness.rundir",
     "harness.trial": "harness.assertion_files harness.cluster harness.exact harness.registry harness.spawn "
     "harness.explain harness.faults harness.local harness.node harness.report harness.rundir "
