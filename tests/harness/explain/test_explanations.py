@@ -114,3 +114,10 @@ def test_a_node_without_a_role_gets_none():
     statuses = [StatusSample(time_ns=second * SECOND, node=2, group="g", role="up") for second in range(10)]
     evidence = with_missing_writes(lambda at, node, _: node == 2 and 7 < at < 10, fault(0, "kill", 2, 10), statuses)
     assert explain(Durability(), evidence)[0].sentence.startswith("node 2 acknowledged")
+
+
+@pytest.mark.parametrize("later", [[], fault(1, "kill", 1, 14)])
+def test_losses_during_the_outage_of_another_node_are_related_to_it(later):
+    evidence = with_missing_writes(lambda at, node, _: node != 2 and 10 < at < 12, fault(0, "isolate", 2, 10) + later)
+    (one,) = explain(Durability(), evidence)
+    assert one.sentence == 'nodes 1 and 3 acknowledged all 4 lost writes during "isolate node 2" at 10.0 s'

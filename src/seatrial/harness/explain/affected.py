@@ -130,7 +130,8 @@ def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]
     earlier = [one for one in answered if one.response.index < read.request.index]
     if not earlier:
         return
-    yield Symptom.STALE, replace(read, since_ns=earlier[-1].request.time_ns)
+    written_ns = [one.request.time_ns for one in earlier if one.is_acknowledged_write]
+    yield Symptom.STALE, replace(read, since_ns=max(written_ns, default=0))
     if earlier[-1].is_acknowledged_write:
         yield Symptom.MISSED, replace(earlier[-1], until_ns=read.response.time_ns)
 

@@ -22,6 +22,8 @@ from seatrial.inputs.wording import plural
 OPERATIONS_LISTED: Final = 20
 STATUS_AGE_NS_MAX: Final = 1_000_000_000
 LAST_LOSS_NS_MAX: Final = 1_000_000_000
+ENCLOSED_MIN: Final = 3  # Fewer operations often fall within a fault by chance.
+ENCLOSED_SHARE: Final = 0.8
 VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
 
 
@@ -56,9 +58,28 @@ def _pattern(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]
         if link := link_of(one, group.symptom, spans):
             alike[link.relation, link.fault.kind].append((one, link))
     largest = max(alike.values(), key=len, default=[])
-    if 2 * len(largest) >= len(group.operations):
+    enclosed = _within_faults(group, spans)
+    if not largest or 2 * len(largest) < len(group.operations):
+        return enclosed or _ended_by_a_crash(group, spans)
+    _, link = largest[-1]
+    if link.relation != "before" or link.fault.observed("writes_lost"):
         return largest
-    return _ended_by_a_crash(group, spans)
+    # Losses that had stopped with an earlier fault do not point to the crash that followed.
+    has_stopped = enclosed and enclosed[-1][1].fault.end_ns < link.fault.begin_ns
+    return enclosed if has_stopped else largest
+
+
+def _within_faults(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
+    """Relate lost writes to faults of any node, if nearly all of them were made during one kind of fault."""
+    if group.symptom is not Symptom.LOST:
+        return []
+    by_kind: dict[str, list[tuple[Affected, Link]]] = defaultdict(list)
+    for one in sorted(group.operations, key=lambda one: one.response.index):
+        active = [span for span in spans if span.overlaps(one.request.time_ns, one.response.time_ns)]
+        if len(active) == 1:
+            by_kind[active[0].kind].append((one, Link("during", active[0])))
+    largest = max(by_kind.values(), key=len, default=[])
+    return largest if len(largest) >= max(ENCLOSED_MIN, ENCLOSED_SHARE * len(group.operations)) else []
 
 
 def _ended_by_a_crash(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:

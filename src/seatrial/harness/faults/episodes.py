@@ -118,7 +118,7 @@ class Composer:
             return self._fault(kind, target, 0, self._clamped(MISSED_WRITES_US))
         if target is not Target.LEADER:  # The node may be a leader that the system does not report.
             return self._fault(kind, target, 0, self._failovers(1.5, 3))
-        until = Trigger(leader_change=True, delay_us=min(self._failovers(0.5, 1), MISSED_WRITES_US))
+        until = Trigger(leader_change=True, delay_us=min(self._failovers(1.5, 2), MISSED_WRITES_US))
         return replace(self._fault(kind, target, 0, self._longest), until=until)
 
     def crash_of_all(self, kind: str) -> PlannedFault:

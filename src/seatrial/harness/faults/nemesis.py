@@ -50,8 +50,8 @@ BLOCKED_S = 2.0
 class Observer:
     """The nemesis's view of the clients. This base class is for a cluster whose clients cannot be observed."""
 
-    async def before_episode(self) -> None:
-        """Wait for the best moment to start an episode that is due."""
+    async def before_episode(self, first: PlannedFault) -> None:
+        """Wait for the best moment to start an episode that is due, and has this first fault."""
 
     async def after_episode(self) -> None:
         """Examine the cluster. All faults are healed, and none starts meanwhile."""
@@ -202,7 +202,7 @@ class _Nemesis:
         due_ns = await self._timetable.due_ns(start_of(number, first))
         if not self._is_omitted(number, first, due_ns):
             await self._timetable.until_ns(due_ns)
-            await self._unless_stopped(self._observer.before_episode)
+            await self._unless_stopped(lambda: self._observer.before_episode(first))
         heals = self._heals
         yield
         if self._heals > heals:

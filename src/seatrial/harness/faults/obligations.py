@@ -24,6 +24,8 @@ from seatrial.harness.faults.targets import Target
 ABRUPT_CRASHES: Final = ("kill", "power-failure", "ext4-power-failure")
 CLOSING_KINDS: Final = ("kill", "terminate", "partition", "isolate", "pause")  # in order of preference
 NODES_IN_TURN_MAX: Final = 5
+# Under load, a node's last record is rarely an acknowledged one. So the clients stop just before this crash.
+AT_REST: Final = "of all nodes at rest"
 
 
 class Rank(IntEnum):
@@ -57,6 +59,10 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
             rank = _rank(place, faults[0], closes=choice == closing and place == len(tests) - 1)
             episode = with_power_cuts(composer.episode([replace(fault, obligation=name) for fault in faults]))
             ranked.append((rank, place, Obligation(name, rank, episode)))
+        if _crashes_all(choice, setting):
+            name = f"{by_name(choice.kind).name} {AT_REST}"
+            episode = with_power_cuts(composer.episode([replace(composer.crash_of_all(choice.kind), obligation=name)]))
+            ranked.append((Rank.OTHER, len(tests), Obligation(name, Rank.OTHER, episode)))
     for group in setting.service_groups:
         ranked += [(one.rank, place, one) for place, one in _of_services(group, choices, setting, seed)]
     return [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
@@ -86,6 +92,12 @@ def with_power_cuts(episode: Episode) -> Episode:
     return replace(episode, cost_us=episode.cost_us + round(cuts * WRITTEN_BACK_S * SECOND_US))
 
 
+def _crashes_all(choice: Choice, setting: Setting) -> bool:
+    if choice not in map(Choice, ABRUPT_CRASHES):
+        return False
+    return setting.nodes == 1 or setting.may_crash_all(choice.kind)
+
+
 def _rank(place: int, fault: PlannedFault, *, closes: bool) -> Rank:
     if place == 0:
         return Rank.FIRST
@@ -109,7 +121,7 @@ def _tests_of(
     if choice.target is not None:
         yield f"{name}:{choice.target}", composer.first_episode(choice).faults
         return
-    crashes_all = kind in ABRUPT_CRASHES and (setting.nodes == 1 or setting.may_crash_all(kind))
+    crashes_all = _crashes_all(choice, setting)
     if crashes_all:
         yield f"{name} of all nodes", [composer.crash_of_all(kind)]
     can_aim = setting.nodes > 1 and Target.LEADER in by_name(kind).targets

@@ -214,7 +214,7 @@ def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
     # Obligations are tested under load, except for the closing outage, which spares the leader.
     loaded = {number for number, fault in enumerate(plan.faults) if fault.obligation}
     backlogged = {number for number in loaded if _leaves_a_node_behind(plan.faults[number])}
-    if last is not None and plan.faults[-1].target is not Target.LEADER:
+    if last is not None and plan.faults[-1].target not in (Target.LEADER, Target.ALL):
         loaded.discard(last[0])
     return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last, loaded, backlogged)
 

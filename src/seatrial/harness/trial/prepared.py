@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import Self
+from typing import Final, Self
 
 from seatrial.checkers.registry import by_model
 from seatrial.harness import registry as systems
@@ -21,7 +21,11 @@ from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
+from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.inputs import plugins
+
+RETRY_PAUSE_S: Final = 0.8
+SINGLE_WRITES: Final = 3000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +52,8 @@ class Prepared:
             plan = FaultPlan.from_data([*generated.to_data(), *trial.plan]) if trial.plan else generated
             _require_possible(plan, trial, driver)
             _set_load(workloads, trial, plan)
+            if generated.episodes() and trial.environment != "sim":
+                _aim_at_failovers(workloads, trial)
             if trial.load_shape == "bursts" and plan.episodes() and driver.gives_digests:
                 _sample_reads(workloads)
             options = options_of(trial, plan)
@@ -100,6 +106,18 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     reuse = trial.rate is not None and not may_duplicate
     fast_http = None if trial.environment == "sim" else partial(LeanHttp, reuse=reuse)
     set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
+
+
+def _aim_at_failovers(workloads: tuple[Workload, ...], trial: Trial) -> None:
+    """Make the workloads show what a failover can break: single writes, retries, and the reads of a former leader."""
+    for workload in workloads:
+        if isinstance(workload, UserWorkload):
+            workload.tours = workload.name == "txn" and "txn" in trial.workloads
+        if not isinstance(workload, KvWorkload) or workload.needs_quiet:
+            continue
+        workload.retry_pause_s = RETRY_PAUSE_S
+        if trial.workloads == ("kv",):
+            workload.single_writes = SINGLE_WRITES
 
 
 def _sample_reads(workloads: tuple[Workload, ...]) -> None:

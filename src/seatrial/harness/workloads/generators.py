@@ -16,6 +16,7 @@ from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import Json, OpType
 
 READ, WRITE = 0.4, 0.45  # The fractions of reads and writes. The remaining operations are compare-and-sets.
+SINGLE_WRITE_CHANCE = 0.7
 OUTAGE = 3  # consecutive failed operations that count as an outage
 # If this many writes in a row succeed while they alternate between nodes, the system does not have a single writer.
 STREAK = 16
@@ -43,6 +44,8 @@ class RegisterGenerator:
     With `sets_aside`, an outage retires the key that received the last acknowledged write. That write is the most
     likely to be lost, and overwriting it would hide the loss from the final reads.
 
+    Up to `single_writes` writes each get a key of their own, so that the loss of one write in a series can show.
+
     Each compare-and-set becomes a plain write if `has_cas` is false, or once a client has reported it as unsupported.
     """
 
@@ -54,6 +57,7 @@ class RegisterGenerator:
     reads: float = READ
     sets_aside: bool = False
     has_cas: bool = True
+    single_writes: int = 0
 
     def __post_init__(self) -> None:
         self._writes = WRITE * (1 - self.reads) / (1 - READ)
@@ -61,6 +65,7 @@ class RegisterGenerator:
         self._unanswered = 0  # consecutive failures
         self._values = 0
         self._spare_keys = 0
+        self._single_writes_left = self.single_writes
         self._streak: deque[int | None] = deque(maxlen=STREAK)  # the nodes of the writes since the last failed one
         self.has_several_writers = False  # whether several nodes have accepted writes at the same time
         self._keys: dict[str, _Key] = {}
@@ -104,8 +109,16 @@ class RegisterGenerator:
             return Request(f="read", key=key.name)
         value = self.fresh_value()
         if draw < self.reads + self._writes or key.latest is None or not self.has_cas:
-            return Request(f="write", key=key.name, value=value)
+            return Request(f="write", key=(self._single_key() or key).name, value=value)
         return Request(f="cas", key=key.name, value=[key.latest, value])
+
+    def _single_key(self) -> _Key | None:
+        """Sometimes return a key for one write. The chance falls as they run out, so that late faults get some too."""
+        left = self._single_writes_left
+        if not left or not self.rng.chance(SINGLE_WRITE_CHANCE * left / self.single_writes):
+            return None
+        self._single_writes_left -= 1
+        return self._new_key()
 
     def fresh_value(self) -> int:
         """Return a value that has not been written yet."""

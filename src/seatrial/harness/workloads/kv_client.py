@@ -9,6 +9,7 @@ Without a session, an unknown outcome stays `info`.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
@@ -39,6 +40,7 @@ class KvClient:
         compares: Whether the nodes support the If-Match header, which compare-and-set requires.
         open_http: Opens an httpx client, or one with the same responses and exceptions.
         payload: The encoding of values. The default is plain decimal text.
+        retry_pause_s: The shortest time from one attempt to the next, so that a retry can reach a new leader.
     """
 
     def __init__(
@@ -50,10 +52,12 @@ class KvClient:
         compares: bool = True,
         open_http: Callable[[], Any] = open_client,
         payload: Payload | None = None,
+        retry_pause_s: float = 0.0,
     ) -> None:
         self._nodes = nodes
         self._rng = rng
         self._sessions = session
+        self._retry_pause_s = retry_pause_s
         self._compares = compares
         self._payload = payload if payload is not None else Payload()
         self._open_http = open_http
@@ -102,10 +106,14 @@ class KvClient:
             self._sequence += 1
             headers = {**headers, **kv_api.session_headers(self._session_id, self._sequence)}
         method, content = ("DELETE", None) if request.f == "delete" else ("PUT", self._payload.written(value))
+        now = asyncio.get_running_loop().time
+        began = now()
         completion, _ = await self._send(request, method, content, headers)
-        for _ in range(ATTEMPTS - 1 if self._sessions else 0):
+        for retry in range(1, ATTEMPTS if self._sessions else 1):
             if completion.type is not OpType.INFO:
                 break
+            if self._retry_pause_s:
+                await asyncio.sleep(began + retry * self._retry_pause_s - now())
             self._nodes.move_on()
             again, _ = await self._send(request, method, content, headers)
             # If the retry is rejected, the outcome stays unknown, because the first attempt may still be in flight.

@@ -55,6 +55,8 @@ class KvWorkload:
         tours: Whether the last of several clients reads from each node in turn. It then keeps reading from a node
             that is cut off.
         samples: Whether linearizable registers are read back from one node each, and at the end only some of them.
+        single_writes: The most writes that get a key of their own.
+        retry_pause_s: The wait before a write is sent again in its session.
     """
 
     kind: type[UserClient] | None = None
@@ -73,6 +75,8 @@ class KvWorkload:
     creates_schema: bool = True
     tours: bool = True
     samples: bool = False
+    single_writes: int = 0
+    retry_pause_s: float = 0.0
 
     def __post_init__(self) -> None:
         if self.kind is not None:
@@ -97,7 +101,13 @@ class KvWorkload:
 
     def generator(self, rng: Rng) -> Generator:
         self._generator = RegisterGenerator(
-            rng, prefix=self.prefix, active=self.active, per_key=self.per_key, reads=self.reads, sets_aside=True
+            rng,
+            prefix=self.prefix,
+            active=self.active,
+            per_key=self.per_key,
+            reads=self.reads,
+            sets_aside=True,
+            single_writes=self.single_writes,
         )
         self._generator.has_cas = self.kind is None or hasattr(self.kind, "cas")
         if self.consistency in ("sessions", "sequential") and self._nodes:
@@ -125,7 +135,10 @@ class KvWorkload:
             return TolerantClient(EtcdClient(nodes, open_http=open_http))
         # A retry on another node would continue a session of the history there.
         session = number % 2 == 0 and not self.needs_quiet and all(endpoint.sessions for endpoint in speaking)
-        return TolerantClient(KvClient(nodes, rng, session=session, compares=self._compares, open_http=open_http))
+        client = KvClient(
+            nodes, rng, session=session, compares=self._compares, open_http=open_http, retry_pause_s=self.retry_pause_s
+        )
+        return TolerantClient(client)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         keys = self._generator.keys if self._generator is not None else ()

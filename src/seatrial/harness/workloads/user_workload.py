@@ -23,6 +23,7 @@ from seatrial.harness.workloads import base
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.harness.workloads.touring_reads import TouringReads
 from seatrial.harness.workloads.user_client import Client, Session, arguments_of, method_of
 from seatrial.history import Json, OpType
 from seatrial.inputs import plugins
@@ -109,6 +110,8 @@ class UserWorkload:
         self._script = script
         self.kind = client or script.client
         self.creates_schema = True
+        self.tours = False  # whether the last client sends read-only transactions to each node in turn
+        self._nodes: Sequence[int] = ()
         self._session = partial(Session, self.kind, open_http=open_http, threads=threads, understood=script.answer)
         self.name = _name_of(script)
         self._prefix = f"{self.name}."
@@ -123,6 +126,7 @@ class UserWorkload:
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         if self._every_node is not None and self.clients == self._script.clients:
             self.clients = max(self.clients, len(endpoints))
+        self._nodes = [endpoint.node for endpoint in endpoints]
         session = self._session(endpoints, Rng(0))
         first = self._script.first
 
@@ -135,7 +139,11 @@ class UserWorkload:
         await prepared(session, prepare, self.name, timeout=timeout, schema=self.creates_schema)
 
     def generator(self, rng: Rng) -> base.Generator:
-        return _Scripts(self._script, self._prefix, rng)
+        scripts = _Scripts(self._script, self._prefix, rng)
+        has_choice = len(self._nodes) > 1 and not self.kind.any_node
+        if self.tours and has_choice and self.clients > 1:
+            return TouringReads(scripts, self.clients - 1, self._nodes)
+        return scripts
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Session:
         return self._session(endpoints, rng, start=None if self._every_node is None else number)
