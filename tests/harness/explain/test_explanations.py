@@ -121,3 +121,31 @@ def test_losses_during_the_outage_of_another_node_are_related_to_it(later):
     evidence = with_missing_writes(lambda at, node, _: node != 2 and 10 < at < 12, fault(0, "isolate", 2, 10) + later)
     (one,) = explain(Durability(), evidence)
     assert one.sentence == 'nodes 1 and 3 acknowledged all 4 lost writes during "isolate node 2" at 10.0 s'
+
+
+def registers_with(is_stale, writers=NODES):
+    """Each write is read from a random node. `is_stale` takes the writer and the reader."""
+    rng = random.Random(1)
+    operations = []
+    for value in range(1, 50):
+        writer, reader = rng.choice(writers), rng.choice(NODES)
+        seen = value - 1 if is_stale(writer, reader) else value
+        operations += [(value, writer, "write", "k", value), (value + 0.5, reader, "read", "k", seen or None)]
+    operations += [(55, 1, "write", "k", 99), (60, 1, "read", "k", 99)]
+    return evidence_of(operations, [])
+
+
+def test_a_faulty_reader_is_told_from_a_faulty_writer_without_any_fault():
+    (reader,) = explain(Linearizability(), registers_with(lambda _, reader: reader == 2))
+    (writer,) = explain(Linearizability(), registers_with(lambda writer, _: writer == 3))
+    assert reader.sentence.startswith("node 2 answered all ")
+    assert writer.sentence.startswith("node 3 acknowledged all ")
+
+
+@pytest.mark.parametrize("writers", [NODES, (1,)])
+def test_a_node_is_not_named_for_its_usual_share(writers):
+    assert explain(Linearizability(), registers_with(lambda *_: True, writers)) == []
+
+
+def test_losses_that_end_well_before_a_crash_are_not_related_to_it():
+    assert explain(Durability(), with_missing_writes(lambda at, *_: 6 < at < 7, fault(0, "kill", 2, 10))) == []

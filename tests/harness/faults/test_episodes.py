@@ -92,7 +92,7 @@ def test_each_kind_hits_the_leader_and_a_follower_and_each_crash_all_nodes_befor
     kinds = ("kill", "power-failure", "partition", "slow-disk")
     expected = {(kind, target) for kind in kinds for target in ("leader", "follower")}
     for faults in plans(",".join(kinds)):
-        basic = {(fault.kind, fault.target) for fault in (*faults[:9], faults[-1])}
+        basic = {(fault.kind, fault.target) for fault in (*faults[:11], faults[-1])}
         assert basic == expected | {("kill", "all"), ("power-failure", "all")}
 
 

@@ -61,7 +61,11 @@ def test_a_short_run_keeps_its_duration_and_gets_short_faults(slow_system):
     trial = resolve({"system": slow_system, "faults": ("kill",), "duration_s": 2.0, "seed": 1})
     assert (trial.duration_s, trial.fault_duration_s) == (2, (0.2, 3))
     assert faults_of(trial)[0].target == "all"
-    assert omitted_obligations(trial, Led(), faults_of(trial)) == ["kill of the leader", "kill of a follower"]
+    assert omitted_obligations(trial, Led(), faults_of(trial)) == [
+        "kill of the leader",
+        "kill of a follower",
+        "kill of all nodes at rest",
+    ]
 
 
 @pytest.mark.parametrize("system", ["own", "etcd", "zookeeper"])
@@ -207,6 +211,6 @@ def test_a_late_run_keeps_its_obligations_and_a_short_one_its_closing_outage():
         plan = plan_for(trial, Driver())
         return [plan.faults[number].obligation for number in _essential(trial, Driver(), plan)]
 
-    assert len(set(essential(60))) == 7
+    assert len(set(essential(60))) == 8
     (closing,) = essential(10)
     assert closing.startswith("kill of node ")

@@ -27,6 +27,7 @@ class Symptom(Enum):
     LOST = "lost write"
     DIVERGED = "diverged write"
     MISSED = "missed write"
+    OUTDATED = "outdated value"  # that a stale read returned
     STALE = "stale read"
     DUPLICATED = "duplicated request"
 
@@ -40,6 +41,7 @@ class Affected:
     since_ns: float = 0
     until_ns: float = math.inf
     missing_on: frozenset[int] = frozenset()  # the nodes that lack a diverged write
+    newer_on: int | None = None  # the node that had a newer value than a stale read
 
     @property
     def node(self) -> int | None:
@@ -58,6 +60,7 @@ class Group:
     symptom: Symptom
     operations: Sequence[Affected]
     total: int
+    is_counted: bool = False  # whether the operations beyond `operations` are known to be different
 
 
 def affected_groups(verdict: Verdict, history: History) -> Iterator[Group]:
@@ -131,7 +134,7 @@ def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]
     if not earlier:
         return
     written_ns = [one.request.time_ns for one in earlier if one.is_acknowledged_write]
-    yield Symptom.STALE, replace(read, since_ns=max(written_ns, default=0))
+    yield Symptom.STALE, replace(read, since_ns=max(written_ns, default=0), newer_on=earlier[-1].node)
     if earlier[-1].is_acknowledged_write:
         yield Symptom.MISSED, replace(earlier[-1], until_ns=read.response.time_ns)
 

@@ -12,7 +12,8 @@ from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.harness.cluster.status import UP
-from seatrial.harness.explain.affected import Affected, Group, Symptom, affected_groups
+from seatrial.harness.explain.affected import LOST, Affected, Group, Symptom, affected_groups
+from seatrial.harness.explain.stale_reads import common_node
 from seatrial.harness.explain.timing import POWER, Link, Relation, Span, link_of, spans_of
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.report.summary import Explanation
@@ -24,6 +25,8 @@ STATUS_AGE_NS_MAX: Final = 1_000_000_000
 LAST_LOSS_NS_MAX: Final = 1_000_000_000
 ENCLOSED_MIN: Final = 3  # Fewer operations often fall within a fault by chance.
 ENCLOSED_SHARE: Final = 0.8
+NONLINEARIZABLE: Final = "nonlinearizable"
+SERIES_MIN: Final = 20
 VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
 
 
@@ -39,11 +42,28 @@ def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> 
     patterns = [(group, linked) for group, linked in patterns if linked]
     patterns.sort(key=lambda pattern: _strength(pattern[1]))
     strongest = {group.anomaly: (group, linked) for group, linked in patterns}
+    if LOST.isdisjoint(strongest) and (of_node := _of_common_node(verdict, evidence, spans)):
+        strongest.pop(of_node.anomaly, None)
+        yield of_node
     for group, linked in strongest.values():
         yield _explain(group, linked, evidence.statuses)
     divergences = [one for one in verdict.anomalies if one.name == "replica-divergence"]
     if divergences:
         yield from _of_divergence(min(divergences, key=lambda one: one.time_ns or 0), evidence.statuses, spans)
+
+
+def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Explanation | None:
+    """Name the node behind most stale reads of registers, even if they have no fault in common."""
+    anomalies = [one for one in verdict.anomalies if one.name == NONLINEARIZABLE]
+    group = common_node(NONLINEARIZABLE, {one.key for one in anomalies}, evidence.history) if anomalies else None
+    if group is None:
+        return None
+    linked = _pattern(group, spans)
+    if len(linked) >= ENCLOSED_SHARE * len(group.operations):
+        return _explain(group, linked, evidence.statuses)
+    operations = sorted(group.operations, key=lambda one: one.response.index)
+    when = f"between {operations[0].request.time_ns / 1e9:.1f} s and {operations[-1].response.time_ns / 1e9:.1f} s"
+    return _explanation(group, operations, when, (), evidence.statuses)
 
 
 def _strength(linked: Sequence[tuple[Affected, Link]]) -> tuple[int, int]:
@@ -57,7 +77,7 @@ def _pattern(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]
     for one in sorted(group.operations, key=lambda one: one.response.index):
         if link := link_of(one, group.symptom, spans):
             alike[link.relation, link.fault.kind].append((one, link))
-    largest = max(alike.values(), key=len, default=[])
+    largest = max(map(_without_distant_crashes, alike.values()), key=len, default=[])
     enclosed = _within_faults(group, spans)
     if not largest or 2 * len(largest) < len(group.operations):
         return enclosed or _ended_by_a_crash(group, spans)
@@ -67,6 +87,16 @@ def _pattern(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]
     # Losses that had stopped with an earlier fault do not point to the crash that followed.
     has_stopped = enclosed and enclosed[-1][1].fault.end_ns < link.fault.begin_ns
     return enclosed if has_stopped else largest
+
+
+def _without_distant_crashes(linked: list[tuple[Affected, Link]]) -> list[tuple[Affected, Link]]:
+    """Keep a later crash only if it discarded data, or the symptom lasted until it. Most writes precede some crash."""
+    near = {link.fault.injected.id for one, link in linked if _is_near(one, link) or link.fault.observed("writes_lost")}
+    return [(one, link) for one, link in linked if link.fault.injected.id in near]
+
+
+def _is_near(one: Affected, link: Link) -> bool:
+    return link.fault.begin_ns - one.response.time_ns <= LAST_LOSS_NS_MAX
 
 
 def _within_faults(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
@@ -84,37 +114,47 @@ def _within_faults(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, 
 
 def _ended_by_a_crash(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
     """Relate a long series of lost writes to the crash at which it ends, as when a node starts without its data."""
-    if group.symptom is not Symptom.LOST or len(group.operations) < group.total:
+    if group.symptom is not Symptom.LOST or len(group.operations) < max(group.total, SERIES_MIN):
         return []
     writes = sorted(group.operations, key=lambda one: one.response.index)
     link = link_of(writes[-1], group.symptom, spans)
-    if link is None or link.relation != "before":
+    if link is None or link.relation != "before" or not _is_near(writes[-1], link):
         return []
-    if link.fault.begin_ns - writes[-1].response.time_ns > LAST_LOSS_NS_MAX:
-        return []
+    if link.fault.begin_ns - writes[0].response.time_ns > len(writes) * LAST_LOSS_NS_MAX:
+        return []  # Occasional losses are not a series.
     return [(write, link) for write in writes]
 
 
 def _explain(group: Group, linked: Sequence[tuple[Affected, Link]], statuses: Sequence[StatusSample]) -> Explanation:
     operations = [one for one, _ in linked]
-    faults = {link.fault.injected.id: link.fault for _, link in linked}
-    nodes = tuple(sorted({one.node for one in operations if one.node is not None}))
-    if any(one.node is None for one in operations):
-        nodes = ()
+    faults = list({link.fault.injected.id: link.fault for _, link in linked}.values())
+    return _explanation(group, operations, _when(linked, faults, _nodes_of(operations)), faults, statuses)
+
+
+def _nodes_of(operations: Sequence[Affected]) -> tuple[int, ...]:
+    """Return the nodes of the operations, or none if the client hides any."""
+    nodes = [one.node for one in operations if one.node is not None]
+    return tuple(sorted(set(nodes))) if len(nodes) == len(operations) else ()
+
+
+def _explanation(
+    group: Group, operations: Sequence[Affected], when: str, faults: Sequence[Span], statuses: Sequence[StatusSample]
+) -> Explanation:
+    nodes = _nodes_of(operations)
     subject = node_names(nodes) if nodes else "the cluster"
     if role := _common_role(operations, statuses):
         subject += f", as {role},"
     verb = VERBS.get(group.symptom, "acknowledged")
-    clauses = [f"{subject} {verb} {_share(len(operations), group)} {_when(linked, list(faults.values()), nodes)}"]
+    clauses = [f"{subject} {verb} {_share(len(operations), group)} {when}"]
     if missing_on := frozenset.intersection(*(one.missing_on for one in operations)):
         clauses.append(f"{'it is' if len(operations) == 1 else 'they are'} missing on {node_names(sorted(missing_on))}")
-    if discarded := sum(fault.observed("writes_lost") or 0 for fault in faults.values()):
+    if discarded := sum(fault.observed("writes_lost") or 0 for fault in faults):
         clauses.append(f"this discarded {plural(discarded, 'file write')} that had not been synced")
     return Explanation(
         anomaly=group.anomaly,
         sentence="; ".join(clauses),
         nodes=nodes,
-        faults=tuple(faults),
+        faults=tuple(fault.injected.id for fault in faults),
         begin_ns=operations[0].request.time_ns,
         end_ns=operations[-1].response.time_ns,
         ops=tuple(one.request.index for one in operations[:OPERATIONS_LISTED]),
@@ -129,7 +169,8 @@ def _share(count: int, group: Group) -> str:
     everything = plural(group.total, group.symptom.value)
     if count == group.total:
         return f"all {everything}"
-    return f"{'at least ' if len(group.operations) < group.total else ''}{count:,} of {everything}"
+    is_partial = len(group.operations) < group.total and not group.is_counted
+    return f"{'at least ' if is_partial else ''}{count:,} of {everything}"
 
 
 def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes: tuple[int, ...]) -> str:

@@ -13,6 +13,7 @@ from seatrial.history import FaultEvent, Json
 
 POWER: Final = frozenset({"power-failure", "ext4-power-failure"})
 CRASHES: Final = POWER | {"kill", "kill-all", "terminate", "restart", "wipe", "replace-node", "upgrade"}
+PARTITIONS: Final = frozenset({"partition", "isolate", "cut"})
 NEAR_NS: Final = 5_000_000_000
 RECORDING_NS: Final = 100_000_000  # A fault is recorded once it is complete, so it can act this much earlier.
 AFTERMATH_NS: Final = 15_000_000_000  # A former leader may serve clients for this long after a fault.
@@ -70,7 +71,8 @@ def link_of(one: Affected, symptom: Symptom, spans: Sequence[Span]) -> Link | No
     if symptom is Symptom.DUPLICATED:
         return Link("during", active[0]) if len(active) == 1 else None
     if symptom is Symptom.STALE:
-        return _link_of_read(one, [span for span in possible if span.hits(one.node)])
+        separating = [span for span in active if span.kind in PARTITIONS and one.newer_on in span.injected.targets]
+        return _link_of_read(one, [span for span in possible if span.hits(one.node)] + separating)
     return _link_of_write(one, active, possible)
 
 

@@ -24,7 +24,7 @@ peer = 7000                             # for traffic between nodes
 http = 8000
 admin = "10000 + {node}"
 
-[environment]
+[environment]                           # for the node, but not for the commands of other tables
 MYSTORE_SIZE = "{nodes}"
 
 [peers]                                 # how {peers} and {PORT_peers} are written
