@@ -27,8 +27,11 @@ def test_one_client_reads_the_last_commit_from_each_node():
     generator = TouringReads(UserWorkload(Txn()).generator(Rng(1)), reader=9, nodes=(1, 2, 3))
     generator.completed(generator.next(0), Completion(type=OpType.FAIL))
     assert generator.next(9) is None
-    committed = generator.next(0)
-    generator.completed(committed, Completion(type=OpType.OK))
+    for _ in range(20):
+        request = generator.next(0)
+        generator.completed(request, Completion(type=OpType.OK))
+        if any(f == "append" for f, _, _ in request.value):
+            committed = request
     for node in (1, 2, 3, 1):
         read = generator.next(9)
         assert (read.node, read.value) == (node, [["r", key, None] for _, key, _ in committed.value])
@@ -38,10 +41,10 @@ def test_one_client_reads_the_last_commit_from_each_node():
 def test_the_clients_rest_until_the_crash():
     async def scenario():
         shape = LoadShape(loaded={0})
-        shape.rest_until_fault(after_s=100)
+        shape.rest_until_fault()
         now = asyncio.get_running_loop().time()
-        assert [shape.is_quiet(now + later_s) for later_s in (0, 100, 200)] == [False, True, False]
+        assert shape.is_quiet(now) and not shape.is_quiet(now + 100)
         shape.on_fault(FaultEvent(id=0, time_ns=0, type="inject", fault="kill", description="", targets=(1,)))
-        assert not shape.is_quiet(now + 100)
+        assert not shape.is_quiet(now)
 
     asyncio.run(scenario())

@@ -184,6 +184,10 @@ class Machines(ABC):
         the surviving writes are chosen at random instead.
         """
 
+    async def track_writes(self, nodes: Sequence[int], written_back_s: float) -> None:
+        """Wait until the power of these nodes can be cut at once. Otherwise `cut_power` may wait first."""
+        return
+
     async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
         """Cut the power of these nodes as `power_off` does, but return a full report of what was lost."""
         return PowerCut(Counter(writes_lost=await self.power_off(nodes, written_back_s)))

@@ -113,6 +113,7 @@ class LocalMachines(Machines):
         self._rejects_rings = NO_RINGS in needs or ("power" in self._needs and disk_faults.has_opaque_rings())
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
+        self._tracked: dict[int, int] = {}  # the process of each node whose writes are tracked for a power failure
         self.exposures: defaultdict[int, Exposure] = defaultdict(Exposure)
         self._directory = logs.parent
         self.images = ext4_images.DiskImages() if "images" in needs and machine_lacks("images") is None else None
@@ -222,17 +223,25 @@ class LocalMachines(Machines):
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
         return (await self.cut_power(nodes, written_back_s)).counted["writes_lost"]
 
+    async def track_writes(self, nodes: Sequence[int], written_back_s: float) -> None:
+        self.check("power")
+        self._reject_asynchronous_io(nodes)
+        untracked = [node for node in nodes if self._tracked.get(node) != self._pid(node)]
+        if "power" in self._needs or not untracked:
+            return
+        for node in untracked:
+            await self._watch(node)
+            await self._calls().track(node, self._data(node))
+            self._tracked[node] = self._pid(node)
+        await asyncio.sleep(written_back_s)
+        self._reject_asynchronous_io(nodes)
+
     async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
         self.check("power")
         disks = self._calls()
         self._reject_asynchronous_io(nodes)
         try:
-            if "power" not in self._needs:
-                for node in nodes:
-                    await self._watch(node)
-                    await disks.track(node, self._data(node))
-                await asyncio.sleep(written_back_s)
-                self._reject_asynchronous_io(nodes)
+            await self.track_writes(nodes, written_back_s)
             notes = [
                 f"node {node} maps {', '.join(mapped[:3])} for writing, and stores through a mapping are not lost"
                 for node in nodes
@@ -244,6 +253,9 @@ class LocalMachines(Machines):
             for node in nodes if "power" not in self._needs else ():
                 await disks.lose_writes(node, None)
             raise
+        finally:
+            for node in nodes:
+                self._tracked.pop(node, None)
         cuts = [await disks.lose_writes(node, written_back_at) for node in nodes]
         is_idle = not notes and all(cut.saw_no_writes for cut in cuts)
         counted: Counter[str] = Counter()

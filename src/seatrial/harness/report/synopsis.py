@@ -103,8 +103,9 @@ def _anomaly_counts(summary: RunSummary) -> Counter[str]:
 def _checkers(summary: RunSummary) -> list[Paragraph]:
     """Name the checkers by result, followed by their remarks, such as the isolation level that was checked."""
     parts = []
+    listed = [one for one in summary.checkers if not _STOPPED_EARLY.search(one.reason)]  # The headline says that.
     for label, state in (("failed", "INVALID"), ("unknown", "UNKNOWN"), ("passed", "VALID"), ("skipped", NOT_CHECKED)):
-        if names := [one.checker for one in summary.checkers if one.state == state]:
+        if names := [one.checker for one in listed if one.state == state]:
             parts.append(Paragraph(label, ", ".join(dict.fromkeys(names)), keep=1, rank=7))
     for one in ordered_checkers(summary):
         notes = [line.removeprefix("Note: ").rstrip(".") for line in verdict_text.remarks(one.stats)]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -18,11 +18,13 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.nemesis import Observer
 from seatrial.harness.faults.obligations import AT_REST
 from seatrial.harness.faults.plan import PlannedFault
+from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.audit import Audit, auditable
 from seatrial.harness.trial.collected import Collected
 from seatrial.harness.trial.convergence import converged
@@ -40,7 +42,6 @@ EASE_AFTER_S: Final = 3.0  # If recovery takes longer, the load is eased, becaus
 # A wait for an acknowledgement ends if the clients send nothing that could get one for this long.
 SILENT_S: Final = 3.0
 WARM_UP_S: Final = 0.3  # The load runs at least this long between a check and the next episode.
-TRACKED_LOAD_S: Final = 0.75 * WRITTEN_BACK_S
 READ_BACK_S: Final = 1.0
 READS_MAX: Final = 20  # for each workload and node
 ANNOUNCE_AFTER_S: Final = 5.0
@@ -80,19 +81,15 @@ class QuietCheck(Observer):
         shape.begin_episode()
         if shape.is_quiet(self._now()):
             return
+        if first.kind == "power-failure" and first.obligation and first.target is Target.ALL:
+            with suppress(ClusterError):  # The fault tries again, and records the error.
+                await self.cluster.machines.track_writes(self.cluster.running(), WRITTEN_BACK_S)
         await asyncio.sleep(max(0, self._warm_at - self._now()))
         if any(part.access == "write" for part in self.collected.recovery.parts):
             await self.collected.activity.next_write(SILENT_S)
         if self.stops_load and first.obligation.endswith(AT_REST):
-            await self._come_to_rest(first)
-
-    async def _come_to_rest(self, crash: PlannedFault) -> None:
-        """Stop the clients, so that no request is in flight at the crash."""
-        if crash.kind == "power-failure":  # It first tracks the writes that it will lose, so there must be some.
-            self.collected.shape.rest_until_fault(after_s=TRACKED_LOAD_S)
-            return
-        self.collected.shape.rest_until_fault(after_s=0)
-        await self._drained()
+            shape.rest_until_fault()
+            await self._drained()
 
     async def after_episode(self) -> None:
         healed_ns = self.collected.recorder.now_ns()

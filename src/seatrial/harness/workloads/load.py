@@ -28,7 +28,7 @@ QUIET_AFTER_S: Final = (0.3, 2.0)
 # The range of times for which the quiet period outlasts the fault, so that the node recovers without new writes.
 QUIET_BEYOND_S: Final = (1.5, 4.0)
 QUIET_S_MAX: Final = 20.0
-REST_S_MAX: Final = 3.0
+REST_S_MAX: Final = 10.0
 WAIT_S_MIN: Final = 0.01
 # These faults take effect without client traffic.
 QUIET_UNDER: Final = frozenset({"kill", "restart", "terminate", "pause", "partition", "isolate"})
@@ -112,9 +112,9 @@ class LoadShape:
     def end_faults(self) -> None:
         """React to the end of the plan."""
 
-    def rest_until_fault(self, after_s: float) -> None:
-        """Begin a short quiet period after this delay. The injection of a `loaded` fault ends it."""
-        self._quiet_from = asyncio.get_running_loop().time() + after_s
+    def rest_until_fault(self) -> None:
+        """Begin a short quiet period. The injection of a `loaded` fault ends it."""
+        self._quiet_from = asyncio.get_running_loop().time()
         self._quiet_until = self._quiet_from + REST_S_MAX
 
     def hold(self) -> None:

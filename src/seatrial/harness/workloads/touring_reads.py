@@ -15,7 +15,7 @@ from seatrial.history import OpType
 
 
 class TouringReads:
-    """A generator in which the client `reader` reads the keys of the last transaction that another has committed."""
+    """A generator in which the client `reader` reads the keys of the last committed transaction that wrote."""
 
     def __init__(self, others: Generator, reader: int, nodes: Sequence[int]) -> None:
         self._others = others
@@ -36,6 +36,6 @@ class TouringReads:
     def completed(self, request: Request, completion: Completion) -> None:
         if request is self._read:
             return
-        if completion.type is OpType.OK:
+        if completion.type is OpType.OK and any(f != READ for f, _, _ in request.value):
             self._committed = request
         self._others.completed(request, completion)
