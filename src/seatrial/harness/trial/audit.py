@@ -83,8 +83,7 @@ class Audit:
         self._rng = rng
         self._timeout = timeout
         self._advice = advice
-        # This is [None] if the client hides the nodes.
-        self._nodes = list(dict.fromkeys(read.node for read in workload.reads_of([""], endpoints)))
+        self._nodes = workload.addressed_nodes(endpoints)
         self._sent: defaultdict[str | None, list[Json]] = defaultdict(list)  # the fresh values of each key
         self._accepted: defaultdict[str | None, dict[int | None, Json]] = defaultdict(dict)  # by key and node
         self._clients: dict[tuple[int | None, int], Client] = {}

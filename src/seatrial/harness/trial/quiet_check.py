@@ -33,7 +33,8 @@ from seatrial.harness.trial.recovery import LONGER_WAIT, Part
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Converging, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
-from seatrial.harness.workloads.runner import GRACE_S, run_final
+from seatrial.harness.workloads.runner import GRACE_S, run_final, run_one
+from seatrial.history import OpType
 from seatrial.inputs.plugins import BadExtension
 
 CONVERGENCE_S: Final = 30.0
@@ -43,6 +44,7 @@ EASE_AFTER_S: Final = 3.0  # If recovery takes longer, the load is eased, becaus
 SILENT_S: Final = 3.0
 WARM_UP_S: Final = 0.3  # The load runs at least this long between a check and the next episode.
 READ_BACK_S: Final = 1.0
+LAST_WRITE_ATTEMPTS: Final = 5
 READS_MAX: Final = 20  # for each workload and node
 ANNOUNCE_AFTER_S: Final = 5.0
 POLL_S: Final = 0.05
@@ -90,6 +92,28 @@ class QuietCheck(Observer):
         if self.stops_load and first.obligation.endswith(AT_REST):
             shape.rest_until_fault()
             await self._drained()
+            with self._ended_by_a_bad_client():
+                for workload in auditable(self.workloads)[:1]:
+                    await self._write_alone(workload)
+
+    async def _write_alone(self, workload: KvWorkload) -> None:
+        """Make one acknowledged write the last record of every replica."""
+        recorder = self.collected.recorder
+        for node in workload.addressed_nodes(self.endpoints)[:LAST_WRITE_ATTEMPTS]:
+            write = workload.registers.single_write(node)
+            rng = self.rng.child(f"alone {write.key}")
+            completion = await run_one(workload, self.endpoints, write, record=recorder, rng=rng)
+            workload.registers.completed(write, completion)
+            if completion.type is OpType.OK:
+                return
+
+    @contextmanager
+    def _ended_by_a_bad_client(self) -> Iterator[None]:
+        try:
+            yield
+        except BadExtension as error:
+            self.collected.unfinished.append(str(error))
+            self.collected.enough.set()
 
     async def after_episode(self) -> None:
         healed_ns = self.collected.recorder.now_ns()
@@ -150,12 +174,10 @@ class QuietCheck(Observer):
         collected.shape.hold()
         self._retire_keys()
         try:
-            if self._can_check() and await self._drained() and await self._replicas_agree():
-                await self._read_back()
-                await self._write_through_each_node()
-        except BadExtension as error:
-            collected.unfinished.append(str(error))
-            collected.enough.set()
+            with self._ended_by_a_bad_client():
+                if self._can_check() and await self._drained() and await self._replicas_agree():
+                    await self._read_back()
+                    await self._write_through_each_node()
         finally:
             if not collected.diverged:
                 collected.shape.resume()

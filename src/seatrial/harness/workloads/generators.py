@@ -112,6 +112,10 @@ class RegisterGenerator:
             return Request(f="write", key=(self._single_key() or key).name, value=value)
         return Request(f="cas", key=key.name, value=[key.latest, value])
 
+    def single_write(self, node: int | None) -> Request:
+        """Return a write through this node to a key of its own."""
+        return Request("write", self._new_key().name, self.fresh_value(), node)
+
     def _single_key(self) -> _Key | None:
         """Sometimes return a key for one write. The chance falls as they run out, so that late faults get some too."""
         left = self._single_writes_left

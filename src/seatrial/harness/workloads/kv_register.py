@@ -162,6 +162,10 @@ class KvWorkload:
             return [Request("read", key) for key in keys for _ in range(READS_PER_HIDDEN_NODE * len(places))]
         return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]
 
+    def addressed_nodes(self, endpoints: Sequence[Endpoint]) -> list[int | None]:
+        """Return the nodes that a request can name, or [None] if the client hides them."""
+        return list(dict.fromkeys(read.node for read in self.reads_of([""], endpoints)))
+
     def reads_back(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         """Return the reads that would show the loss of these keys: `reads_of`, or with `samples` one for each key."""
         if not self._is_sampled:

@@ -141,6 +141,17 @@ def _pause_s(errors: int) -> float:
     return min(ERROR_PAUSE_MIN_S * 2 ** min(errors - 1, 10), ERROR_PAUSE_MAX_S) if errors else 0.0
 
 
+async def run_one(
+    workload: Workload, endpoints: Sequence[Endpoint], request: Request, *, record: Recorder, rng: Rng
+) -> Completion:
+    """Send one request from a new client, and record it."""
+    client = workload.client(endpoints, workload.clients, rng)
+    try:
+        return await _attempt(client, request, record, record.new_client())
+    finally:
+        await client.close()
+
+
 async def _attempt(client: Client, request: Request, record: Recorder, logical: int) -> Completion:
     """Perform one request, and record it in the history under the client number `logical`.
 
