@@ -75,6 +75,10 @@ class Journal:
         self.log[first:] = entries
         try:
             self.file.write(encode([self.term, self.vote, first, entries]))
+            if BUG == "syncs-before-flush" and entries:
+                os.fsync(self.file.fileno())
+                self.file.flush()
+                return
             self.file.flush()
             if BUG not in ("data-outside-directory", "never-syncs"):
                 os.fsync(self.file.fileno())
