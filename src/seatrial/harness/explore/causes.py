@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,6 +14,8 @@ from seatrial.harness.explore.records import CHANGES, NOT_SITES, Harm, Injection
 from seatrial.harness.local.persistence import NAMES, Operation, Tree, mask_path
 
 CHANGE_OF: Final[dict[str, str]] = {Harm.LOST: "write", Harm.RESURRECTED: "deletion"}
+
+FEW_FILES = 3  # Among more files, the first is rarely the one that matters.
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,11 +67,23 @@ def _error(fault: Injection, state: State, symptom: str) -> Cause:
         return Cause(f"The command exits with 0 after {event}", key)
     existing = Tree(state.before[:position]).paths()
     own_file = state.before[position].path if state.before[position:] and fault.at.kind not in NOT_SITES else ""
-    for one in damage.reaction(state):
-        # Removing the file that could not be written is an ordinary clean-up.
-        if (path := one.target or one.path) in existing and path != own_file:
-            return Cause(f"{_name(one, path)} is {damage.DESTRUCTIVE[one.kind]} after {event}", key)
-    return Cause(f"A{event[1:]} is not handled safely", key)
+    # Removing the file that could not be written is an ordinary clean-up.
+    others = set(existing) - {own_file}
+    destructive = [one for one in damage.reaction(state) if (one.target or one.path) in others]
+    if not destructive:
+        return Cause(f"A{event[1:]} is not handled safely", key)
+    return Cause(f"{_destruction(destructive)} after {event}", key)
+
+
+def _destruction(operations: Sequence[Operation]) -> str:
+    """Describe the first operation, together with those of the same kind."""
+    first = operations[0]
+    verb = damage.DESTRUCTIVE[first.kind]
+    paths = {one.target or one.path for one in operations if one.kind == first.kind}
+    if len(paths) <= FEW_FILES:
+        return f"{_name(first, first.target or first.path)} is {verb}"
+    directory = posixpath.commonpath(list(paths))
+    return f"{len(paths)} files in {_name(first, directory) if directory else 'the data directory'} are {verb}"
 
 
 def _kill(fault: Injection, state: State, symptom: str) -> Cause:
