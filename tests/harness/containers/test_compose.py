@@ -107,7 +107,6 @@ def test_a_template_is_the_workload(bug, anomalies, seatrial, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.nightly
 @pytest.mark.timeout(300)
 def test_up_runs_a_command_against_the_project(seatrial):
     done = seatrial(

@@ -190,7 +190,6 @@ async def test_chance(cluster):
 """
 
 
-@pytest.mark.nightly
 def test_a_failed_test_replays_in_pytest(tmp_path):
     shutil.copy(JOURNAL, tmp_path)
     (tmp_path / "test_it.py").write_text(FAILING_TEST)
