@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -19,6 +19,7 @@ DUPLICATED: Final = frozenset({"duplicate", "duplicated"})
 STALE: Final = frozenset({"stale-read", "read-your-writes", "monotonic-reads"})
 # These are stale reads if their last operation only reads.
 MISORDERED: Final = frozenset({"impossible-order", "G-single-realtime", "G-single-item-realtime"})
+HIDDEN_READS: Final = 9  # If a client hides the nodes, this many of a key's last reads are compared.
 
 
 class Symptom(Enum):
@@ -142,6 +143,7 @@ def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]
 def _diverged_writes(history: History, prefix: str) -> Iterator[Affected]:
     """Yield, for each register on which the nodes' final reads differ, the newest write that some node holds."""
     last_reads: dict[str | None, dict[int, object]] = defaultdict(dict)
+    hidden_reads: dict[str | None, deque[object]] = defaultdict(lambda: deque(maxlen=HIDDEN_READS))
     writes: dict[tuple[str | None, object], Affected] = {}
     for response, request in history.answered():
         if request is None or not (request.key or "").startswith(prefix):
@@ -149,13 +151,16 @@ def _diverged_writes(history: History, prefix: str) -> Iterator[Affected]:
         one = Affected(request, response)
         if request.f != "read":
             last_reads[request.key].clear()
+            hidden_reads[request.key].clear()
         elif response.type is OpType.OK and one.node is not None:
             last_reads[request.key][one.node] = identity(response.value)
+        elif response.type is OpType.OK:
+            hidden_reads[request.key].append(identity(response.value))
         if one.is_acknowledged_write:
             value = request.value[1] if request.f == "cas" else request.value
             writes[request.key, identity(value)] = one
     for key, by_node in last_reads.items():
-        values = set(by_node.values())
+        values = {*by_node.values(), *hidden_reads[key]}
         held = [value for value in values if (key, value) in writes]
         if len(values) > 1 and held:
             newest = max(held, key=lambda value: writes[key, value].request.index)

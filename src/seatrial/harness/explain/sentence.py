@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
@@ -86,7 +86,7 @@ def _pattern(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]
         return largest
     # Losses that had stopped with an earlier fault do not point to the crash that followed.
     has_stopped = enclosed and enclosed[-1][1].fault.end_ns < link.fault.begin_ns
-    return enclosed if has_stopped else largest
+    return enclosed if has_stopped or len(enclosed) > len(largest) else largest
 
 
 def _without_distant_crashes(linked: list[tuple[Affected, Link]]) -> list[tuple[Affected, Link]]:
@@ -100,8 +100,8 @@ def _is_near(one: Affected, link: Link) -> bool:
 
 
 def _within_faults(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
-    """Relate lost writes to faults of any node, if nearly all of them were made during one kind of fault."""
-    if group.symptom is not Symptom.LOST:
+    """Relate missing writes to faults of any node, if nearly all of them were made during one kind of fault."""
+    if group.symptom not in (Symptom.LOST, Symptom.DIVERGED):
         return []
     by_kind: dict[str, list[tuple[Affected, Link]]] = defaultdict(list)
     for one in sorted(group.operations, key=lambda one: one.response.index):
@@ -211,7 +211,7 @@ def _common_role(operations: Sequence[Affected], statuses: Iterable[StatusSample
 
 
 def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[Span]) -> Iterator[Explanation]:
-    """Name the one replica that differs from the others, and the faults on it since it last agreed with them."""
+    """Name the replicas whose state no other has, and the faults on them since they last agreed with the others."""
     by_index: dict[int | None, dict[int, StatusSample]] = defaultdict(dict)
     for sample in statuses:
         if sample.group == anomaly.key and sample.digest is not None:
@@ -219,23 +219,29 @@ def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Se
     compared = by_index[anomaly.detail.get("last_applied")].values()
     votes = Counter(sample.digest for sample in compared)
     alone = [sample for sample in compared if votes[sample.digest] == 1]
-    if len(alone) != 1 or len(votes) != 2:
+    if not alone or len(votes) < 2:
         return
-    node = alone[0].node
+    nodes = tuple(sorted(sample.node for sample in alone))
     differed_ns = anomaly.time_ns or alone[0].time_ns
-    agreed_ns = 0
-    for by_node in by_index.values():
-        is_compared = node in by_node and len(by_node) > 1 and by_node[node].time_ns < differed_ns
-        if is_compared and len({sample.digest for sample in by_node.values()}) == 1:
-            agreed_ns = max(agreed_ns, by_node[node].time_ns)
-    faults = [span for span in spans if span.hits(node) and span.overlaps(agreed_ns, differed_ns)]
+    agreed_ns = min(_last_agreement_ns(node, by_index.values(), differed_ns) for node in nodes)
+    faults = [span for span in spans if any(map(span.hits, nodes)) and span.overlaps(agreed_ns, differed_ns)]
     if len({span.kind for span in faults}) != 1:
         return
+    difference = "alone differs from the others" if len(nodes) == 1 else "differ from each other"
     yield Explanation(
         anomaly=anomaly.name,
-        sentence=f"node {node} alone differs from the others, at {differed_ns / 1e9:.1f} s, after {_name(faults)}",
-        nodes=(node,),
+        sentence=f"{node_names(nodes)} {difference}, at {differed_ns / 1e9:.1f} s, after {_name(faults)}",
+        nodes=nodes,
         faults=tuple(span.injected.id for span in faults),
         begin_ns=agreed_ns,
         end_ns=differed_ns,
     )
+
+
+def _last_agreement_ns(node: int, comparisons: Iterable[Mapping[int, StatusSample]], before_ns: int) -> int:
+    agreed_ns = 0
+    for by_node in comparisons:
+        is_compared = node in by_node and len(by_node) > 1 and by_node[node].time_ns < before_ns
+        if is_compared and len({sample.digest for sample in by_node.values()}) == 1:
+            agreed_ns = max(agreed_ns, by_node[node].time_ns)
+    return agreed_ns
