@@ -92,6 +92,9 @@ def _link_of_write(write: Affected, active: Sequence[Span], spans: Sequence[Span
         is_cut_off = span.hits(write.node) and write.node not in (span.injected.majority or ())
         if is_cut_off and span.kind not in CRASHES:
             return Link("during", span)
+        was_down = span.begin_ns < write.request.time_ns < (span.observed("halted_until_ns") or 0)
+        if was_down and write.node in span.injected.targets:  # Only a faulty client reports such a write.
+            return Link("during", span)
         if any(map(span.hits, write.missing_on)):
             return Link("during", span)
     involved = (write.node, *write.missing_on)

@@ -87,7 +87,9 @@ def verdict_of(
         "coverage": coverage,
         "checkers": checkers or [{"checker": "explore", "validity": validity, "anomalies": [], "reason": reason}],
     }
-    verdict["summary"] = "".join(f"Without any fault, {one['message']}. " for one in faultless) + summarize(verdict)
+    opening = "".join(f"Without any fault, {one['message']}. " for one in faultless)
+    verdict["headline"] = opening + headline(verdict)
+    verdict["summary"] = opening + summarize(verdict)
     asserted = (recording.stats if recording else None, *(one.assertions for _, one in result.plan.outcomes()))
     if merged := assertions.merged(filter(None, asserted)):
         verdict |= {"assertions": merged, "summary": f"{verdict['summary']} Assertions: {assertions.describe(merged)}."}

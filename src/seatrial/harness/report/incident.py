@@ -73,7 +73,7 @@ class Explained:
 def explained(records: RunRecords, explanation: Explanation) -> Explained:
     """Collect the records that an explanation rests on."""
     faults = [FaultRow(span, records.end_ns) for span in records.faults if span.began.id in explanation.faults]
-    lines = [LogLine(fault.begin_ns, "", fault.description) for fault in faults[:1]]
+    lines = [LogLine(fault.begin_ns, "", f"{fault.kind}: {fault.description}") for fault in faults[:1]]
     for one in records.operations:
         if one.invoked.index in explanation.ops and (response := one.completed):
             where = "" if one.node is None else f" on node {one.node}"
