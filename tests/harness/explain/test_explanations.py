@@ -8,6 +8,7 @@ import pytest
 from seatrial.checkers.base import Evidence, run_checkers
 from seatrial.checkers.durability import Durability
 from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.registry import by_model
 from seatrial.checkers.weak_registers import Convergence
 from seatrial.harness.explain.sentence import explanations
 from seatrial.harness.explain.timing import kinds_at
@@ -149,3 +150,24 @@ def test_a_node_is_not_named_for_its_usual_share(writers):
 
 def test_losses_that_end_well_before_a_crash_are_not_related_to_it():
     assert explain(Durability(), with_missing_writes(lambda at, *_: 6 < at < 7, fault(0, "kill", 2, 10))) == []
+
+
+def test_a_long_series_of_losses_is_related_to_the_partition_that_begins_it():
+    evidence = with_missing_writes(lambda at, node, _: node == 2 and 10 < at < 35, fault(0, "isolate", 2, 10))
+    (one,) = explain(Durability(), evidence)
+    assert one.sentence == 'node 2 acknowledged all 25 lost writes in the 24.5 s after "isolate node 2" at 10.0 s'
+
+
+@pytest.mark.parametrize(
+    ("digests", "sentence"),
+    [("aab", "node 3 alone differs from the others"), ("abc", "nodes 1, 2 and 3 differ from each other")],
+)
+def test_a_divergence_names_the_faults_since_the_last_agreement(digests, sentence):
+    statuses = [
+        StatusSample(time_ns=time_s * SECOND, node=node, group="g", role="follower", last_applied=time_s, digest=digest)
+        for time_s, states in ((8, "aaa"), (20, digests))
+        for node, digest in zip(NODES, states, strict=True)
+    ]
+    faults = fault(0, "pause", 3, 1) + fault(1, "maintenance", 3, 10) + fault(2, "kill", 3, 11)
+    (one,) = explain(by_model("replica-equality"), evidence_of([], faults, statuses))
+    assert one.sentence == f'{sentence}, at 20.0 s, after "maintenance node 3" at 10.0 s and "kill node 3" at 11.0 s'

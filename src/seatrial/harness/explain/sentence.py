@@ -13,8 +13,9 @@ from typing import Final
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.harness.cluster.status import UP
 from seatrial.harness.explain.affected import LOST, Affected, Group, Symptom, affected_groups
+from seatrial.harness.explain.patterns import ENCLOSED_SHARE, pattern_of
 from seatrial.harness.explain.stale_reads import common_node
-from seatrial.harness.explain.timing import POWER, Link, Relation, Span, link_of, spans_of
+from seatrial.harness.explain.timing import POWER, Link, Span, spans_of
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.report.summary import Explanation
 from seatrial.history import StatusSample
@@ -22,11 +23,7 @@ from seatrial.inputs.wording import plural
 
 OPERATIONS_LISTED: Final = 20
 STATUS_AGE_NS_MAX: Final = 1_000_000_000
-LAST_LOSS_NS_MAX: Final = 1_000_000_000
-ENCLOSED_MIN: Final = 3  # Fewer operations often fall within a fault by chance.
-ENCLOSED_SHARE: Final = 0.8
 NONLINEARIZABLE: Final = "nonlinearizable"
-SERIES_MIN: Final = 20
 VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
 
 
@@ -38,7 +35,7 @@ def explanations(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Explan
 
 
 def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Iterator[Explanation]:
-    patterns = [(group, _pattern(group, spans)) for group in affected_groups(verdict, evidence.history)]
+    patterns = [(group, pattern_of(group, spans)) for group in affected_groups(verdict, evidence.history)]
     patterns = [(group, linked) for group, linked in patterns if linked]
     patterns.sort(key=lambda pattern: _strength(pattern[1]))
     strongest = {group.anomaly: (group, linked) for group, linked in patterns}
@@ -58,7 +55,7 @@ def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[Span])
     group = common_node(NONLINEARIZABLE, {one.key for one in anomalies}, evidence.history) if anomalies else None
     if group is None:
         return None
-    linked = _pattern(group, spans)
+    linked = pattern_of(group, spans)
     if len(linked) >= ENCLOSED_SHARE * len(group.operations):
         return _explain(group, linked, evidence.statuses)
     operations = sorted(group.operations, key=lambda one: one.response.index)
@@ -69,60 +66,6 @@ def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[Span])
 def _strength(linked: Sequence[tuple[Affected, Link]]) -> tuple[int, int]:
     _, link = linked[0]
     return len(linked), ("after", "before", "during").index(link.relation)
-
-
-def _pattern(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
-    """Return the operations that relate to one kind of fault in one way, if they are at least half of the group."""
-    alike: dict[tuple[Relation, str], list[tuple[Affected, Link]]] = defaultdict(list)
-    for one in sorted(group.operations, key=lambda one: one.response.index):
-        if link := link_of(one, group.symptom, spans):
-            alike[link.relation, link.fault.kind].append((one, link))
-    largest = max(map(_without_distant_crashes, alike.values()), key=len, default=[])
-    enclosed = _within_faults(group, spans)
-    if not largest or 2 * len(largest) < len(group.operations):
-        return enclosed or _ended_by_a_crash(group, spans)
-    _, link = largest[-1]
-    if link.relation != "before" or link.fault.observed("writes_lost"):
-        return largest
-    # Losses that had stopped with an earlier fault do not point to the crash that followed.
-    has_stopped = enclosed and enclosed[-1][1].fault.end_ns < link.fault.begin_ns
-    return enclosed if has_stopped or len(enclosed) > len(largest) else largest
-
-
-def _without_distant_crashes(linked: list[tuple[Affected, Link]]) -> list[tuple[Affected, Link]]:
-    """Keep a later crash only if it discarded data, or the symptom lasted until it. Most writes precede some crash."""
-    near = {link.fault.injected.id for one, link in linked if _is_near(one, link) or link.fault.observed("writes_lost")}
-    return [(one, link) for one, link in linked if link.fault.injected.id in near]
-
-
-def _is_near(one: Affected, link: Link) -> bool:
-    return link.fault.begin_ns - one.response.time_ns <= LAST_LOSS_NS_MAX
-
-
-def _within_faults(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
-    """Relate missing writes to faults of any node, if nearly all of them were made during one kind of fault."""
-    if group.symptom not in (Symptom.LOST, Symptom.DIVERGED):
-        return []
-    by_kind: dict[str, list[tuple[Affected, Link]]] = defaultdict(list)
-    for one in sorted(group.operations, key=lambda one: one.response.index):
-        active = [span for span in spans if span.overlaps(one.request.time_ns, one.response.time_ns)]
-        if len(active) == 1:
-            by_kind[active[0].kind].append((one, Link("during", active[0])))
-    largest = max(by_kind.values(), key=len, default=[])
-    return largest if len(largest) >= max(ENCLOSED_MIN, ENCLOSED_SHARE * len(group.operations)) else []
-
-
-def _ended_by_a_crash(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
-    """Relate a long series of lost writes to the crash at which it ends, as when a node starts without its data."""
-    if group.symptom is not Symptom.LOST or len(group.operations) < max(group.total, SERIES_MIN):
-        return []
-    writes = sorted(group.operations, key=lambda one: one.response.index)
-    link = link_of(writes[-1], group.symptom, spans)
-    if link is None or link.relation != "before" or not _is_near(writes[-1], link):
-        return []
-    if link.fault.begin_ns - writes[0].response.time_ns > len(writes) * LAST_LOSS_NS_MAX:
-        return []  # Occasional losses are not a series.
-    return [(write, link) for write in writes]
 
 
 def _explain(group: Group, linked: Sequence[tuple[Affected, Link]], statuses: Sequence[StatusSample]) -> Explanation:
@@ -225,12 +168,14 @@ def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Se
     differed_ns = anomaly.time_ns or alone[0].time_ns
     agreed_ns = min(_last_agreement_ns(node, by_index.values(), differed_ns) for node in nodes)
     faults = [span for span in spans if any(map(span.hits, nodes)) and span.overlaps(agreed_ns, differed_ns)]
-    if len({span.kind for span in faults}) != 1:
+    kinds = {span.kind for span in faults}
+    if len(kinds) != 1 and len(faults) != 2:
         return
+    after = _name(faults) if len(kinds) == 1 else " and ".join(_name([span]) for span in faults)
     difference = "alone differs from the others" if len(nodes) == 1 else "differ from each other"
     yield Explanation(
         anomaly=anomaly.name,
-        sentence=f"{node_names(nodes)} {difference}, at {differed_ns / 1e9:.1f} s, after {_name(faults)}",
+        sentence=f"{node_names(nodes)} {difference}, at {differed_ns / 1e9:.1f} s, after {after}",
         nodes=nodes,
         faults=tuple(span.injected.id for span in faults),
         begin_ns=agreed_ns,

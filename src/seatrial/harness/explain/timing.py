@@ -57,6 +57,7 @@ class Link(NamedTuple):
 
     relation: Relation
     fault: Span
+    is_bridged: bool = False  # whether another fault on the node lasted from the operation until this one
 
 
 def spans_of(events: Sequence[FaultEvent]) -> list[Span]:
@@ -103,7 +104,8 @@ def _link_of_write(write: Affected, active: Sequence[Span], spans: Sequence[Span
     crashes = [span for span in crashes if any(map(span.hits, involved))]
     # A crash that is known to have discarded data is a better lead than an earlier one that is not.
     for span in sorted(crashes, key=lambda span: not span.observed("writes_lost")):
-        return Link("before", span)
+        is_bridged = any(other.hits(write.node) and other.end_ns >= span.begin_ns for other in active)
+        return Link("before", span, is_bridged)
     if later and later[0].begin_ns - write.response.time_ns <= RECORDING_NS:
         return Link("before", later[0])
     return None
