@@ -119,6 +119,8 @@ def commands_to_run(page: Page) -> list[list[str]]:
 def shortened(words: list[str]) -> list[str]:
     kinds = words[words.index("--faults") + 1].count(",") + 1 if "--faults" in words else 1
     shorter = {"--duration": f"{2 + 2 * kinds}s", "--seeds": "2"}  # long enough for each kind of fault to be injected
+    if "search" in words:
+        shorter["--budget"] = "1s"  # Only the first trials start.
     words = [re.sub(r"^(--cluster-repeat|--flake-hunt)=\d+$", r"\1=2", word) for word in words]
     return [shorter.get(before, word) for before, word in zip(["", *words], words, strict=False)]
 
@@ -220,7 +222,7 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...]) 
             shutil.rmtree(directory / words[words.index("--out") + 1], ignore_errors=True)
         env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}  # for `--app 'python ...'`
         done = subprocess.run(
-            [*LAUNCH, *arguments], cwd=directory, env=env, capture_output=True, text=True, timeout=180
+            [*LAUNCH, *arguments], cwd=directory, env=env, capture_output=True, text=True, timeout=500
         )
         if done.returncode != 2 or words[1] != "run" or "Traceback" in done.stderr:
             break

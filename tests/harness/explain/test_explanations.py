@@ -8,7 +8,7 @@ import pytest
 from seatrial.checkers.base import Evidence, run_checkers
 from seatrial.checkers.durability import Durability
 from seatrial.checkers.linear.checker import Linearizability
-from seatrial.checkers.registry import by_model
+from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.weak_registers import Convergence
 from seatrial.harness.explain.sentence import explanations
 from seatrial.harness.explain.timing import kinds_at
@@ -169,5 +169,5 @@ def test_a_divergence_names_the_faults_since_the_last_agreement(digests, sentenc
         for node, digest in zip(NODES, states, strict=True)
     ]
     faults = fault(0, "pause", 3, 1) + fault(1, "maintenance", 3, 10) + fault(2, "kill", 3, 11)
-    (one,) = explain(by_model("replica-equality"), evidence_of([], faults, statuses))
+    (one,) = explain(ReplicaEquality(), evidence_of([], faults, statuses))
     assert one.sentence == f'{sentence}, at 20.0 s, after "maintenance node 3" at 10.0 s and "kill node 3" at 11.0 s'

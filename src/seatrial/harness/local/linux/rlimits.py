@@ -34,7 +34,7 @@ def unavailable() -> str | None:
     """Try these limits on a throw-away process. Return the reason if they do not work on this host, or None."""
     if sys.platform != "linux":
         return f"it requires Linux, and this is {sys.platform}"
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as probe:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL) as probe:
         try:
             _Limits(probe.pid, "files", Counter()).lower()
         except ClusterError as error:
