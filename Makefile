@@ -36,8 +36,9 @@ check: lint      ## lint, types and the tests that start no process
 test: $(STAMP)   ## the main test suite, real processes included (under 5 minutes on two cores)
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
+# The zoo's nightly entries get no turn, because some build a system from its source.
 test-rest: $(STAMP) ## what `make test` omitted or skipped, except unchanged groups; ARGS are passed to pytest
-	$(BIN)/pytest -q -n 5 --dist worksteal --nightly-share 50 --remainder=$(SKIPPED) --changed --durations 25 $(ARGS)
+	$(BIN)/pytest -q -n 5 --dist worksteal --nightly-share 50 -k 'not (nightly and test_zoo)' --remainder=$(SKIPPED) --changed --durations 25 $(ARGS)
 
 test-all: lint   ## every test but the nightly ones; those that need a missing optional program are skipped
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly'
