@@ -202,7 +202,8 @@ class ComposeCluster(ProjectCluster):
             if not (members := [node for node in group if node not in self._completed]):
                 continue
             up = [node for node in members if self.node_state(node).state == "running" or self._is_restarting(node)]
-            reached = [node for node in up if not found or any(cuts.connected(node, other) for other in found)]
+            connected = [node for node in up if any(cuts.connected(node, other) for other in found)]
+            reached = connected if found else up
             if (majority := connected_majority(members, reached, cuts)) is None:
                 return None
             found += majority

@@ -49,19 +49,27 @@ class Affected:
         return self.request.node if self.response.node is None else self.response.node
 
     @property
+    def written(self) -> object:
+        """The identity of the value that a write or compare-and-set of a register stores."""
+        return identity(self.request.value[1] if self.request.f == "cas" else self.request.value)
+
+    @property
     def is_acknowledged_write(self) -> bool:
         return self.response.type is OpType.OK and access_of(self.request) == "write"
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """The known operations with one symptom. `total` also counts those that a checker did not list."""
+    """The known operations with one symptom, in the order of their responses. `total` also counts unlisted ones."""
 
     anomaly: str
     symptom: Symptom
     operations: Sequence[Affected]
     total: int
     is_counted: bool = False  # whether the operations beyond `operations` are known to be different
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "operations", sorted(self.operations, key=lambda one: one.response.index))
 
 
 def affected_groups(verdict: Verdict, history: History) -> Iterator[Group]:
@@ -157,8 +165,7 @@ def _diverged_writes(history: History, prefix: str) -> Iterator[Affected]:
         elif response.type is OpType.OK:
             hidden_reads[request.key].append(identity(response.value))
         if one.is_acknowledged_write:
-            value = request.value[1] if request.f == "cas" else request.value
-            writes[request.key, identity(value)] = one
+            writes[request.key, one.written] = one
     for key, by_node in last_reads.items():
         values = {*by_node.values(), *hidden_reads[key]}
         held = [value for value in values if (key, value) in writes]

@@ -18,7 +18,7 @@ SERIES_MIN: Final = 20
 def pattern_of(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
     """Return the operations that relate to one kind of fault in one way, if they are at least half of the group."""
     alike: dict[tuple[Relation, str], list[tuple[Affected, Link]]] = defaultdict(list)
-    for one in sorted(group.operations, key=lambda one: one.response.index):
+    for one in group.operations:
         if link := link_of(one, group.symptom, spans):
             alike[link.relation, link.fault.kind].append((one, link))
     largest = max(map(_without_distant_crashes, alike.values()), key=len, default=[])
@@ -48,7 +48,7 @@ def _within_faults(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, 
     if group.symptom not in (Symptom.LOST, Symptom.DIVERGED):
         return []
     by_kind: dict[str, list[tuple[Affected, Link]]] = defaultdict(list)
-    for one in sorted(group.operations, key=lambda one: one.response.index):
+    for one in group.operations:
         active = [span for span in spans if span.overlaps(one.request.time_ns, one.response.time_ns)]
         if len(active) == 1:
             by_kind[active[0].kind].append((one, Link("during", active[0])))
@@ -60,7 +60,7 @@ def _series(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
     """Relate a long series of lost writes to the partition at which it begins, or to the crash at which it ends."""
     if group.symptom is not Symptom.LOST or len(group.operations) < max(group.total, SERIES_MIN):
         return []
-    writes = sorted(group.operations, key=lambda one: one.response.index)
+    writes = group.operations
     first_ns = writes[0].response.time_ns
     if writes[-1].response.time_ns - first_ns > len(writes) * LAST_LOSS_NS_MAX:
         return []  # Occasional losses are not a series.

@@ -58,7 +58,7 @@ def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[Span])
     linked = pattern_of(group, spans)
     if len(linked) >= ENCLOSED_SHARE * len(group.operations):
         return _explain(group, linked, evidence.statuses)
-    operations = sorted(group.operations, key=lambda one: one.response.index)
+    operations = group.operations
     when = f"between {operations[0].request.time_ns / 1e9:.1f} s and {operations[-1].response.time_ns / 1e9:.1f} s"
     return _explanation(group, operations, when, (), evidence.statuses)
 
@@ -91,7 +91,8 @@ def _explanation(
     clauses = [f"{subject} {verb} {_share(len(operations), group)} {when}"]
     if missing_on := frozenset.intersection(*(one.missing_on for one in operations)):
         clauses.append(f"{'it is' if len(operations) == 1 else 'they are'} missing on {node_names(sorted(missing_on))}")
-    if discarded := sum(fault.observed("writes_lost") or 0 for fault in faults):
+    discarded = sum(fault.observed("writes_lost") or 0 for fault in faults)
+    if discarded:
         clauses.append(f"this discarded {plural(discarded, 'file write')} that had not been synced")
     return Explanation(
         anomaly=group.anomaly,

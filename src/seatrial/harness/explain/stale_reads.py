@@ -36,8 +36,7 @@ class _Register:
         self._newest: list[Affected] = []  # each write that began later than all that were acknowledged before it
 
     def add(self, write: Affected) -> None:
-        value = write.request.value[1] if write.request.f == "cas" else write.request.value
-        self._by_value[identity(value)] = write
+        self._by_value[write.written] = write
         if not self._newest or write.request.index > self._newest[-1].request.index:
             self._newest.append(write)
 

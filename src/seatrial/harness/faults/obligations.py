@@ -57,15 +57,19 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
         tests = list(_tests_of(choice, setting, composer, rng))
         for place, (name, faults) in enumerate(tests):
             rank = _rank(place, faults[0], closes=choice == closing and place == len(tests) - 1)
-            episode = with_power_cuts(composer.episode([replace(fault, obligation=name) for fault in faults]))
-            ranked.append((rank, place, Obligation(name, rank, episode)))
+            ranked.append((rank, place, _obligation(name, rank, faults, composer)))
         if _crashes_all(choice, setting):
             name = f"{by_name(choice.kind).name} {AT_REST}"
-            episode = with_power_cuts(composer.episode([replace(composer.crash_of_all(choice.kind), obligation=name)]))
-            ranked.append((Rank.OTHER, len(tests), Obligation(name, Rank.OTHER, episode)))
+            crash = composer.crash_of_all(choice.kind)
+            ranked.append((Rank.OTHER, len(tests), _obligation(name, Rank.OTHER, [crash], composer)))
     for group in setting.service_groups:
         ranked += [(one.rank, place, one) for place, one in _of_services(group, choices, setting, seed)]
     return [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
+
+
+def _obligation(name: str, rank: Rank, faults: Sequence[PlannedFault], composer: Composer) -> Obligation:
+    labelled = [replace(fault, obligation=name) for fault in faults]
+    return Obligation(name, rank, with_power_cuts(composer.episode(labelled)))
 
 
 def _of_services(

@@ -154,7 +154,8 @@ class TomlDriver(Driver):
             text = (repr(system) + "".join(self._files.values())).replace("{*", "{")
             used = [p for p in self.ports if f"{{{p}_peers}}" in text or f"{{first_{p}_" in text]
             used += [p for p in self.ports if f"{{{p}_" in system.peers.format]
-            self.client_ports = [p for p in self.ports if p != "peer" and (p in self.client_ports or p not in used)]
+            between_nodes = {"peer"} | set(used).difference(self.client_ports)
+            self.client_ports = [port for port in self.ports if port not in between_nodes]
         if client := system.client:
             timeout = {"timeout": seconds(str(client.timeout))} if client.timeout else {}
             level = {"consistency": client.consistency} if client.consistency else {}

@@ -128,7 +128,8 @@ class Audit:
         def next_writes(outcomes: Outcomes) -> list[Request]:
             accepted = self._accepted
             needs_all = self._registers.has_several_writers or any(len(accepted[key]) > 1 for key in keys)
-            due = keys if needs_all or not outcomes else [key for key in keys if not accepted[key]]
+            unwritten = [key for key in keys if not accepted[key]]
+            due = keys if needs_all or not outcomes else unwritten
             return [
                 Request("write", key, node=node) for key in due for node in self._nodes if node not in accepted[key]
             ]

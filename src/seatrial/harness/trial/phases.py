@@ -322,7 +322,7 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     is_ordered |= trial.planner == 2 and not trial.plan
     late_s = 0.0
     while not (faults.done() or collected.lost_nodes() or _is_blocked(collected)):
-        effective = {event.fault for event in collected.faults if event.bit or NO_TRAFFIC in (event.evidence or {})}
+        effective = {event.fault for event in collected.faults if _bit_or_had_no_traffic(event)}
         if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
             break
         if late_s >= max(LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX):
@@ -391,6 +391,10 @@ async def _probe(probes: Probes | None, collected: Collected) -> None:
         collected.observed = await probes.finish(collected.recovery, collected.recorder)
     except ClusterError as error:
         collected.unfinished.append(f"the nodes could not be probed after the faults: {error}")
+
+
+def _bit_or_had_no_traffic(event: FaultEvent) -> bool:
+    return bool(event.bit) or NO_TRAFFIC in (event.evidence or {})
 
 
 def _is_blocked(collected: Collected) -> bool:
