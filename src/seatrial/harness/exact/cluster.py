@@ -9,6 +9,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any, Final
 
+import httpx
+
 from seatrial.env import Rng
 from seatrial.harness import registry
 from seatrial.harness.cluster.driver import Driver
@@ -18,9 +20,11 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.exact import preparation
 from seatrial.harness.exact.control import Request, control
 from seatrial.harness.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
+from seatrial.harness.exact.lean_transport import LeanTransport
 from seatrial.harness.exact.links import ExactLinks
 from seatrial.harness.exact.machines import ExactMachines
 from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.nodes import http_client
 from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.node import Address, Node
 from seatrial.harness.spawn import spawn_cluster
@@ -45,6 +49,9 @@ class ExactCluster(ProcessCluster):
         self._links = self._carried = ExactLinks()
         self.machines = self._exact = ExactMachines(self.data_directory, self.kill, self.configuration.paths)
         self.make_place = self._newcomer
+
+    def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
+        return http_client(timeout, self.http_headers, LeanTransport(timeout))
 
     def attach(self, links: Links) -> None:
         self._carried.clients = links

@@ -58,9 +58,12 @@ def _certificates() -> ssl.SSLContext:
     return httpx.create_ssl_context(trust_env=False)
 
 
-def http_client(timeout: float, headers: Mapping[str, str] | None = None) -> httpx.AsyncClient:
-    """Return an HTTP client for local nodes, which ignores proxies from the environment."""
-    return httpx.AsyncClient(verify=_certificates(), trust_env=False, timeout=timeout, headers=headers)
+def http_client(
+    timeout: float, headers: Mapping[str, str] | None = None, plain: httpx.AsyncBaseTransport | None = None
+) -> httpx.AsyncClient:
+    """Return an HTTP client for local nodes, which ignores the environment's proxies. `plain` serves http:// URLs."""
+    mounts = {"http://": plain}
+    return httpx.AsyncClient(verify=_certificates(), trust_env=False, timeout=timeout, headers=headers, mounts=mounts)
 
 
 class Command(NamedTuple):
@@ -103,8 +106,8 @@ class Nodes(NodeGroup):
         self.spawn_tree = spawn_tree  # An exploration replaces it with a fork server.
         self.configuration = ConfigurationFiles()
         self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers
-        self._http = http_client(ANSWER_S, self.http_headers)
-        self._ready_http = http_client(READY_TIMEOUT_S, self.http_headers)
+        self._http = self._http_for_driver(ANSWER_S)
+        self._ready_http = self._http_for_driver(READY_TIMEOUT_S)
         self._start_timeout = spec.start_timeout * max(1, len(places) / 9)  # The nodes share the host's processors.
         self._nodes = {node: _Node(place) for node, place in sorted(places.items())}
         self._local = LocalMachines(
@@ -116,6 +119,9 @@ class Nodes(NodeGroup):
             kill=self.kill,
             configuration=self.configuration.paths,
         )
+
+    def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
+        return http_client(timeout, self.http_headers)
 
     async def close(self) -> None:
         """Kill every process."""

@@ -15,7 +15,7 @@ from msgspec import structs
 
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.search.findings import Symptom, site_of
-from seatrial.harness.search.rounds import Round
+from seatrial.harness.search.shapes import Round
 from seatrial.history import FaultEvent
 
 REPEATS: Final = 4

@@ -31,7 +31,7 @@ from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, tuned
 
 ROUNDS: Final = 20  # enough to pay for the start of a cluster, and few enough to replay within a minute
 NODE_COUNTS: Final = (3, 3, 3, 3, 1, 1, 5)
-SMALL_LIMITS_CHANCE: Final = 0.5
+SMALL_LIMITS_CHANCE: Final = 0.7
 OTHER_WORKLOAD_CHANCE: Final = 0.4
 RATE: Final = 20.0  # outside the bursts, after the last round
 

@@ -38,6 +38,7 @@ FLAGS: Mapping[str, int | str | bool] = {  # options with their defaults; the na
     "log_level": "info",
     "unsafe_no_fsync": False,
 }
+BATCH_LIMIT = "compaction_batch_limit"  # an option whose flag depends on the version
 COMMAND_TIMEOUT_S = 60
 CATCH_UP_ENTRIES = 5000  # the log that etcd keeps behind a snapshot by default
 _KEY = "aW52YWxpZA=="  # "invalid" in base64
@@ -67,12 +68,12 @@ class EtcdDriver(Driver):
         "snapshot-transfer": "receiving database snapshot",
         "snapshot-installed": '"applied snapshot"',
     }
-    explore_options: Mapping[str, Any] = {"snapshot_count": 20}
+    explore_options: Mapping[str, Any] = {"snapshot_count": 20, BATCH_LIMIT: 2}
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         for name in options or {}:
-            if name not in FLAGS:
-                raise ValueError(unknown_name_message("option of etcd", name, FLAGS))
+            if name not in (*FLAGS, BATCH_LIMIT):
+                raise ValueError(unknown_name_message("option of etcd", name, (*FLAGS, BATCH_LIMIT)))
         super().__init__(version, {**FLAGS, **(options or {})})
         self._node_of_member: dict[str, int] = {}
         self._added: set[int] = set()  # The nodes that have been added to the running cluster.
@@ -113,18 +114,21 @@ class EtcdDriver(Driver):
             *("--initial-cluster-state", "existing" if node.id in self._added else "new"),
             *("--initial-cluster-token", "seatrial"),
             *("--logger", "zap"),
-            *(f"--{name.replace('_', '-')}={str(value).lower()}" for name, value in sorted(self.options.items())),
-            *self._catch_up_flags(),
+            *(f"--{name.replace('_', '-')}={str(value).lower()}" for name, value in sorted(self._flags().items())),
         ]
 
-    def _catch_up_flags(self) -> list[str]:
-        """With frequent snapshots, keep a short log. Otherwise only a follower that is very far behind receives one."""
+    def _flags(self) -> dict[str, object]:
+        """Return the options under the names that this version knows. Those that it lacks are left out."""
         release = tuple(map(int, re.findall(r"\d+", self.version or "")))
+        prefix = "experimental_" if release < (3, 6) else ""
+        flags = {name: value for name, value in self.options.items() if name != BATCH_LIMIT}
+        if BATCH_LIMIT in self.options and release >= (3, 4):
+            flags[prefix + BATCH_LIMIT] = self.options[BATCH_LIMIT]
+        # With frequent snapshots, keep a short log. Otherwise only a follower that is very far behind receives one.
         count = str(self.options["snapshot_count"])
-        if release < (3, 5, 14) or not count.isdecimal() or int(count) >= CATCH_UP_ENTRIES:
-            return []
-        prefix = "experimental-" if release < (3, 6) else ""
-        return [f"--{prefix}snapshot-catchup-entries={max(1, int(count) // 4)}"]
+        if release >= (3, 5, 14) and count.isdecimal() and int(count) < CATCH_UP_ENTRIES:
+            flags[f"{prefix}snapshot_catchup_entries"] = max(1, int(count) // 4)
+        return flags
 
     def http(self, node: Node) -> str:
         return f"http://{node.address('client')}"

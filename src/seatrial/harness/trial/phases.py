@@ -207,7 +207,10 @@ def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
     trial = prepared.trial
     plan = prepared.plan
     if trial.load_shape == "bursts" and plan.faults:
-        return Bursts(rng.child("load"), prepared.driver.failover_time or 1.0)
+        failover_s = prepared.driver.failover_time or 1.0
+        outages = {number: fault.duration_us for number, fault in enumerate(plan.faults) if fault.kind in OUTAGES}
+        long = {number for number, duration_us in outages.items() if duration_us >= failover_s * 1e6}
+        return Bursts(rng.child("load"), failover_s, backlogged=long)
     last = None
     if plan.faults and not trial.plan and trial.nodes > 1 and trial.load_shape != "steady":
         last = len(plan.faults) - 1, plan.faults[-1].duration_us / 1e6
@@ -229,7 +232,7 @@ def _nemesis(trial: Trial, plan: FaultPlan, quiet: QuietCheck, sinks: Sinks) -> 
     return run_plan(
         plan,
         cluster,
-        partial(_record_fault, collected, sinks),
+        partial(_record_fault, collected, sinks, quiet.poll),
         now_ns=collected.recorder.now_ns,
         rng=Rng(trial.seed).child("faults"),
         stop=collected.enough,
@@ -263,11 +266,12 @@ def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:
         collected.recovery.add(op)
 
 
-def _record_fault(collected: Collected, sinks: Sinks, event: FaultEvent) -> None:
+def _record_fault(collected: Collected, sinks: Sinks, poll: StatusPoll, event: FaultEvent) -> None:
     collected.faults.append(event)
     sinks.faults(event)
     collected.shape.on_fault(event)
     collected.activity.on_fault(event)
+    poll.on_fault(event)
     if event.type == "heal":
         collected.recovery.since_ns = event.time_ns
         if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.

@@ -42,7 +42,6 @@ CONVERGENCE_FAILOVERS: Final = 3
 EASE_AFTER_S: Final = 3.0  # If recovery takes longer, the load is eased, because it may be the obstacle.
 # A wait for an acknowledgement ends if the clients send nothing that could get one for this long.
 SILENT_S: Final = 3.0
-WARM_UP_S: Final = 0.3  # The load runs at least this long between a check and the next episode.
 READ_BACK_S: Final = 1.0
 LAST_WRITE_ATTEMPTS: Final = 5
 READS_MAX: Final = 20  # for each workload and node
@@ -80,7 +79,7 @@ class QuietCheck(Observer):
     async def before_episode(self, first: PlannedFault) -> None:
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
         shape = self.collected.shape
-        shape.begin_episode()
+        shape.begin_episode(is_triggered=first.when is not None)
         if shape.is_quiet(self._now()):
             return
         if first.kind == "power-failure" and first.obligation and first.target is Target.ALL:
@@ -181,7 +180,7 @@ class QuietCheck(Observer):
         finally:
             if not collected.diverged:
                 collected.shape.resume()
-            self._warm_at = self._now() + WARM_UP_S
+            self._warm_at = self._now() + collected.shape.warm_up_s
 
     def _retire_keys(self) -> None:
         for workload in auditable(self.workloads):

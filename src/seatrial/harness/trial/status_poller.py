@@ -12,11 +12,13 @@ from dataclasses import fields
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.status import NodeStatus
-from seatrial.history import StatusSample
+from seatrial.history import FaultEvent, StatusSample
 
 INTERVAL_S = 0.1
 # Under the engine, a poll costs as much as a client's request. Samples must stay close enough for `checkers.catch_up`.
 EXACT_INTERVAL_S = 0.5
+# A term or an index may fall only briefly. So a fault's target is polled at the shorter interval for this long.
+CLOSE_WATCH_NS = 1_500_000_000
 UNCHANGED_MAX_NS = 2_000_000_000
 ANSWER_TIMEOUT_S = 0.5
 LAST_ANSWER_S = 10.0  # longer, because there is no later poll
@@ -37,6 +39,10 @@ class StatusPoll:
         # The responses to concurrent requests could be recorded in the wrong order, as if an index had decreased.
         self._asking: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
+        self._watched_until_ns: dict[int, int] = {}
+
+    def on_fault(self, event: FaultEvent) -> None:
+        self._watched_until_ns |= dict.fromkeys(event.targets, event.time_ns + CLOSE_WATCH_NS)
 
     async def run(self, environment: str = "local") -> None:
         """Poll until cancelled.
@@ -50,8 +56,9 @@ class StatusPoll:
         while True:
             began_ns = self._now_ns()
             await self.ask(node)
+            pause_s = INTERVAL_S if began_ns < self._watched_until_ns.get(node, 0) else interval_s
             # On an overloaded host, slow responses make the polls rarer, which leaves more time for the clients.
-            await asyncio.sleep(min(max(interval_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
+            await asyncio.sleep(min(max(pause_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:
         """Poll one node once, and record and return its statuses.

@@ -8,6 +8,7 @@ Invariant: every choice comes from the run's seed. The load is steady after the 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from typing import Final
 
 from seatrial.env import Rng
@@ -15,33 +16,50 @@ from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.load import QUIET_UNDER, LoadShape
 from seatrial.history import FaultEvent
 
-LARGEST: Final = (2, 2, 2, 4, 4, 4, 8, 24)  # Each burst has up to one of these numbers of requests.
+LARGEST: Final = (2, 2, 2, 4, 4, 4, 8, 16)  # Each burst has up to one of these numbers of requests.
 SOON_S: Final = 0.002
-# The probability that the load continues until a write is acknowledged, before and after an episode.
-STEADY_CHANCE: Final = 0.15
+STEADY_CHANCE: Final = 0.1  # The load continues after a heal, until a write is acknowledged.
+WRITE_FIRST_CHANCE: Final = 0.8  # An episode begins just after an acknowledgement.
+SILENCE_CHANCE: Final = 0.5  # No request follows an episode's first fault, unless a node is absent for long.
+BACKLOG: Final = 48  # requests, which exceed the small limits that a search sets
+BACKLOG_CHANCE: Final = 0.4
 BURST_CHANCE: Final = 0.5
 
 
 class Bursts(LoadShape):
     """Allows a number of requests at a time. `failover_s` is the time in which the system reacts to a fault."""
 
-    def __init__(self, rng: Rng, failover_s: float) -> None:
-        super().__init__()
+    warm_up_s = 0.0
+
+    def __init__(self, rng: Rng, failover_s: float, backlogged: Collection[int] = ()) -> None:
+        super().__init__(backlogged=backlogged)
+        self._is_silent = False
         self._bursts = rng
         self._failover_s = failover_s
         self._allowed = 0
         self._is_steady = False
         self._timers: list[asyncio.TimerHandle] = []
 
-    def begin_episode(self) -> None:
-        self._set_steady(self._bursts.chance(STEADY_CHANCE))
-        self._burst_after(SOON_S)  # The first trigger is armed by then.
-        self._burst_after(self._bursts.uniform(0, self._failover_s / 4), BURST_CHANCE)
+    def begin_episode(self, *, is_triggered: bool) -> None:
+        rng = self._bursts
+        self._is_silent = not is_triggered and rng.chance(SILENCE_CHANCE)
+        if is_triggered:
+            self._burst_after(SOON_S)  # The trigger is armed by then.
+            self._burst_after(rng.uniform(0, self._failover_s / 4), BURST_CHANCE)
+        elif rng.chance(WRITE_FIRST_CHANCE):
+            self._set_steady(True)
 
     def on_fault(self, event: FaultEvent) -> None:
+        if event.type == "skip":
+            return
         rng = self._bursts
-        self._allowed = 0
-        self._set_steady(event.type == "heal" and rng.chance(STEADY_CHANCE))
+        self._set_steady(event.type == "heal" and not self._is_silent and rng.chance(STEADY_CHANCE))
+        if event.id in self._backlogged and event.type == "inject":
+            self._is_silent = False
+            after_s = self._failover_s * rng.uniform(0.5, 0.8)  # There may be a new leader by then.
+            self._burst_after(after_s, size=BACKLOG if rng.chance(BACKLOG_CHANCE) else BACKLOG // 6)
+        if self._is_silent:
+            return
         # After a heal, the next fault may be waiting for a call that only a request causes.
         needs_load = event.type == "heal" or event.fault not in QUIET_UNDER
         self._burst_after(SOON_S, 1 if needs_load else BURST_CHANCE)
@@ -74,11 +92,11 @@ class Bursts(LoadShape):
         if is_steady:
             self.wake()
 
-    def _burst_after(self, seconds: float, chance: float = 1) -> None:
+    def _burst_after(self, seconds: float, chance: float = 1, size: int = 0) -> None:
         if self._bursts.chance(chance):
-            size = self._bursts.integer(1, self._bursts.choice(LARGEST))
+            size = size or self._bursts.integer(1, self._bursts.choice(LARGEST))
             self._timers.append(asyncio.get_running_loop().call_later(seconds, self._allow, size))
 
     def _allow(self, requests: int) -> None:
-        self._allowed = requests
+        self._allowed = max(self._allowed, requests)
         self.wake()

@@ -47,6 +47,8 @@ class LoadShape:
     the clients must keep sending. The faults in `backlogged` get a burst throughout, to leave a node far behind.
     """
 
+    warm_up_s = 0.3  # The load runs at least this long between a check and the next episode.
+
     def __init__(
         self,
         rng: Rng | None = None,
@@ -106,8 +108,8 @@ class LoadShape:
         """Whether the clients have been told to stay quiet until `resume`."""
         return self._quiet_until == math.inf
 
-    def begin_episode(self) -> None:
-        """React to an episode that is about to start."""
+    def begin_episode(self, *, is_triggered: bool) -> None:
+        """React to an episode that is about to start, at once or at a trigger's event."""
 
     def end_faults(self) -> None:
         """React to the end of the plan."""

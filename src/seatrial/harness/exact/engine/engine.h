@@ -115,6 +115,8 @@ typedef struct Thread {
     bool signalled; /* A signal may have arrived since the thread last ran. */
     bool retired;   /* A main thread that has called exit, and waits for the other threads. */
     u64 stalled_until, clear_tid, yields, cpu_time;
+    u64 empty_polls;    /* The number of its latest calls that polled and found nothing. */
+    u64 last_file_call; /* A hash of its latest file operation. */
     struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count;
 } Thread;

@@ -18,6 +18,7 @@
 #define SWITCH_RARITY 4
 #define SHORT_TURN_RARITY 8
 #define STALL_RARITY_AT_CALLS 100
+#define EMPTY_POLLS_FREE 4
 #define YIELD_NS_MAX MILLISECOND
 
 bool io_happened; /* A descriptor may have become ready. */
@@ -37,6 +38,18 @@ long call_sched_yield(Thread *t) {
     return t->yields > 1 ? BLOCK : 0;
 }
 
+static bool is_poll(long number) {
+    return number == SYS_epoll_wait || number == SYS_epoll_pwait || number == SYS_poll || number == SYS_ppoll;
+}
+
+/* The same holds for a thread that keeps polling without waiting. */
+static void slow_down_polling(Thread *t, long result) {
+    bool is_empty = is_poll(t->call.number) && !result && !t->call.retrying;
+    if (t->call.number != SYS_sched_yield) t->empty_polls = is_empty ? t->empty_polls + 1 : 0;
+    if (is_empty && t->empty_polls > EMPTY_POLLS_FREE)
+        t->stalled_until = NOW + MIN(t->empty_polls * t->empty_polls * MICROSECOND, YIELD_NS_MAX);
+}
+
 /* Attempt the thread's call, and return whether the thread can run on. */
 static bool finish_call(Thread *t) {
     unwatch(t);
@@ -50,6 +63,7 @@ static bool finish_call(Thread *t) {
     NOW += CALL_NS;
     record_call(t, &t->call, result);
     if (t->call.number != SYS_sched_yield) t->yields = 0;
+    slow_down_polling(t, result);
     t->in_call = false;
     t->call.futex = 0;
     if (result == NO_RESULT || t->dead) return false;

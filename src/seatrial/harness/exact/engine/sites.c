@@ -1,7 +1,8 @@
 /* Holds one thread of a node at a site, while its other threads run on.
  *
  * A site is a system call or a read of the wall clock, together with its callers if the program keeps frame pointers,
- * and with the template of its file name or log line, or the size class of its message.
+ * and with the template of its file name or log line, or the size class of its message. Without callers, a file
+ * operation is distinguished by the thread's previous one, so the first write to a new file is a site of its own.
  *
  * A visit stops the thread with a chance of gain / (visits per watch) / (1 + holds), so a rare site is held about as
  * often as a frequent one. The gain of each kind adapts until most watches hold a thread. Visits count from the first
@@ -180,9 +181,12 @@ void visit_site(Thread *t) {
     bool is_clock = t->call.number == SYS_sched_yield && t->call.args[0] == AT_WALL_CLOCK;
     Kind kind = is_clock ? CLOCK_SITE : classify(t, text);
     if (kind == NO_SITE) return;
-    u64 hash = mix(hash_callers(t, is_clock ? t->call.args[1] : t->regs.rbp), t->call.number);
-    for (const char *letter = text; *letter; letter++) hash = mix(hash, *letter);
-    uint32_t key = hash | 1;
+    u64 call = t->call.number;
+    for (const char *letter = text; *letter; letter++) call = mix(call, *letter);
+    u64 context = hash_callers(t, is_clock ? t->call.args[1] : t->regs.rbp);
+    if (!context && kind == FILE_SITE) context = t->last_file_call;
+    if (kind == FILE_SITE) t->last_file_call = call;
+    uint32_t key = mix(mix(0, context), call) | 1;
     Site *site = find_site(key);
     if (!site) return;
     site->visits++;
