@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from seatrial.harness import registry
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.search.findings import symptoms_of
+from seatrial.harness.search.findings import logged_exceptions, symptoms_of
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.repeat import TRIES, Job, Repeats, run_jobs
@@ -74,7 +74,7 @@ BUGS = (
     Bug("etcd-20271", "3.5.21", "3.5.23", "process-crashed"),
     Bug("pysyncobj-201", "0.3.15", "0.3.16", f"{LOST}|{DIVERGED}"),
     Bug("pysyncobj-166", "0.3.11", "0.3.12", "commit-index-went-back"),
-    Bug("zookeeper-4925", "3.9.3", "3.9.4", f"{LOST}|{DIVERGED}"),
+    Bug("zookeeper-4925", "3.9.3", "3.9.4", f"{LOST}|{DIVERGED}", nodes=5),
     Bug("zookeeper-4394", "3.9.2", "3.9.3", LOGGED),
     Bug("zookeeper-2332", "3.9.2", "3.9.3", "process-crashed"),
     Bug("nats-5684", "2.10.22", "2.10.23", "term-went-back"),
@@ -98,8 +98,7 @@ def trials_of(bug: Bug, method: str) -> Callable[[int], Trial]:
 def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
     """Return the names of a run's anomalies that the system does not document, and of a logged exception."""
     names = {symptom.name for symptom in symptoms_of(verdict) if not symptom.documented}
-    if any(LOGGED.encode() in log.read_bytes() for log in run.root.glob("nodes/*/std*.log")):
-        names.add(LOGGED)
+    names |= {symptom.name for symptom in logged_exceptions(run)}
     return sorted(names)
 
 
@@ -124,7 +123,7 @@ def extend(results: Path, bug: Bug, method: str, seed: int, cpu_s: float) -> Non
         while is_unfinished(records, cpu_s):
             number = seed * TRIALS_PER_SEED + len(records)
             shutil.rmtree(root / f"seed-{number}", ignore_errors=True)  # left by an interruption
-            yield Job(trial_of(number), number, observed)
+            yield Job(trial_of(number), number, observed, keeps=bool)
 
     if not is_unfinished(records, cpu_s):
         return

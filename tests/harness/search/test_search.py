@@ -6,10 +6,15 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli import run_arguments
+from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.plan import Choice, FaultPlan
+from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.findings import Examination, Symptom, symptoms_of
+from seatrial.harness.search.findings import Examination, Symptom, logged_exceptions, symptoms_of
+from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.shapes import STEP_WEIGHTS, Shapes
 from seatrial.harness.search.shrinking import candidates, rounds_until
 from seatrial.harness.search.summary import format_summary
 from seatrial.harness.search.trials import ROUNDS, Space, can_run_exactly
@@ -60,7 +65,7 @@ def test_bad_options_are_rejected(options, message, capsys):
     assert message in capsys.readouterr().err
 
 
-def add(campaign, root, *anomalies, faults=5, documented="", doubt=""):
+def add(campaign, root, *anomalies, faults=5, documented="", **examined):
     """Add a run with these anomalies, each a name or the log of a crash."""
     directory = root / str(campaign.trials)
     directory.mkdir()
@@ -77,7 +82,7 @@ def add(campaign, root, *anomalies, faults=5, documented="", doubt=""):
         "checkers": [{"validity": "INVALID" if found else "VALID", "anomalies": found}],
         "documented": [{"anomalies": ["lost"], "statement": documented}],
     }
-    campaign.add(Trial(), verdict | {"examination": Examination(symptoms=symptoms_of(verdict), doubt=doubt)})
+    campaign.add(Trial(), verdict | {"examination": Examination(symptoms=symptoms_of(verdict), **examined)})
     return campaign.to_data()
 
 
@@ -91,6 +96,31 @@ def test_findings_are_grouped_by_symptom_and_the_shortest_run_is_kept(tmp_path):
     assert sorted(path.name for path in tmp_path.iterdir()) == ["1", "2"]
     text = format_summary("store", result)
     assert text.startswith("INVALID  store: 3 findings") and "\x1b" not in text
+
+
+def test_a_logged_programming_error_is_shown_and_kept_but_is_no_finding(tmp_path):
+    log = tmp_path / "logs/nodes/2/stderr.log"
+    log.parent.mkdir(parents=True)
+    log.write_text("java.io.EOFException\n    raise KeyError(key)\nConnectionResetError: 104\n")
+    run = RunDirectory(tmp_path / "logs")
+    assert logged_exceptions(run) == []
+    log.write_text("up\njava.lang.NullPointerException\nKeyError: 7\nKeyError: 8\n")
+    result = add(Campaign(kinds=["kill"]), tmp_path, exceptions=logged_exceptions(run))
+    assert [group["anomaly"] for group in result["exceptions"]] == ["NullPointerException", "KeyError"]
+    assert result["validity"] == "VALID" and (tmp_path / "0").exists()
+    assert "logged   NullPointerException (nodes/2/stderr.log:2)" in format_summary("store", result)
+
+
+def test_every_shape_is_a_valid_episode_of_the_requested_faults():
+    for seed in range(60):
+        rng = Rng(seed)
+        kinds = rng.sample(list(STEP_WEIGHTS), rng.integer(1, len(STEP_WEIGHTS)))
+        setting = Setting(nodes=rng.integer(2, 5), duration_range_us=(1000, rng.choice((3000, 6_000_000))))
+        rounds = [shape() for shape in Shapes(list(map(Choice, kinds)), setting, rng, has_sites=seed % 2).possible()]
+        plan = FaultPlan.from_data(plan_of(rounds).to_data())
+        plan.require_nodes(setting.nodes)
+        assert len(plan.episodes()) == len(rounds)
+        assert {fault.build().name for fault in plan.faults} <= set(kinds)
 
 
 def test_documented_behavior_is_skipped_but_does_not_earn_valid(tmp_path):

@@ -78,6 +78,7 @@ class Campaign:
     documented: Counter[str] = field(default_factory=Counter)
     findings: dict[str, Group] = field(default_factory=dict)
     doubts: dict[str, Group] = field(default_factory=dict)
+    exceptions: dict[str, Group] = field(default_factory=dict)
     _directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, verdict: Mapping[str, Any], *, is_usual_size: bool = True) -> list[Symptom]:
@@ -89,6 +90,8 @@ class Campaign:
         new = [one for one in symptoms if one.key not in self.findings]
         for symptom in symptoms:
             self._group(self.findings, symptom, verdict)
+        for symptom in examination.exceptions:
+            self._group(self.exceptions, symptom, verdict)
         if not (is_usual_size or self.checked[trial.nodes]):
             self.unusable[trial.nodes] = examination.doubt
         elif examination.doubt:
@@ -123,7 +126,9 @@ class Campaign:
 
     def prune(self, newest: Path) -> None:
         """Delete this run directory and the earlier ones, unless they are the example of a group."""
-        kept = {group.directory for group in (*self.findings.values(), *self.doubts.values())}
+        kept = {
+            group.directory for group in (*self.findings.values(), *self.doubts.values(), *self.exceptions.values())
+        }
         for directory in {*self._directories, newest} - kept:
             shutil.rmtree(directory, ignore_errors=True)
         self._directories = kept
@@ -149,6 +154,7 @@ class Campaign:
             "reason": reason,
             "findings": [group.to_data() for group in self.findings.values()],
             "unknown": [group.to_data() for group in self.doubts.values()],
+            "exceptions": [group.to_data() for group in self.exceptions.values()],
             "documented": dict(self.documented),
             "trials": self.trials,
             "rounds": self.rounds,

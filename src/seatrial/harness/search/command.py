@@ -20,7 +20,7 @@ from seatrial.harness import registry as systems
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.harness.search.campaign import Campaign, Group, examination_of
-from seatrial.harness.search.findings import examine
+from seatrial.harness.search.findings import examine, has_exceptions
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.shrinking import candidates, rounds_until
 from seatrial.harness.search.summary import format_progress, format_summary
@@ -95,7 +95,7 @@ class _Search:
     def _jobs(self) -> Iterator[Job]:
         for seed in self._repeats.seeds(self._next_seed):
             self._next_seed = seed + 1
-            yield Job(self._space.trial(seed, unusable=self._campaign.unusable), seed, examine)
+            yield Job(self._space.trial(seed, unusable=self._campaign.unusable), seed, examine, has_exceptions)
 
     def shrink(self) -> None:
         """Try to replace the example of each finding by a smaller run."""

@@ -11,7 +11,7 @@ import msgspec
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
-from seatrial.harness.explore.logs import complaint_in
+from seatrial.harness.explore.logs import LINE_MAX, complaint_in
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.earned import faults_took_effect
@@ -22,6 +22,11 @@ from seatrial.history import FaultEvent, History, Op, OpType
 HELD_SITE: Final = re.compile(r"held at: site (\w+:[0-9a-f]{8})")
 LOG_LINES_MAX: Final = 50_000  # of one file
 TEMPLATE_WORDS: Final = 10
+# The exceptions of Java, Python and Go that no failure of the network or a disk should cause.
+PROGRAMMING_ERROR: Final = re.compile(
+    r"\b(?:(?:NullPointer|(?:Array|String)?IndexOutOfBounds|ConcurrentModification|ClassCast|NoSuchElement)Exception"
+    r"|(?:Assertion|Attribute|Index|Key|Type|UnboundLocal)Error)\b(?=:|$)|\bruntime error(?=: )"
+)
 _WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
 
 
@@ -43,12 +48,20 @@ class Symptom(msgspec.Struct, frozen=True):
 
 
 class Examination(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of one run that a search uses. `doubt` is its reason for UNKNOWN, or ""."""
+    """The results of one run that a search uses. `doubt` is its reason for UNKNOWN, or "".
+
+    `exceptions` are the programming errors that nodes have logged. They do not affect the verdict.
+    """
 
     symptoms: list[Symptom] = []
     doubt: str = ""
     rounds: int = 0
     situations: list[str] = []
+    exceptions: list[Symptom] = []
+
+
+def has_exceptions(examination: Examination) -> bool:
+    return bool(examination.exceptions)
 
 
 def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
@@ -64,6 +77,7 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
         doubt=_doubt(trial, verdict, evidence) if verdict["validity"] == "UNKNOWN" else "",
         rounds=len({fault.get("episode") for number, fault in enumerate(trial.plan) if number in injected}),
         situations=sorted({*fault_situations(events), *_log_templates(run)}),
+        exceptions=logged_exceptions(run),
     )
 
 
@@ -131,8 +145,25 @@ def template_of(line: str) -> str:
     return " ".join(_WORD.findall(line[:400])[:TEMPLATE_WORDS])
 
 
+def logged_exceptions(run: RunDirectory) -> list[Symptom]:
+    """Return the first line of each kind that reports a programming error."""
+    symptoms: dict[str, Symptom] = {}
+    for place, line in _log_lines(run):
+        if found := PROGRAMMING_ERROR.search(line):
+            text = line[found.start() :].strip()[:LINE_MAX]
+            key = template_of(text)
+            symptoms.setdefault(key, Symptom(key, found[0], f"{text} ({place})"))
+    return list(symptoms.values())
+
+
 def _log_templates(run: RunDirectory) -> Iterator[str]:
-    for path in run.root.glob("nodes/*/std*.log"):
+    return (f"log {template_of(line)}" for _, line in _log_lines(run))
+
+
+def _log_lines(run: RunDirectory) -> Iterator[tuple[str, str]]:
+    """Yield the lines of the nodes' logs, each after its file and number."""
+    for path in sorted(run.root.glob("nodes/*/std*.log")):
+        name = path.relative_to(run.root)
         with path.open(errors="replace") as lines:
-            for line in islice(lines, LOG_LINES_MAX):
-                yield f"log {template_of(line)}"
+            for number, line in enumerate(islice(lines, LOG_LINES_MAX), start=1):
+                yield f"{name}:{number}", line

@@ -33,6 +33,8 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
         lines += _group("finding", f"{group['anomaly']}: {group['message']}", group)
     for group in result["unknown"]:
         lines += _group("unknown", group["message"], group)
+    for group in result["exceptions"]:
+        lines += _group("logged", group["message"], group)
     return "\n".join([*lines, "", *_coverage(result)])
 
 

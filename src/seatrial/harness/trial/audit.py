@@ -18,6 +18,7 @@ from seatrial.checkers.base import Anomaly, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.env import Rng
 from seatrial.harness.faults.base import node_names
+from seatrial.harness.trial.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import Json, OpType
@@ -42,7 +43,14 @@ def auditable(workloads: Iterable[Workload]) -> list[KvWorkload]:
 
 
 async def audit_recovery(
-    workloads: Iterable[Workload], endpoints: Sequence[Endpoint], *, rng: Rng, timeout: float, advice: str, shards: int
+    workloads: Iterable[Workload],
+    endpoints: Sequence[Endpoint],
+    *,
+    rng: Rng,
+    timeout: float,
+    advice: str,
+    shards: int,
+    retries: RetryCheck | None = None,
 ) -> Verdict | None:
     """Audit a sample of the keys in use, after the final reads. Return None if no workload can be audited.
 
@@ -52,6 +60,7 @@ async def audit_recovery(
         timeout: The seconds for which requests are repeated while none of them succeeds.
         advice: The words that tell the user how to raise the timeout.
         shards: The number of groups that the nodes report.
+        retries: The retries between the episodes, whose results are added.
     """
     audits = [Audit(one, endpoints, rng.child(one.name), timeout, advice) for one in auditable(workloads)]
     if not audits:
@@ -64,6 +73,9 @@ async def audit_recovery(
     found = Findings(AUDIT, [anomaly for audit in audits for anomaly in audit.anomalies])
     doubt = "; ".join(text for audit in audits for text in audit.refusals)
     stats = {"keys": sum(audit.keys for audit in audits), "requests": sum(audit.requests for audit in audits)}
+    if retries is not None:
+        found.extend(retries.anomalies)
+        stats["retries"] = retries.checked
     return found.verdict(stats, doubt=doubt)
 
 

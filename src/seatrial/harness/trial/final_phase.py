@@ -89,6 +89,7 @@ async def _audit(quiet: QuietCheck) -> None:
             timeout=quiet.timeout,
             advice=LONGER_WAIT,
             shards=len(groups) if quiet.cluster.driver.sharded else 1,
+            retries=quiet.retries,
         )
     except BadExtension as error:
         collected.unfinished.append(str(error))

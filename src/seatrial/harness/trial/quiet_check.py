@@ -30,6 +30,7 @@ from seatrial.harness.trial.collected import Collected
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.recovery import LONGER_WAIT, Part
+from seatrial.harness.trial.retries import RetryCheck
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Converging, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -72,6 +73,8 @@ class QuietCheck(Observer):
     def __post_init__(self) -> None:
         self._now = asyncio.get_running_loop().time
         self._warm_at = self._now()
+        retrying = [one for one in auditable(self.workloads) if one.retries_across_failovers(self.endpoints)]
+        self.retries = RetryCheck(retrying[0], self.endpoints, self.rng.child("retries")) if retrying else None
 
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
@@ -79,6 +82,8 @@ class QuietCheck(Observer):
     async def before_episode(self, first: PlannedFault) -> None:
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
         shape = self.collected.shape
+        if self.retries and self.stops_load:
+            await self.retries.prepare()
         shape.begin_episode(is_triggered=first.when is not None)
         if shape.is_quiet(self._now()):
             return
@@ -177,6 +182,8 @@ class QuietCheck(Observer):
                 if self._can_check() and await self._drained() and await self._replicas_agree():
                     await self._read_back()
                     await self._write_through_each_node()
+                    if self.retries:
+                        await self.retries.retry(self._last_fault())
         finally:
             if not collected.diverged:
                 collected.shape.resume()
@@ -210,6 +217,8 @@ class QuietCheck(Observer):
             f"({difference.text}): the limit is {self.timeout:g} s, so {LONGER_WAIT}"
         )
         self.collected.diverged = True
+        # In many systems, the final reads add to the log, which can free a stuck replica.
+        self.poll.is_recording = difference.in_state
         self.collected.enough.set()
         return False
 

@@ -74,12 +74,14 @@ class Repeats:
 class Job:
     """One run of a trial with a seed.
 
-    The worker calls `examine` before it deletes any file. The result becomes the verdict's key "examination".
+    The worker calls `examine` before it deletes any file. The result becomes the verdict's key "examination". The
+    directory of a VALID run is deleted, unless `keeps` is true of that result.
     """
 
     trial: Trial
     seed: int
     examine: Callable[[RunDirectory, Verdict], object] | None = None
+    keeps: Callable[[Any], bool] | None = None
 
 
 def repeat_command(
@@ -175,7 +177,7 @@ def _run(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdi
     verdict = _verdict_of(stored, run, options, job)
     if job.examine is not None:
         verdict["examination"] = job.examine(run, verdict)
-    if verdict["validity"] == "VALID":
+    if verdict["validity"] == "VALID" and not (job.keeps and job.keeps(verdict["examination"])):
         shutil.rmtree(run.root)
     return verdict | {"cpu_s": round(_cpu_s() - before_s, 2)}
 

@@ -31,6 +31,7 @@ class StatusPoll:
     def __init__(
         self, cluster: Cluster, sink: Callable[[StatusSample], None], now_ns: Callable[[], int], *, keep: bool = True
     ) -> None:
+        self.is_recording = True
         self._keep = keep
         self.samples: list[StatusSample] = []
         self._cluster = cluster
@@ -68,7 +69,7 @@ class StatusPoll:
         answer_s = LAST_ANSWER_S if last else ANSWER_TIMEOUT_S
         async with self._asking[node]:
             statuses = await self._cluster.status(node, digest=last, timeout=answer_s)
-            for status in statuses:
+            for status in statuses if self.is_recording else ():
                 self._note(status)
         return statuses
 

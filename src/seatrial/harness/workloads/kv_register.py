@@ -140,6 +140,11 @@ class KvWorkload:
         )
         return TolerantClient(client)
 
+    def retries_across_failovers(self, endpoints: Sequence[Endpoint]) -> bool:
+        """Return whether client 0 has a session, whose retries are meant to reach a new leader."""
+        is_http = self.kind is None and self.dialect is Dialect.SEATRIAL
+        return is_http and self.retry_pause_s > 0 and all(place.sessions for place in self._places(endpoints))
+
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         keys = self._generator.keys if self._generator is not None else ()
         return self.reads_back(keys[:: 1 + len(keys) // SAMPLE_KEYS] if self._is_sampled else keys, endpoints)

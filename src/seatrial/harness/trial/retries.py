@@ -1,0 +1,73 @@
+"""Tests deliberately that a system with sessions still recognizes a retry after an episode of faults.
+
+Before the episode, a session writes a spare key, and another client overwrites it. Afterwards, the session sends its
+write again, as if the response had been lost. The system may refuse it, but must not apply it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from seatrial.checkers.base import Anomaly
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Completion, Endpoint, Request
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.history import OpType
+
+SESSION_S: Final = 30.0  # A system may forget an older session.
+
+
+class RetryCheck:
+    """The retries of one run. `checked` counts those whose effect was observed."""
+
+    def __init__(self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng) -> None:
+        self.anomalies: list[Anomaly] = []
+        self.checked = 0
+        self._workload = workload
+        self._endpoints = endpoints
+        self._rng = rng
+        self._now = asyncio.get_running_loop().time
+        self._pending: tuple[Request, Request, float] | None = None  # the write, the one after it, and their time
+
+    async def prepare(self) -> None:
+        registers = self._workload.registers
+        key = registers.spare_key()
+        first, second = (Request("write", key, registers.fresh_value()) for _ in range(2))
+        began = self._now()
+        if await self._succeeds(first) and await self._succeeds(second):
+            self._pending = first, second, began
+
+    async def retry(self, after: str) -> None:
+        """Send the prepared write again. `after` names the last fault."""
+        if self._pending is None:
+            return
+        first, second, began = self._pending
+        self._pending = None
+        read = Request("read", first.key)
+        before = await self._succeeds(read)
+        if not before or before.value != second.value or self._now() - began > SESSION_S:
+            return
+        await self._succeeds(first)
+        if not (seen := await self._succeeds(read)):
+            return
+        self.checked += 1
+        if seen.value == first.value:
+            message = (
+                f"after {after}, a write of {first.value} to key {first.key} was sent again with the same session and "
+                f"sequence number; it was applied a second time, and replaced the later value {second.value}"
+            )
+            self.anomalies.append(Anomaly(name="retry-applied-twice", message=message, key=first.key))
+
+    async def _succeeds(self, request: Request) -> Completion | None:
+        """Try each node until one acknowledges the request. Equal requests have the same session and sequence."""
+        for node in self._workload.addressed_nodes(self._endpoints):
+            client = self._workload.client(self._endpoints, 0, self._rng.child(f"{request.key} {request.value}"))
+            try:
+                outcome = await client.perform(Request(request.f, request.key, request.value, node))
+            finally:
+                await client.close()
+            if outcome.type is OpType.OK:
+                return outcome
+        return None
