@@ -32,6 +32,7 @@ from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.findings import logged_exceptions, symptoms_of
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.repeat import TRIES, Job, Repeats, run_jobs
 from seatrial.harness.trial.resolver import resolve
 
@@ -69,8 +70,8 @@ class Bug:
 BUGS = (
     Bug("etcd-13766", "3.5.1", "3.5.5", LOST),
     Bug("etcd-14370", "3.5.1", "3.5.5", LOST, nodes=1),
-    Bug("etcd-14730", "3.5.1", "3.5.7", DIVERGED),
-    Bug("etcd-17780", "3.5.12", "3.5.15", DIVERGED),
+    Bug("etcd-14730", "3.5.1", "3.5.7", f"{DIVERGED} after maintenance"),
+    Bug("etcd-17780", "3.5.12", "3.5.15", f"{DIVERGED} after maintenance"),
     Bug("etcd-20271", "3.5.21", "3.5.23", "process-crashed"),
     Bug("pysyncobj-201", "0.3.15", "0.3.16", f"{LOST}|{DIVERGED}"),
     Bug("pysyncobj-166", "0.3.11", "0.3.12", "commit-index-went-back"),
@@ -99,7 +100,17 @@ def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
     """Return the names of a run's anomalies that the system does not document, and of a logged exception."""
     names = {symptom.name for symptom in symptoms_of(verdict) if not symptom.documented}
     names |= {symptom.name for symptom in logged_exceptions(run)}
+    if DIVERGED in names:  # A divergence ends the run, so the last episode has caused it.
+        names |= {f"{DIVERGED} after {kind}" for kind in last_faults(run)}
     return sorted(names)
+
+
+def last_faults(run: RunDirectory) -> set[str]:
+    """Return the kinds of fault in the last episode that began."""
+    plan = Prepared.of(Trial.load(run.trial), with_workloads=False).plan
+    injected = {event.id for event in run.load_faults() if event.type == "inject"}
+    begun = [fault for number, fault in enumerate(plan.faults) if number in injected]
+    return {fault.kind for fault in begun if fault.episode == begun[-1].episode}
 
 
 def load(results: Path) -> list[Record]:

@@ -15,7 +15,7 @@ from nats.js.api import StorageType
 from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status
-from seatrial.harness.cluster.driver_calls import fetch_json
+from seatrial.harness.cluster.driver_calls import fetch_json, request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
@@ -27,6 +27,18 @@ async def connected(node: Node) -> Any:
     _, writer = await asyncio.open_connection(*node.address("client"))
     writer.close()
     return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1)
+
+
+async def term_of(monitor: str, group: str | None) -> int | None:
+    """Return the term of a Raft group, or None if the server does not report it."""
+    if not group:
+        return None
+    response = await request("GET", f"{monitor}/raftz?acc=$G&group={group}")
+    if not response.is_success:
+        return None
+    replica = response.json().get("$G", {}).get(group, {})
+    # A replica that has been reset counts its terms anew, until it hears from a leader.
+    return replica.get("term") if replica.get("leader") else None
 
 
 class Registers(Client):
@@ -107,7 +119,7 @@ class Nats(Driver):
     async def status(self, node: Node) -> Status:
         """Return the status of this node's replica of the workload's stream, or else of the key-value bucket."""
         monitor = f"http://{node.address('monitor')}"
-        accounts = (await fetch_json("GET", f"{monitor}/jsz?streams=true")).get("account_details", ())
+        accounts = (await fetch_json("GET", f"{monitor}/jsz?streams=true&raft=true")).get("account_details", ())
         streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
         if not streams:  # A server that has deleted its replica is as far behind as it can be.
             return Status(applied=0)
@@ -119,7 +131,8 @@ class Nats(Driver):
         if stream["name"] != "KV_registers":
             return Status(leader=leader, applied=state["last_seq"])
         digest = f"{state['messages']} messages of {state['bytes']} bytes"
-        return Status(leader=leader, applied=state["last_seq"], digest=digest)
+        term = await term_of(monitor, stream.get("stream_raft_group"))
+        return Status(leader=leader, term=term, applied=state["last_seq"], digest=digest)
 
     async def ready(self, node: Node) -> None:
         async with await connected(node) as server:

@@ -1,5 +1,7 @@
 """The deliberate retry, against an HTTP store that keeps, forgets or expires its sessions."""
 
+import asyncio
+
 import httpx
 import pytest
 
@@ -34,14 +36,19 @@ class Store:
     [(dict, []), (lambda sessions: dict.fromkeys(sessions, 409), []), (lambda _: {}, ["retry-applied-twice"])],
     ids=["keeps", "expires", "forgets"],
 )
-async def test_only_a_retry_that_is_applied_again_is_an_anomaly(after_failover, expected):
+def test_only_a_retry_that_is_applied_again_is_an_anomaly(after_failover, expected):
     store = Store()
     transport = httpx.MockTransport(store.respond)
     workload = KvWorkload(dialect=Dialect.SEATRIAL, open_http=lambda: httpx.AsyncClient(transport=transport))
     workload.generator(Rng(1))
-    check = RetryCheck(workload, NODES, Rng(1))
-    await check.prepare()
-    store.sessions = after_failover(store.sessions)
-    await check.retry("a failover")
+
+    async def retried():
+        check = RetryCheck(workload, NODES, Rng(1))
+        await check.prepare()
+        store.sessions = after_failover(store.sessions)
+        await check.retry("a failover")
+        return check
+
+    check = asyncio.run(retried())
     assert check.checked == 1
     assert [anomaly.name for anomaly in check.anomalies] == expected

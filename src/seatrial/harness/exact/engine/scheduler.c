@@ -5,6 +5,7 @@
  * 3. If the thread that ran last can go on, it does so three times in four. Otherwise, each thread that can run is
  *    equally likely. After a signal to a process, its main thread runs before its other threads.
  * 4. A call takes 2 us, a clock read less, and computation no time. If no thread can run, time jumps to the next event.
+ *    A thread that a futex wakes starts after up to 400 us.
  * 5. If the harness has enabled stalls, a node's thread sometimes loses the CPU for a random time. That opens the
  *    windows of races, which instant computation would close.
  * 6. A rule or a watched site can hold a thread before a call (holds.h). Its process's other threads run on.
