@@ -41,7 +41,7 @@ TRIALS_PER_SEED = 10_000
 JVM_FACTOR = 3
 LOST = "lost|nonlinearizable"
 DIVERGED = "replica-divergence"
-LOGGED = "NullPointerException"  # No checker reports this, so the run can be VALID.
+LOGGED = "NullPointerException.* hdr "  # No checker reports this, so the run can be VALID.
 
 Record = dict[str, Any]
 
@@ -99,7 +99,7 @@ def trials_of(bug: Bug, method: str) -> Callable[[int], Trial]:
 def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
     """Return the names of a run's anomalies that the system does not document, and of a logged exception."""
     names = {symptom.name for symptom in symptoms_of(verdict) if not symptom.documented}
-    names |= {symptom.name for symptom in logged_exceptions(run)}
+    names |= {symptom.key for symptom in logged_exceptions(run)}
     if DIVERGED in names:  # A divergence ends the run, so the last episode has caused it.
         names |= {f"{DIVERGED} after {kind}" for kind in last_faults(run)}
     return sorted(names)
