@@ -71,7 +71,7 @@ MAY_IMPORT = {
     "harness.registry harness.rundir harness.trial checkers",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "
-    "harness.systems checkers.base sim.shim",
+    "harness.systems harness.workloads.lean_http checkers.base sim.shim",
     "harness.report": "harness.record_file harness.rundir harness.workloads.kv_api checkers",
     "harness.explain": "harness.cluster.status harness.faults.base harness.report.summary checkers",
     "harness.view": "harness.report harness.rundir",

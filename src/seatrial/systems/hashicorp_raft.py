@@ -7,8 +7,9 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
+import httpx
+
 from seatrial.api import Driver, Node, Service, Status
-from seatrial.harness.cluster import driver_calls
 from seatrial.systems.documented import POWER, lost_in
 
 SOURCE = Path(__file__).with_name("hashicorp-raft")
@@ -77,7 +78,8 @@ class HashicorpRaft(Driver):
 
 
 async def request(method: str, node: Node, path: str) -> Any:
-    response = await driver_calls.request(method, f"http://{node.address('http')}/{path}")
+    async with httpx.AsyncClient(trust_env=False, verify=False) as http:  # Plain HTTP requires no certificates.
+        response = await http.request(method, f"http://{node.address('http')}/{path}")
     if response.is_error:
         raise ConnectionError(response.text)
     return response.json()

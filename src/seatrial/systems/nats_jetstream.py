@@ -10,12 +10,12 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any
 
+import httpx
 from nats import connect
 from nats.js.api import StorageType
 from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status
-from seatrial.harness.cluster.driver_calls import fetch_json, request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
@@ -29,15 +29,15 @@ async def connected(node: Node) -> Any:
     return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1)
 
 
-async def term_of(monitor: str, group: str | None) -> int | None:
+async def term_of(monitor: httpx.AsyncClient, group: str | None) -> int | None:
     """Return the term of a Raft group, or None if the server does not report it."""
     if not group:
         return None
-    response = await request("GET", f"{monitor}/raftz?acc=$G&group={group}")
+    response = await monitor.get("/raftz", params={"acc": "$G", "group": group})
     if not response.is_success:
         return None
     replica = response.json().get("$G", {}).get(group, {})
-    # A replica that has been reset counts its terms anew, until it hears from a leader.
+    # A replica that has been reset starts its terms again, until it hears from a leader.
     return replica.get("term") if replica.get("leader") else None
 
 
@@ -118,8 +118,14 @@ class Nats(Driver):
 
     async def status(self, node: Node) -> Status:
         """Return the status of this node's replica of the workload's stream, or else of the key-value bucket."""
-        monitor = f"http://{node.address('monitor')}"
-        accounts = (await fetch_json("GET", f"{monitor}/jsz?streams=true&raft=true")).get("account_details", ())
+        url = f"http://{node.address('monitor')}"
+        # Plain HTTP requires no certificates.
+        async with httpx.AsyncClient(base_url=url, trust_env=False, verify=False) as monitor:
+            return await self._status_from(monitor, node)
+
+    async def _status_from(self, monitor: httpx.AsyncClient, node: Node) -> Status:
+        response = await monitor.get("/jsz", params={"streams": "true", "raft": "true"})
+        accounts = response.raise_for_status().json().get("account_details", ())
         streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
         if not streams:  # A server that has deleted its replica is as far behind as it can be.
             return Status(applied=0)

@@ -37,12 +37,9 @@ async def ask(http: httpx.AsyncClient, method: Callable[..., Any], *arguments: A
 
 
 async def request(method: str, url: str, body: object = None) -> httpx.Response:
-    """Send a request with an optional JSON body. Raises NoAnswer if there is no response."""
+    """Send a request with an optional JSON body, from within `ask`. Raises NoAnswer if there is no response."""
     try:
-        if (shared := _http.get(None)) is not None:
-            return await shared.request(method, url, json=body)
-        async with httpx.AsyncClient(trust_env=False) as http:  # The caller is not within `ask`.
-            return await http.request(method, url, json=body)
+        return await _http.get().request(method, url, json=body)
     except httpx.HTTPError as error:
         raise NoAnswer(f"no response from {url}: {str(error) or type(error).__name__}") from error
 
