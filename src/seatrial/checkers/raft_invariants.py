@@ -128,6 +128,14 @@ def _touched(node: _Node, fault: FaultEvent) -> None:
         node.before = None
     elif node.incarnation is None:
         _forget_volatile(node)
+    if _crashes_held_node(fault):
+        node.highest.pop("term", None)
+
+
+def _crashes_held_node(fault: FaultEvent) -> bool:
+    """While one thread is held, another can report a term that the node has neither stored nor used."""
+    is_held = " was held at: " in str((fault.evidence or {}).get("trigger", ""))
+    return is_held and fault.fault in ("kill", "power-failure")
 
 
 def _forget_volatile(node: _Node) -> None:
