@@ -16,11 +16,11 @@ from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.faults.episodes import ARMED_US, CRASHES, Setting, end_us
 from seatrial.harness.faults.plan import STEADY, Choice, PlannedFault, plan_one
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.targets import Target, budget_of
+from seatrial.harness.faults.targets import Role, Target, budget_of
 from seatrial.harness.faults.triggers import Trigger
 
 Round = Sequence[PlannedFault]
-Aim = Target | tuple[int, ...]
+Aim = Target | Role | tuple[int, ...]
 
 # The faults that can overlap freely on one node, with their weights. The others occur only in the planner's episodes.
 STEP_WEIGHTS: Final = {
@@ -120,8 +120,8 @@ class Shapes:
         at_us = self._around_end(absence)
         for _ in range(self._rng.integer(1, 2)):
             target = absence.target if self._rng.chance(0.5) else Target.TRIGGER
-            fault = self._fault(DISTURBANCES, Target.TRIGGER, at_us, self._short_us())
-            faults.append(_holding(replace(fault, target=target), self._trigger(SITES)))
+            fault = self._fault(DISTURBANCES, target, at_us, self._short_us())
+            faults.append(_holding(fault, self._trigger(SITES)))
         return faults
 
     def catch_up_during_maintenance(self) -> Round:

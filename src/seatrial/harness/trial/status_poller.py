@@ -69,7 +69,9 @@ class StatusPoll:
         answer_s = LAST_ANSWER_S if last else ANSWER_TIMEOUT_S
         async with self._asking[node]:
             statuses = await self._cluster.status(node, digest=last, timeout=answer_s)
-            for status in statuses if self.is_recording else ():
+            if not self.is_recording:
+                return statuses
+            for status in statuses:
                 self._note(status)
         return statuses
 
