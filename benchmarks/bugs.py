@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from seatrial.harness import registry
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.search.findings import logged_exceptions, symptoms_of
+from seatrial.harness.search.findings import PLAIN_FAULTS, logged_exceptions, symptoms_of
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared
@@ -68,7 +68,7 @@ class Bug:
 
 
 BUGS = (
-    Bug("etcd-13766", "3.5.1", "3.5.5", LOST),
+    Bug("etcd-13766", "3.5.1", "3.5.5", f"{DIVERGED} after only crashes"),
     Bug("etcd-14370", "3.5.1", "3.5.5", LOST, nodes=1),
     Bug("etcd-14730", "3.5.1", "3.5.7", f"{DIVERGED} after maintenance"),
     Bug("etcd-17780", "3.5.12", "3.5.15", f"{DIVERGED} after maintenance"),
@@ -101,7 +101,10 @@ def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
     names = {symptom.name for symptom in symptoms_of(verdict) if not symptom.documented}
     names |= {symptom.key for symptom in logged_exceptions(run)}
     if DIVERGED in names:  # A divergence ends the run, so the last episode has caused it.
-        names |= {f"{DIVERGED} after {kind}" for kind in last_faults(run)}
+        kinds = last_faults(run)
+        names |= {f"{DIVERGED} after {kind}" for kind in kinds}
+        if kinds <= {*PLAIN_FAULTS, "power-failure", "kill-all"}:
+            names.add(f"{DIVERGED} after only crashes")
     return sorted(names)
 
 
@@ -122,21 +125,25 @@ def load(results: Path) -> list[Record]:
     return [json.loads(line) for line in complete.splitlines()]
 
 
-def extend(results: Path, bug: Bug, method: str, seed: int, cpu_s: float) -> None:
+def extend(results: Path, bug: Bug, method: str, seed: int, cpu_s: float, *, until_hit: bool) -> None:
     """Run the trials that one series still lacks."""
     series = bug.series(method, seed)
     records = [record for record in load(results) if record["series"] == series]
     root = results.with_suffix(".runs") / series
 
+    def needs_more() -> bool:
+        _, is_hit = first_hit(records, bug.symptom)
+        return is_unfinished(records, cpu_s) and not (until_hit and is_hit)
+
     def jobs() -> Iterator[Job]:
         trial_of = trials_of(bug, method)
         root.mkdir(parents=True, exist_ok=True)
-        while is_unfinished(records, cpu_s):
+        while needs_more():
             number = seed * TRIALS_PER_SEED + len(records)
             shutil.rmtree(root / f"seed-{number}", ignore_errors=True)  # left by an interruption
             yield Job(trial_of(number), number, observed, keeps=bool)
 
-    if not is_unfinished(records, cpu_s):
+    if not needs_more():
         return
     for job, verdict in run_jobs(jobs(), Repeats(budget_s=math.inf), root):
         record = {"series": series, "seed": job.seed, "cpu_s": verdict.get("cpu_s", 0), "validity": verdict["validity"]}
@@ -183,13 +190,14 @@ def main() -> None:
     parser.add_argument("--methods", nargs="+", choices=METHODS, default=METHODS)
     parser.add_argument("--seeds", type=int, default=5)
     parser.add_argument("--cpu", type=float, default=600, help=f"seconds for each seed; {JVM_FACTOR} times on a JVM")
+    parser.add_argument("--until-hit", action="store_true", help="end each series at its first hit")
     arguments = parser.parse_args()
     bugs = [bug for bug in BUGS if bug.name in arguments.bugs]
     for seed in range(1, arguments.seeds + 1):
         for bug in bugs:
             cpu_s = arguments.cpu * (JVM_FACTOR if bug.system == "zookeeper" else 1)
             for method in arguments.methods:
-                extend(arguments.results, bug, method, seed, cpu_s)
+                extend(arguments.results, bug, method, seed, cpu_s, until_hit=arguments.until_hit)
     records = load(arguments.results)
     print(f"| Bug | {' | '.join(METHODS)} |\n|---|{'--:|' * len(METHODS)}")
     for bug in bugs:

@@ -16,7 +16,12 @@ from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
 from seatrial.systems.java import java_lacks
 
-JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.showDateTime=true")
+JAVA = (
+    *("java", "-Xmx256m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.showDateTime=true"),
+    # Nodes restart often, so these options make a start cheaper. Java 8 lacks some of them.
+    *("-XX:+IgnoreUnrecognizedVMOptions", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=4"),
+    *("-XX:-UseDynamicNumberOfCompilerThreads", "-XX:-UsePerfData"),
+)
 REFUSED = (  # A server returns these errors before it proposes a change, so the request definitely failed.
     exceptions.BadArgumentsError,
     exceptions.BadVersionError,

@@ -12,7 +12,7 @@ from seatrial.harness.faults.episodes import Setting
 from seatrial.harness.faults.plan import Choice, FaultPlan
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.findings import Examination, Symptom, logged_exceptions, symptoms_of
+from seatrial.harness.search.findings import Examination, Symptom, attributed, logged_exceptions, symptoms_of
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.shapes import STEP_WEIGHTS, Shapes
 from seatrial.harness.search.shrinking import candidates, rounds_until
@@ -150,6 +150,23 @@ def test_shrinking_first_tries_the_round_before_the_anomaly_at_the_same_site():
     for symptom in Symptom("", "", "", time_ns=15), Symptom("", "", "", time_ns=99, written_ns=5):
         first = next(candidates(rounds_until(plan, events, symptom)))
         assert {fault.when.site for (fault,) in first} == {"file:00000001"}
+
+
+def test_one_anomaly_after_different_special_faults_gives_different_findings():
+    rounds = [["kill"], ["cut"], ["power-failure"], ["maintenance", "kill"], ["maintenance", "power-failure"]]
+    plan = FaultPlan.from_data(
+        [
+            {"kind": kind, "target": "one", "at_us": 10 * n, "duration_us": 1, "ordered": True, "episode": n}
+            for n, kinds in enumerate(rounds)
+            for kind in kinds
+        ]
+    )
+    events = [
+        FaultEvent(time_ns=fault.at_us, type="inject", id=n, fault=fault.kind, description="")
+        for n, fault in enumerate(plan.faults)
+    ]
+    keys = [attributed(Symptom("lost", "lost", "", time_ns=10 * n + 5), plan, events).key for n in range(-1, 5)]
+    assert keys == ["lost", "lost", "lost", "lost power-failure", "lost maintenance", "lost maintenance"]
 
 
 @pytest.fixture

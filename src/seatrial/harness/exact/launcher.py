@@ -32,8 +32,10 @@ class Launcher:
     ) -> None:
         built()
         prepared = preparation.prepare(driver)
-        modules = [*modules, "httpcore", "anyio._backends._asyncio", "concurrent.futures.thread"]
+        modules = [*modules, "httpcore", "anyio._backends._asyncio", "concurrent.futures.thread", "importlib.readers"]
         modules += ["seatrial.launcher", "seatrial.server.process"] if driver.name == "own" else []
+        if type(driver).__module__.startswith("seatrial.systems."):  # It imports the system's client library.
+            modules.append(type(driver).__module__)
         self.recorded = recorded
         self._variables = surroundings.mentioned_variables(texts)
         if recorded is not None and recorded.launch.can_repeat(order):

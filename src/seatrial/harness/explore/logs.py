@@ -36,7 +36,7 @@ def routine_patterns(log: str) -> frozenset[str]:
 
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
     """Return the last error line of a log whose pattern is not in `routine`, or an empty string."""
-    lines = (line for line in reversed(NOISE.sub("", log).splitlines()) if COMPLAINT.search(line))
+    lines = (line for line in reversed(NOISE.sub("", log + "\n").splitlines()) if COMPLAINT.search(line))
     return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")
 
 

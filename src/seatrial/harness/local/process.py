@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import math
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -28,6 +29,8 @@ from seatrial.inputs.terminal import without_colors
 
 EXIT_POLL_S = 0.02
 LOG_TAIL_BYTES = 2000
+STACK_TRACES_BYTES = 1 << 18
+GO_PANIC = re.compile(rb"^(?:panic|fatal error): .*\n(?:.*\n){0,40}?goroutine \d", re.MULTILINE)
 CLOSE_TIMEOUT_S = 5.0
 
 
@@ -107,8 +110,8 @@ class NodeProcess:
         for path, start in self._log_starts.items():
             with path.open("rb") as log:
                 size = log.seek(0, os.SEEK_END)
-                log.seek(max(start, size - LOG_TAIL_BYTES))
-                if tail := without_colors(log.read().decode("utf-8", "replace")).strip():
+                log.seek(max(start, size - STACK_TRACES_BYTES))
+                if tail := without_colors(last_words_of(log.read()).decode("utf-8", "replace")).strip():
                     return tail
         return ""
 
@@ -272,3 +275,14 @@ class Processes:
         with contextlib.suppress(BrokenPipeError):  # the reaper was killed; PR_SET_PDEATHSIG still applies
             pipe.write(f"{line}\n".encode())
             pipe.flush()
+
+
+def last_words_of(log: bytes) -> bytes:
+    """Return the end of a log. If Go's stack traces fill it, return their start, which has the message."""
+    start = max(0, len(log) - LOG_TAIL_BYTES)
+    panics = [found.start() for found in GO_PANIC.finditer(log)]
+    if not panics or panics[-1] >= start or b".go:" not in log[start:]:
+        return log[start:]
+    excerpt = log[panics[-1] : panics[-1] + LOG_TAIL_BYTES]
+    last_place = excerpt.rfind(b"\n\t")  # A frame is a line with a function, and an indented line with its place.
+    return excerpt if last_place < 0 else excerpt[:last_place].rpartition(b"\n")[0]

@@ -12,14 +12,18 @@ import msgspec
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.harness.explore.logs import LINE_MAX, complaint_in
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.search.rounds import TRIAL_SHARES
+from seatrial.harness.search.shapes import STEP_WEIGHTS
 from seatrial.harness.trial.earned import faults_took_effect
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import DOCUMENTED_FAILED, claims_of
 from seatrial.history import FaultEvent, History, Op, OpType
 
 HELD_SITE: Final = re.compile(r"held at: site (\w+:[0-9a-f]{8})")
+PLAIN_FAULTS: Final = frozenset(STEP_WEIGHTS.keys() - TRIAL_SHARES.keys())
 LOG_LINES_MAX: Final = 50_000  # of one file
 TEMPLATE_WORDS: Final = 10
 # The exceptions of Java, Python and Go that no failure of the network or a disk should cause.
@@ -37,6 +41,7 @@ class Symptom(msgspec.Struct, frozen=True):
         time_ns: The time at which the anomaly was seen, if it has one.
         written_ns: The time at which the write that it misses was acknowledged.
         documented: The statement of the system's manual that permits it, or "".
+        after: The faults in the round that probably caused it, apart from the `PLAIN_FAULTS`.
     """
 
     key: str
@@ -45,6 +50,7 @@ class Symptom(msgspec.Struct, frozen=True):
     time_ns: int | None = None
     written_ns: int | None = None
     documented: str = ""
+    after: tuple[str, ...] = ()
 
 
 class Examination(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,14 +74,15 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     if "checkers" not in verdict:
         return Examination(doubt=verdict["reason"])
     trial = Trial.load(run.trial)
+    plan = FaultPlan.from_data(trial.plan)
     events = run.load_faults()
     history = FileHistory(RecordFile(run.history, Op))
     evidence = Evidence(history=history, faults=events)
     injected = {event.id for event in events if event.type == "inject"}
     return Examination(
-        symptoms=symptoms_of(verdict, history),
+        symptoms=[attributed(symptom, plan, events) for symptom in symptoms_of(verdict, history)],
         doubt=_doubt(trial, verdict, evidence) if verdict["validity"] == "UNKNOWN" else "",
-        rounds=len({fault.get("episode") for number, fault in enumerate(trial.plan) if number in injected}),
+        rounds=len({fault.episode for number, fault in enumerate(plan.faults) if number in injected}),
         situations=sorted({*fault_situations(events), *_log_templates(run)}),
         exceptions=logged_exceptions(run),
     )
@@ -109,6 +116,28 @@ def _symptom(anomaly: Mapping[str, Any], statement: str, history: History | None
         written_ns=detail.get("first_ns", max(written_ns, default=None)),
         documented=statement,
     )
+
+
+def faults_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Symptom) -> dict[int, PlannedFault]:
+    """Return the injected faults of the rounds up to the one that showed the symptom, by their numbers."""
+    time_ns = symptom.time_ns
+    if symptom.written_ns is not None:  # The next fault has probably lost the write, long before the final reads.
+        time_ns = min((event.time_ns for event in events if event.time_ns >= symptom.written_ns), default=None)
+    began_ns = {event.id: event.time_ns for event in events if event.type == "inject"}
+    injected = {number: fault for number, fault in enumerate(plan.faults) if number in began_ns}
+    begun = {fault.episode for number, fault in injected.items() if time_ns is None or began_ns[number] <= time_ns}
+    return {number: fault for number, fault in injected.items() if fault.episode in begun}
+
+
+def attributed(symptom: Symptom, plan: FaultPlan, events: Sequence[FaultEvent]) -> Symptom:
+    """Add the special faults of its round to a symptom, because different bugs cause the same anomaly."""
+    if symptom.key != symptom.name:  # An error line identifies it.
+        return symptom
+    faults = list(faults_until(plan, events, symptom).values())
+    kinds = {fault.kind for fault in faults if fault.episode == faults[-1].episode} - PLAIN_FAULTS
+    # A power failure also stands in for a kill, so it says little beside another special fault.
+    after = tuple(sorted(kinds - {"power-failure"} or kinds))
+    return msgspec.structs.replace(symptom, key=" ".join([symptom.key, *after]), after=after)
 
 
 def _doubt(trial: Trial, verdict: Mapping[str, Any], evidence: Evidence) -> str:

@@ -18,7 +18,8 @@ from seatrial.harness.faults.planner import draw_episode
 from seatrial.harness.search.shapes import STEP_WEIGHTS, Round, Shapes, weighted
 
 OTHER_KINDS: Final = 2  # A trial has this many of the faults that no shape uses.
-POWER_CHANCE: Final = 0.4  # Many systems lose writes in a power failure by design, which hides their other bugs.
+# The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
+TRIAL_SHARES: Final = {"power-failure": 0.4, "maintenance": 0.7}
 EPISODE_CHANCE: Final = 0.1
 PAUSE_US: Final = 10_000  # between two rounds
 
@@ -28,17 +29,19 @@ def draw_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng, *, count:
     stepping = [choice for choice in choices if choice.kind in STEP_WEIGHTS]
     others = [choice for choice in choices if choice not in stepping]
     others = rng.sample(others, min(len(others), OTHER_KINDS))
-    if not rng.chance(POWER_CHANCE):
-        stepping = [choice for choice in stepping if choice.kind != "power-failure"] or stepping
-    rounds: list[Round] = [draw_episode([choice], setting, rng) for choice in others]
+    omitted = [kind for kind, share in TRIAL_SHARES.items() if not rng.chance(share)]
+    stepping = [choice for choice in stepping if choice.kind not in omitted] or stepping
+    rounds: list[Round] = []
     shapes = Shapes(stepping, setting, rng, has_sites=has_sites).possible()
-    while choices and len(rounds) < count:
-        episode = draw_episode(weighted(stepping) + others, setting, rng)
+    while choices and len(rounds) + len(others) < count:
+        episode = draw_episode(weighted(stepping) or others, setting, rng)
         # A series of crash points mostly waits for calls that silent clients do not cause.
         is_series = sum(bool(fault.when and fault.when.syscall) for fault in episode) > 1
         is_used = not shapes or (rng.chance(EPISODE_CHANCE) and not is_series)
         rounds.append(episode if is_used else rng.choice(shapes)())
-    rng.shuffle(rounds)
+    # The other faults come late, because a failure can end the trial. A few rounds can still follow them.
+    for choice in others:
+        rounds.insert(rng.integer(len(rounds) * 2 // 3, len(rounds)), draw_episode([choice], setting, rng))
     return rounds
 
 

@@ -38,7 +38,7 @@ ABSENCES: Final = (*CRASHES, "isolate")
 DISCONNECTIONS: Final = ("cut", "isolate", "pause")
 DISTURBANCES: Final = (*CRASHES, "latency", "cut", "reset")
 SITES: Final = ("file", "file", "file", "clock", "send", "send", "receive", "log")
-WRITE_SITES: Final = ("file", "file", "clock")
+REQUEST_SITES: Final = ("clock", "clock", "clock", "file")
 FILE_CALLS: Final[Sequence[FileCall]] = ("sync", "write", "any")
 TRIGGER_CHANCE: Final = 0.8
 STEPS_MAX: Final = 3
@@ -71,6 +71,7 @@ class Shapes:
         conditions = {
             self.overlapping_faults: bool(self._choices),
             self.crash_points: has_crashes,
+            self.overtaken_threads: has_crashes and self._has_sites,
             self.interrupted_maintenance: has_crashes and has_maintenance,
             self.disturbed_catch_up: has_absences and bool(self._free(DISTURBANCES)),
             self.catch_up_during_maintenance: has_absences and has_maintenance,
@@ -102,14 +103,28 @@ class Shapes:
         faults: list[PlannedFault] = []
         for _ in range(STEPS_MAX):
             crash = self._fault(CRASHES, node, self._around_end(faults[-1]) if faults else 0, SHORTEST_US)
-            faults.append(replace(crash, when=self._trigger(WRITE_SITES)))
+            faults.append(replace(crash, when=self._trigger(("file",))))
+        return faults
+
+    def overtaken_threads(self) -> Round:
+        """On each node, one thread stops in the middle of a request. The others store and answer, until a crash."""
+        faults: list[PlannedFault] = []
+        delay_us = self._rng.integer(self._failover_us // 8, self._failover_us // 3)
+        for node in self._rng.sample(self._nodes, min(len(self._nodes), STEPS_MAX)):
+            site = self._rng.choice(REQUEST_SITES)
+            trigger = Trigger(site=site, delay_us=delay_us, within_us=self._failover_us // 4)
+            faults.append(replace(self._fault(CRASHES, node, 0, SHORTEST_US), when=trigger))
         return faults
 
     def interrupted_maintenance(self) -> Round:
-        """A node crashes during a maintenance operation, or as soon as it has acknowledged one."""
+        """A node crashes during a maintenance operation, or nodes crash as soon as one has been acknowledged."""
         node = self._rng.choice(self._nodes)
-        if self._rng.chance(0.5):
-            return [self._maintenance(node, 0, 1), self._fault(CRASHES, node, 2, SHORTEST_US)]
+        if self._rng.chance(0.6):
+            # Another replica may still be performing the operation. A third survives, for the comparison.
+            other = self._rng.choice([one for one in self._nodes if one != node] or [node])
+            crash = self._fault(CRASHES, node, 2, SHORTEST_US)
+            victims = tuple(sorted({*node, *other})) if crash.over_budget else self._rng.choice((node, other))
+            return [self._maintenance(node, 0, 1), replace(crash, target=victims)]
         crash = replace(self._fault(CRASHES, node, 0, SHORTEST_US), when=self._trigger(("file", "file", "log")))
         return [crash, self._maintenance(node, 1, 1)]
 

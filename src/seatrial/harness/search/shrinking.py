@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.search.findings import Symptom, site_of
+from seatrial.harness.search.findings import Symptom, faults_until, site_of
 from seatrial.harness.search.shapes import Round
 from seatrial.history import FaultEvent
 
@@ -23,14 +23,9 @@ REPEATS: Final = 4
 
 def rounds_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Symptom) -> list[Round]:
     """Return the rounds up to the one that showed the symptom, with the sites at which threads were held."""
-    time_ns = symptom.time_ns
-    if symptom.written_ns is not None:  # The next fault has probably lost the write, long before the final reads.
-        time_ns = min((event.time_ns for event in events if event.time_ns >= symptom.written_ns), default=None)
     injected = {event.id: event for event in events if event.type == "inject"}
-    early = {number for number, event in injected.items() if time_ns is None or event.time_ns <= time_ns}
-    begun = {fault.episode for number, fault in enumerate(plan.faults) if number in early}
-    faults = [_pinned(fault, injected[number]) for number, fault in enumerate(plan.faults) if number in injected]
-    return [list(steps) for episode, steps in groupby(faults, lambda fault: fault.episode) if episode in begun]
+    faults = [_pinned(fault, injected[number]) for number, fault in faults_until(plan, events, symptom).items()]
+    return [list(steps) for _, steps in groupby(faults, lambda fault: fault.episode)]
 
 
 def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:

@@ -30,7 +30,8 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
     if result["reason"]:
         lines.append(_row("note", result["reason"]))
     for group in result["findings"]:
-        lines += _group("finding", f"{group['anomaly']}: {group['message']}", group)
+        after = f" after {' and '.join(group['after'])}" if group["after"] else ""
+        lines += _group("finding", f"{group['anomaly']}{after}: {group['message']}", group)
     for group in result["unknown"]:
         lines += _group("unknown", group["message"], group)
     for group in result["exceptions"]:

@@ -142,11 +142,9 @@ class EtcdDriver(Driver):
         if operation != "compact":
             await self._call(node, f"maintenance/{operation}")
             return
-        # A revision can be compacted only once, so make a new one. It is a put and a deletion in turn.
-        is_absent = {"key": _SCRATCH_KEY, "target": "VERSION", "version": 0}
-        put = {"request_put": {"key": _SCRATCH_KEY}}
-        delete = {"request_delete_range": {"key": _SCRATCH_KEY}}
-        answer = await self._call(node, "kv/txn", compare=[is_absent], success=[put], failure=[delete])
+        # A revision can be compacted only once, so make a new one. After a deletion, no record of it remains.
+        await self._call(node, "kv/put", key=_SCRATCH_KEY)
+        answer = await self._call(node, "kv/deleterange", key=_SCRATCH_KEY)
         await self._call(node, "kv/compaction", revision=answer["header"]["revision"], physical=True)
 
     async def send_invalid_requests(self, node: Node) -> None:

@@ -129,6 +129,12 @@ static bool is_socket(const char *path) {
     return !strncmp(path, "socket:", strlen("socket:"));
 }
 
+/* Runtimes write such files at every start, and no data depends on them. */
+static bool is_scratch(const char *path) {
+    return !strncmp(path, "/proc/", strlen("/proc/")) || !strncmp(path, "/dev/", strlen("/dev/")) ||
+           strstr(path, "/hsperfdata_");
+}
+
 static Kind classify_send(u64 size, char *text) {
     u64 limit = 16;
     while (limit < MIN(size, UINT32_MAX)) limit *= 2;
@@ -153,6 +159,7 @@ static Kind classify(const Thread *t, char *text) {
         return LOG_SITE;
     }
     if (decode_file_operation(t, &operation)) {
+        if (is_scratch(operation.path)) return NO_SITE;
         make_template(strrchr(operation.path, '/') + 1, text);
         return FILE_SITE;
     }

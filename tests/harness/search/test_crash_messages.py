@@ -1,0 +1,27 @@
+"""A crash is named by its message, however long the stack trace is."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from seatrial.harness.explore.logs import complaint_in
+from seatrial.harness.local.process import LOG_TAIL_BYTES, last_words_of
+
+PROGRAM = """package main
+func handleError(depth int) { if depth == 0 { panic("index is behind the snapshot") }; handleError(depth - 1) }
+func main() { handleError(60) }
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(300)
+@pytest.mark.skipif(not shutil.which("go"), reason="requires Go")
+def test_a_long_panic_of_go_keeps_its_message(tmp_path):
+    (tmp_path / "main.go").write_text(PROGRAM)
+    log = subprocess.run(["go", "run", "main.go"], cwd=tmp_path, capture_output=True, timeout=280).stderr
+    assert len(log) > LOG_TAIL_BYTES
+    assert complaint_in(last_words_of(log).decode()) == "panic: index is behind the snapshot"
+    later = b"serving\n" * 300 + b"error: the disk is gone\n"
+    assert complaint_in(last_words_of(log + later).decode()) == "error: the disk is gone"
