@@ -142,7 +142,8 @@ class ScenarioCluster(RecordedCluster):
             if wanted:
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
         registry.check_at_level(workloads, consistency)
-        traffic = Traffic(workloads, self.endpoints, self.records, rng, self.assertions)
+        is_real = self.env != "sim"  # A seed of the simulator must keep its history.
+        traffic = Traffic(workloads, self.endpoints, self.records, rng, self.assertions, retires_keys=is_real)
         return self._watched(traffic) if own else traffic.running()
 
     @contextlib.asynccontextmanager

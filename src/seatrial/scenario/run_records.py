@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -71,6 +71,7 @@ class Records:
     statuses: list[StatusSample] = field(default_factory=list)
     messages: list[MessageSeen] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
+    on_heal: list[Callable[[], None]] = field(default_factory=list)  # These are called whenever a fault ends.
 
     def __post_init__(self) -> None:
         self.recorder = Recorder(self.clock)

@@ -20,7 +20,7 @@ from statistics import median
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
-from seatrial.harness.trial.audit import audit_recovery
+from seatrial.harness.trial.audit import audit_recovery, auditable
 from seatrial.harness.trial.checking import Checks
 from seatrial.harness.trial.convergence import with_wait_named
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
@@ -60,7 +60,11 @@ class Traffic:
         records: Records,
         rng: Rng,
         assertions: Callable[[], Sequence[Assertion]],
+        *,
+        retires_keys: bool = False,
     ) -> None:
+        if retires_keys:
+            records.on_heal.append(self._retire_keys)
         self._assertions = assertions
         self._workloads = workloads
         self._prefixes = tuple(map(prefix_of, workloads))
@@ -218,6 +222,11 @@ class Traffic:
             yield self
         finally:
             await self.stop()
+
+    def _retire_keys(self) -> None:
+        """Move on to new keys, so that no later write repairs what a fault has damaged."""
+        for workload in auditable(self._workloads):
+            workload.retire_written_keys()
 
     async def stop(self) -> None:
         """Stop starting operations and wait for those in flight. Raises any exception from a client."""

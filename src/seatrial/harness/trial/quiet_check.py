@@ -191,7 +191,7 @@ class QuietCheck(Observer):
 
     def _retire_keys(self) -> None:
         for workload in auditable(self.workloads):
-            workload.registers.retire_written_keys()
+            workload.retire_written_keys()
 
     def _can_check(self) -> bool:
         """Return false if the run has already failed, or a node has crashed or does not start."""

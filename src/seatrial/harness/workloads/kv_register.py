@@ -159,6 +159,10 @@ class KvWorkload:
         assert self._generator is not None, "the workload must have started"
         return self._generator
 
+    def retire_written_keys(self) -> None:
+        if self._generator is not None:
+            self._generator.retire_written_keys()
+
     def reads_of(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         """Return the requests that read these keys from every node."""
         places = self._places(endpoints)
