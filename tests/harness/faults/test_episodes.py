@@ -92,7 +92,7 @@ def test_each_kind_hits_the_leader_and_a_follower_and_each_crash_all_nodes_befor
     kinds = ("kill", "power-failure", "partition", "slow-disk")
     expected = {(kind, target) for kind in kinds for target in ("leader", "follower")}
     for faults in plans(",".join(kinds)):
-        basic = {(fault.kind, fault.target) for fault in (*faults[:11], faults[-1])}
+        basic = {(fault.kind, fault.target) for fault in (*faults[:14], faults[-1])}
         assert basic == expected | {("kill", "all"), ("power-failure", "all")}
 
 
@@ -145,3 +145,20 @@ def test_the_built_in_server_passes_episodes_in_the_simulator(tmp_path):
     assert any("became the leader" in str(event.evidence) for event in events)
     reached = json.loads((tmp_path / "verdict.json").read_text())["reached"]
     assert reached["elections"] > 0 and reached["restarts"] > 0 and reached["longest_outage_s"] > 0
+
+
+@pytest.mark.parametrize("kind", ["kill", "partition"])
+def test_a_stale_follower_returns_only_after_the_leader_has_failed(kind):
+    for faults in plans(kind):
+        follower, leader = (fault for fault in faults if "stale follower" in fault.obligation)
+        assert (follower.target, leader.target) == ("follower", "leader")
+        assert active(faults, leader.at_us) == [follower, leader]
+        assert follower.settings.get("mode") != "hold"
+    assert not any("stale" in fault.obligation for fault in plan(kind, 1, survives_on_all_nodes=()))
+
+
+def test_three_nodes_are_cut_off_while_the_links_are_slow():
+    for faults in plans("latency,isolate"):
+        delay, *cuts = (fault for fault in faults if fault.obligation == "isolate under latency")
+        assert len({cut.target for cut in cuts}) == 3
+        assert all(active(faults, cut.at_us) == [delay, cut] for cut in cuts)

@@ -87,10 +87,9 @@ def test_the_later_writes_of_a_scenario_do_not_hide_a_divergence():
     async def body():
         async with scenario.local(system=f"{DRIVER}:Gossip", options={"bug": "never-resends"}) as cluster:
             async with cluster.traffic(consistency="eventual", rate=200) as traffic:
-                await cluster.kill(1)
-                await traffic.progress(more=100, timeout=60)
-                await cluster.start_all()
-                await traffic.progress(more=300, timeout=60)
+                async with cluster.inject("isolate", 1, mode="reset"):
+                    await traffic.progress(more=200, timeout=60)
+                await traffic.progress(more=500, timeout=60)
             with pytest.raises(scenario.CheckFailed, match="diverged"):
                 await traffic.assert_valid(timeout=5)
 

@@ -65,6 +65,7 @@ def test_a_short_run_keeps_its_duration_and_gets_short_faults(slow_system):
         "kill of the leader",
         "kill of a follower",
         "kill of all nodes at rest",
+        "failover with a stale follower",
     ]
 
 

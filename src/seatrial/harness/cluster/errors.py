@@ -19,6 +19,10 @@ class CannotRunHere(ClusterError):
 Unavailable = CannotRunHere  # the name in earlier releases
 
 
+class AlreadyStarted(ClusterError):
+    """A node could not be started, because it is running or paused."""
+
+
 class DeadlineExceeded(ClusterError, TimeoutError):
     """A wait timed out. `last_seen` describes each node as of the last poll."""
 

@@ -29,7 +29,7 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import AlreadyStarted, CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
@@ -305,6 +305,8 @@ async def _start(cluster: Cluster, node: int) -> None:
     exits = cluster.exits_of(node)
     try:
         await cluster.start(node)
+    except AlreadyStarted:  # Two faults have stopped it at the same moment, and the other one has restarted it.
+        return
     except NodeExited:
         if cluster.exits_of(node) > exits:
             raise

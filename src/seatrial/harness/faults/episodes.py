@@ -31,6 +31,8 @@ FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
 CRASHES: Final = ("kill", "power-failure", "terminate")  # The faults that stop a node and restart it.
 # The faults that make a node completely unreachable.
 OUTAGES: Final = (*CRASHES, "pause", "partition", "isolate", "timeout")
+CUTS: Final = ("partition", "isolate")
+SLOW_CUTS_MAX: Final = 3
 MISSED_WRITES_US: Final = 1_500_000  # A node that is unavailable for this long has writes to catch up on.
 COMPOUND_CHANCE: Final = 0.75
 RESTART_US_MAX: Final = 4 * SECOND_US  # The estimated time of a restart. It is used only to fit the plan into the run.
@@ -85,6 +87,11 @@ def end_us(faults: Sequence[PlannedFault]) -> int:
     return max(fault.at_us + fault.duration_us for fault in faults)
 
 
+def without_delivery(fault: PlannedFault) -> PlannedFault:
+    """Make a cut drop its traffic, instead of delivering it afterwards."""
+    return replace(fault, settings={"mode": "reset"}) if fault.kind in CUTS else fault
+
+
 class Composer:
     """Generates random episodes from the requested faults."""
 
@@ -124,6 +131,21 @@ class Composer:
     def crash_of_all(self, kind: str) -> PlannedFault:
         """Return a crash of all nodes at once, after which no replica can supply a write that another has lost."""
         return replace(self._fault(kind, Target.ALL, 0, self._brief()), over_budget=True)
+
+    def failover_with_stale_follower(self, kind: str) -> list[PlannedFault]:
+        """Let a follower miss writes, and return just as the leader fails. Its state must not win the election."""
+        absence = without_delivery(self.outage(kind, Target.FOLLOWER))
+        failure = self.outage(kind, Target.LEADER)
+        return [absence, replace(failure, at_us=max(1, absence.duration_us - ARMED_US), over_budget=True)]
+
+    def cuts_of_slow_links(self, kind: str) -> list[PlannedFault]:
+        """Cut off one node after another while all links are slow, so that writes are left half replicated."""
+        cuts: list[PlannedFault] = []
+        for node in self._rng.sample(self._nodes, min(len(self._nodes), SLOW_CUTS_MAX)):
+            at_us = (end_us(cuts) if cuts else 0) + SECOND_US
+            cuts.append(without_delivery(self._fault(kind, (node,), at_us, self._clamped(MISSED_WRITES_US))))
+        delay = self._fault("latency", Target.ALL, 0, end_us(cuts))
+        return [replace(delay, settings={"latency_ms": 60, "jitter_ms": 20}), *cuts]
 
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
         """Return the functions that generate multi-fault sequences, such as a series of crashes.

@@ -15,7 +15,7 @@ from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
-from seatrial.harness.faults.episodes import CRASHES, OUTAGES, Composer, Episode, Setting
+from seatrial.harness.faults.episodes import CRASHES, CUTS, OUTAGES, Composer, Episode, Setting
 from seatrial.harness.faults.plan import SECOND_US, Choice, PlannedFault, require_support
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.service_groups import alone, moved, suits_services
@@ -26,6 +26,10 @@ CLOSING_KINDS: Final = ("kill", "terminate", "partition", "isolate", "pause")  #
 NODES_IN_TURN_MAX: Final = 5
 # Under load, a node's last record is rarely an acknowledged one. So the clients stop just before this crash.
 AT_REST: Final = "of all nodes at rest"
+# Under load, the next request also syncs what a background task has left unsynced. So this crash follows a pause.
+WHEN_IDLE: Final = "of all idle nodes"
+IDLE_S: Final = 2.0
+UNDER_LATENCY: Final = "under latency"  # Each write gets a key of its own, so that none repairs an interrupted one.
 
 
 class Rank(IntEnum):
@@ -62,9 +66,32 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
             name = f"{by_name(choice.kind).name} {AT_REST}"
             crash = composer.crash_of_all(choice.kind)
             ranked.append((Rank.OTHER, len(tests), _obligation(name, Rank.OTHER, [crash], composer)))
+        if _crashes_all(choice, setting) and choice.kind == "power-failure":
+            ranked.append((Rank.OTHER, len(tests) + 1, _idle_power_failure(composer)))
     for group in setting.service_groups:
         ranked += [(one.rank, place, one) for place, one in _of_services(group, choices, setting, seed)]
-    return [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
+    singles = [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
+    return [*singles, *_combinations(choices, setting, seed)]
+
+
+def _idle_power_failure(composer: Composer) -> Obligation:
+    crash = replace(composer.crash_of_all("power-failure"), settings={"written_back_s": IDLE_S + WRITTEN_BACK_S})
+    obligation = _obligation(f"power-failure {WHEN_IDLE}", Rank.OTHER, [crash], composer)
+    cost_us = obligation.episode.cost_us + round(2 * IDLE_S * SECOND_US)  # A burst precedes the pause.
+    return replace(obligation, episode=replace(obligation.episode, cost_us=cost_us))
+
+
+def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Iterator[Obligation]:
+    """Yield the obligations in which faults overlap. They need a cluster that can continue without one node."""
+    if setting.nodes < 3:
+        return
+    composer = Composer(choices, setting, Rng(seed).child("obligations/combinations"))
+    kind = next((kind for kind in (*CUTS, "kill") if Choice(kind) in choices), None)
+    if kind and setting.tells_leader and setting.may_crash_all("kill"):  # For a moment, there may be no majority.
+        faults = composer.failover_with_stale_follower(kind)
+        yield _obligation("failover with a stale follower", Rank.OTHER, faults, composer)
+    if kind in CUTS and Choice("latency") in choices:
+        yield _obligation(f"{kind} {UNDER_LATENCY}", Rank.OTHER, composer.cuts_of_slow_links(kind), composer)
 
 
 def _obligation(name: str, rank: Rank, faults: Sequence[PlannedFault], composer: Composer) -> Obligation:

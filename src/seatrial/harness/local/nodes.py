@@ -26,7 +26,14 @@ from msgspec import structs
 from seatrial.harness import assertion_files
 from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Container, Driver, NoAnswer, NotReady
 from seatrial.harness.cluster.driver_calls import ask
-from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited, StartTimedOut
+from seatrial.harness.cluster.errors import (
+    AlreadyStarted,
+    CannotRunHere,
+    ClusterError,
+    DeadlineExceeded,
+    NodeExited,
+    StartTimedOut,
+)
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -271,7 +278,7 @@ class Nodes(NodeGroup):
         """
         this = self._node(node)
         if this.process is not None and this.process.alive:
-            raise ClusterError(f"node {node} is already {self.node_state(node).describe()}")
+            raise AlreadyStarted(f"node {node} is already {self.node_state(node).describe()}")
         command, this.next_command = this.next_command or self.command(node), None
         container = self._build_of(node).container_of(this.place)
         this.last_command = command, container

@@ -20,6 +20,7 @@ from seatrial.harness.search.shapes import STEP_WEIGHTS, Round, Shapes, weighted
 OTHER_KINDS: Final = 2  # A trial has this many of the faults that no shape uses.
 # The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
 TRIAL_SHARES: Final = {"power-failure": 0.4, "maintenance": 0.7}
+EARLY_SHARE: Final = 0.25
 EPISODE_CHANCE: Final = 0.1
 PAUSE_US: Final = 10_000  # between two rounds
 
@@ -39,10 +40,16 @@ def draw_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng, *, count:
         is_series = sum(bool(fault.when and fault.when.syscall) for fault in episode) > 1
         is_used = not shapes or (rng.chance(EPISODE_CHANCE) and not is_series)
         rounds.append(episode if is_used else rng.choice(shapes)())
+    # Maintenance comes early, because its cost grows with the data.
+    rounds.sort(key=lambda steps: rng.uniform(0, EARLY_SHARE if _has_maintenance(steps) else 1))
     # The other faults come late, because a failure can end the trial. A few rounds can still follow them.
     for choice in others:
         rounds.insert(rng.integer(len(rounds) * 2 // 3, len(rounds)), draw_episode([choice], setting, rng))
     return rounds
+
+
+def _has_maintenance(steps: Round) -> bool:
+    return any(fault.kind == "maintenance" for fault in steps)
 
 
 def plan_of(rounds: Sequence[Round]) -> FaultPlan:

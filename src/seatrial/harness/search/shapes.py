@@ -13,7 +13,7 @@ from msgspec import structs
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.machine_faults import FileCall
-from seatrial.harness.faults.episodes import ARMED_US, CRASHES, Setting, end_us
+from seatrial.harness.faults.episodes import ARMED_US, CRASHES, Setting, end_us, without_delivery
 from seatrial.harness.faults.plan import STEADY, Choice, PlannedFault, plan_one
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Role, Target, budget_of
@@ -62,7 +62,7 @@ class Shapes:
         self._nodes = [(node,) for node in range(1, setting.nodes + 1)]
 
     def possible(self) -> list[Callable[[], Round]]:
-        """Return the shapes that the faults and the cluster allow."""
+        """Return the shapes that the faults and the cluster allow. Those that await no failover occur twice."""
         is_replicated = self._setting.nodes > 1
         has_leader = is_replicated and self._setting.tells_leader
         has_maintenance = Choice("maintenance") in self._choices
@@ -78,7 +78,8 @@ class Shapes:
             self.changing_majority: has_absences and has_leader,
             self.deposed_leader: has_leader and bool(self._free(DISCONNECTIONS)),
         }
-        return [shape for shape, is_possible in conditions.items() if is_possible]
+        cheap = (self.crash_points, self.overtaken_threads, self.interrupted_maintenance)
+        return [shape for shape in (*conditions, *cheap) if conditions[shape]]
 
     def overlapping_faults(self) -> Round:
         """Each fault hits the system while it reacts to the previous one."""
@@ -192,8 +193,7 @@ class Shapes:
 
     def _absence(self, target: Aim, at_us: int, duration_us: int, kinds: Collection[str] = ABSENCES) -> PlannedFault:
         """Return a fault after which the target must catch up, because no connection delivers what it has missed."""
-        fault = self._fault(kinds, target, at_us, duration_us)
-        return replace(fault, settings={"mode": "reset"}) if fault.kind == "isolate" else fault
+        return without_delivery(self._fault(kinds, target, at_us, duration_us))
 
     def _maintenance(self, node: Aim, at_us: int, duration_us: int) -> PlannedFault:
         return self._fault(("maintenance",), node, at_us, duration_us)

@@ -12,6 +12,7 @@ from seatrial.checkers.access import access_of
 from seatrial.history import FaultEvent, Op, OpType
 
 RECENT_NS: Final = 3_000_000_000  # A node that has only failed requests for this long is not serving.
+DOUBTFUL_WRITES: Final = 20
 LAST_WRITES: Final = 6  # The number of writes that are remembered before each fault, and at the end of an episode.
 
 
@@ -28,6 +29,8 @@ class Activity:
 
     def __init__(self) -> None:
         self._writing: set[int] = set()  # the clients that have a write in flight
+        self._interrupted: set[int] = set()  # those of them whose write began before a fault
+        self._doubtful_keys: deque[str] = deque(maxlen=DOUBTFUL_WRITES)
         self._written = asyncio.Event()
         self._last_keys: deque[str] = deque(maxlen=LAST_WRITES)
         self._refused_keys: deque[str] = deque(maxlen=LAST_WRITES)
@@ -47,7 +50,10 @@ class Activity:
             self._written.set()
         elif op.client in self._writing:
             self._refused_keys.append(op.key or "")
+        if op.type is OpType.INFO and op.client in self._interrupted:
+            self._doubtful_keys.append(op.key or "")
         self._writing.discard(op.client)
+        self._interrupted.discard(op.client)
         for place in (None, op.node):
             if op.type is OpType.OK:
                 self._has_served.add(place)
@@ -59,6 +65,7 @@ class Activity:
         """Take the next fault event."""
         if event.type == "inject":
             self._keys_at_risk.extend(self._last_keys)
+            self._interrupted |= self._writing
         elif event.type == "heal":  # Clients avoid a node that has failed, so its old failures show nothing.
             for node in event.targets:
                 self._failures.pop(node, None)
@@ -83,4 +90,10 @@ class Activity:
         """Return the keys that were written last, now and before each fault since the previous call."""
         keys = list(dict.fromkeys([*self._keys_at_risk, *self._last_keys]))
         self._keys_at_risk.clear()
+        return keys
+
+    def take_doubtful_keys(self) -> list[str]:
+        """Return the keys of the writes that faults have interrupted, with unknown outcomes, since the last call."""
+        keys = list(dict.fromkeys(self._doubtful_keys))
+        self._doubtful_keys.clear()
         return keys

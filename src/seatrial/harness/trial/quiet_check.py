@@ -22,7 +22,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.nemesis import Observer
-from seatrial.harness.faults.obligations import AT_REST
+from seatrial.harness.faults.obligations import AT_REST, IDLE_S, UNDER_LATENCY, WHEN_IDLE
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.audit import Audit, auditable
@@ -45,6 +45,8 @@ EASE_AFTER_S: Final = 3.0  # If recovery takes longer, the load is eased, becaus
 SILENT_S: Final = 3.0
 READ_BACK_S: Final = 1.0
 LAST_WRITE_ATTEMPTS: Final = 5
+SLOW_WRITES: Final = 500
+DOUBTFUL_PASSES: Final = 2
 READS_MAX: Final = 20  # for each workload and node
 ANNOUNCE_AFTER_S: Final = 5.0
 POLL_S: Final = 0.05
@@ -93,7 +95,20 @@ class QuietCheck(Observer):
         await asyncio.sleep(max(0, self._warm_at - self._now()))
         if any(part.access == "write" for part in self.collected.recovery.parts):
             await self.collected.activity.next_write(SILENT_S)
-        if self.stops_load and first.obligation.endswith(AT_REST):
+        if self.stops_load:
+            await self._shape_load_for(first.obligation)
+
+    async def _shape_load_for(self, obligation: str) -> None:
+        shape = self.collected.shape
+        if obligation.endswith(UNDER_LATENCY):
+            for workload in auditable(self.workloads):
+                workload.registers.only_single_writes = min(workload.single_writes, SLOW_WRITES)
+        elif obligation.endswith(WHEN_IDLE):
+            shape.burst_for(IDLE_S)  # This gives the background tasks something to do.
+            await asyncio.sleep(IDLE_S)
+            shape.rest_until_fault()
+            await asyncio.sleep(IDLE_S)
+        elif obligation.endswith(AT_REST):
             shape.rest_until_fault()
             await self._drained()
             with self._ended_by_a_bad_client():
@@ -180,6 +195,7 @@ class QuietCheck(Observer):
         try:
             with self._ended_by_a_bad_client():
                 if self._can_check() and await self._drained() and await self._replicas_agree():
+                    await self._read_doubtful_writes()
                     await self._read_back()
                     await self._write_through_each_node()
                     if self.retries:
@@ -236,6 +252,18 @@ class QuietCheck(Observer):
             reads = self._reads_of(workload, keys)[-READS_MAX * len(self.endpoints) :]
             rng = self.rng.child(f"quiet {workload.name} {recorder.events}")
             await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
+
+    async def _read_doubtful_writes(self) -> None:
+        """Read the interrupted writes from every node, repeatedly. Once a node has shown one, all must show it."""
+        recorder = self.collected.recorder
+        keys = self.collected.activity.take_doubtful_keys()
+        for workload in auditable(self.workloads):
+            if workload.needs_quiet:
+                continue
+            reads = workload.reads_of([key for key in keys if key.startswith(workload.prefix)], self.endpoints)
+            for _ in range(DOUBTFUL_PASSES):
+                rng = self.rng.child(f"doubtful {workload.name} {recorder.events}")
+                await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
 
     async def _write_through_each_node(self) -> None:
         for workload in auditable(self.workloads)[:1]:

@@ -66,6 +66,7 @@ class RegisterGenerator:
         self._values = 0
         self._spare_keys = 0
         self._single_writes_left = self.single_writes
+        self.only_single_writes = 0  # This many of the next requests are such writes, until the keys are retired.
         self._streak: deque[int | None] = deque(maxlen=STREAK)  # the nodes of the writes since the last failed one
         self.has_several_writers = False  # whether several nodes have accepted writes at the same time
         self._keys: dict[str, _Key] = {}
@@ -98,11 +99,15 @@ class RegisterGenerator:
 
     def retire_written_keys(self) -> None:
         """Move on to new keys, so that no later write repairs those that have been written."""
+        self.only_single_writes = 0
         for key in self._active:
             if key.written is not None:
                 key.operations = self.per_key
 
     def next(self, client: int) -> Request:
+        if self.only_single_writes:
+            self.only_single_writes -= 1
+            return self.single_write(None)
         key = self._pick()
         draw = self.rng.random()
         if draw < self.reads:

@@ -114,6 +114,9 @@ class LoadShape:
     def end_faults(self) -> None:
         """React to the end of the plan."""
 
+    def burst_for(self, seconds: float) -> None:
+        self._burst_until = asyncio.get_running_loop().time() + seconds
+
     def rest_until_fault(self) -> None:
         """Begin a short quiet period. The injection of a `loaded` fault ends it."""
         self._quiet_from = asyncio.get_running_loop().time()

@@ -124,7 +124,8 @@ static long receive_udp(Thread *t, Transfer *x, char *data, size_t size) {
 }
 
 static long on_unix_socket(Transfer *x, char *data, size_t size) {
-    int flags = (x->flags & ~MSG_WAITALL) | MSG_DONTWAIT;
+    int flags = x->flags | MSG_DONTWAIT;
+    if (x->socket) flags &= ~MSG_WAITALL; /* It consumes the pending error of a Unix socket, but not that of TCP. */
     if (x->writing) return or_error(send(x->fd, data, size, flags));
     struct msghdr message = {.msg_iov = &(struct iovec){data, size}, .msg_iovlen = 1};
     long done = or_error(recvmsg(x->fd, &message, flags));
