@@ -19,7 +19,7 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.links import PROOF
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults import registry
-from seatrial.harness.faults.base import NoTarget, choose_nodes, injected
+from seatrial.harness.faults.base import NoTarget, choose_nodes, injected, start_again
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
@@ -217,6 +217,15 @@ def test_overlapping_faults_wait_for_room_in_the_budget() -> None:
         events = await run(cluster, *plan)
         assert [event.type for event in events] == ["inject", "heal"] * 3
         assert all(event.majority is not None for event in events)
+
+    with_cluster(scenario)
+
+
+def test_two_faults_can_restart_one_node_at_the_same_moment() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.kill(1)
+        await asyncio.gather(start_again(cluster, [1]), start_again(cluster, [1]))
+        assert_whole(cluster)
 
     with_cluster(scenario)
 

@@ -103,6 +103,9 @@ BUGS = {
         "kill", "If it cannot connect, the client sleeps for 12 s in the harness's event loop.", "blocked the harness"
     ),
     "never-syncs": Bug("power-failure", "The journal is never synced.", "lost-write|nonlinearizable"),
+    "compacts-without-sync": Bug(
+        "power-failure", "An idle node replaces its journal by an unsynced one.", "lost-write|nonlinear|term-went-back"
+    ),
     "syncs-before-flush": Bug("power-failure", "The last entry is never synced.", "lost-write|nonlinearizable"),
     "read-only-after-partition": Bug(
         "partition,kill", "A deposed leader refuses writes until it restarts.", "accepted no write.*deposed"

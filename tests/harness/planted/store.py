@@ -86,6 +86,16 @@ class Journal:
             print(f"cannot write the journal: {error}", flush=True)
             os._exit(1)
 
+    async def rewrite_when_idle(self):
+        """Replace the journal by a compact one, which only the next `save` syncs."""
+        while True:
+            size = self.file.tell()
+            await asyncio.sleep(0.3)
+            if self.file.tell() == size:
+                (DIRECTORY / "compact").write_bytes(encode([self.term, self.vote, 0, self.log]))
+                self.file = (DIRECTORY / "compact").rename(DIRECTORY / "journal").open("a+b")
+                os.fsync(os.open(DIRECTORY, os.O_RDONLY))
+
 
 class Datagrams(asyncio.DatagramProtocol):
     """Calls over UDP."""
@@ -383,6 +393,8 @@ async def main():
     replica = Replica()
     if BUG == "diverges-after-restart" and RESTARTED:
         replica.data["recovered-by"] = ID
+    if BUG == "compacts-without-sync":
+        replica.spawn(replica.disk.rewrite_when_idle())
     (DIRECTORY / "started").touch()
     await replica.network.listen(replica.on_peer)
     await asyncio.start_server(functools.partial(serve_lines, replica.on_client), *split(CLIENT_ADDRESS))

@@ -58,3 +58,22 @@ def test_the_last_writes_before_a_fault_and_at_the_end_are_read_back():
     assert activity.take_keys() == ["kv.early", *keys[-LAST_WRITES:]]
     assert activity.take_keys() == keys[-LAST_WRITES:]
     assert (activity.refused_keys("kv."), activity.refused_keys("set.")) == (["kv.refused"], [])
+
+
+def test_only_writes_that_a_fault_interrupts_and_leaves_unknown_are_doubtful():
+    activity = Activity()
+
+    def add(client, type, key, f="write"):
+        activity.add(Op(index=0, time_ns=0, client=client, type=OpType(type), f=f, key=key))
+
+    requests = [("info", "write"), ("ok", "write"), ("fail", "write"), ("info", "read")]
+    for client, (_, f) in enumerate(requests):
+        add(client, "invoke", f"kv.{client}", f)
+    for number in range(2):
+        activity.on_fault(FaultEvent(time_ns=0, type="inject", id=number, fault="kill", description=""))
+    for client, (type, f) in enumerate(requests):
+        add(client, type, f"kv.{client}", f)
+    add(1, "invoke", "kv.later")
+    add(1, "info", "kv.later")
+    assert activity.take_doubtful_keys() == ["kv.0"]
+    assert activity.take_doubtful_keys() == []

@@ -32,6 +32,8 @@ CRASHES: Final = ("kill", "power-failure", "terminate")  # The faults that stop 
 # The faults that make a node completely unreachable.
 OUTAGES: Final = (*CRASHES, "pause", "partition", "isolate", "timeout")
 CUTS: Final = ("partition", "isolate")
+STALE_FAILOVERS: Final = 3
+QUICK_FAILOVER_US: Final = 2 * SECOND_US
 SLOW_CUTS_MAX: Final = 3
 MISSED_WRITES_US: Final = 1_500_000  # A node that is unavailable for this long has writes to catch up on.
 COMPOUND_CHANCE: Final = 0.75
@@ -133,10 +135,17 @@ class Composer:
         return replace(self._fault(kind, Target.ALL, 0, self._brief()), over_budget=True)
 
     def failover_with_stale_follower(self, kind: str) -> list[PlannedFault]:
-        """Let a follower miss writes, and return just as the leader fails. Its state must not win the election."""
-        absence = without_delivery(self.outage(kind, Target.FOLLOWER))
-        failure = self.outage(kind, Target.LEADER)
-        return [absence, replace(failure, at_us=max(1, absence.duration_us - ARMED_US), over_budget=True)]
+        """Let a follower miss writes, and return just as the leader fails. Its state must not win the election.
+
+        Chance decides which node campaigns first, so this is repeated if failovers are quick.
+        """
+        faults: list[PlannedFault] = []
+        for _ in range(STALE_FAILOVERS if self._failover <= QUICK_FAILOVER_US else 1):
+            at_us = end_us(faults) + SECOND_US if faults else 0
+            absence = replace(without_delivery(self.outage(kind, Target.FOLLOWER)), at_us=at_us)
+            at_us += max(1, absence.duration_us - ARMED_US)
+            faults += [absence, replace(self.outage(kind, Target.LEADER), at_us=at_us, over_budget=True)]
+        return faults
 
     def cuts_of_slow_links(self, kind: str) -> list[PlannedFault]:
         """Cut off one node after another while all links are slow, so that writes are left half replicated."""

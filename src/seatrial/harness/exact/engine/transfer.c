@@ -380,12 +380,12 @@ long call_messages(Thread *t) {
     return count;
 }
 
-static long send_from(Thread *t, Transfer *x, int source) {
+static long send_from(Thread *t, Transfer *x, int source, u64 count) {
     u64 *args = t->call.args;
     off_t offset = lseek(source, 0, SEEK_CUR);
     if (args[2] && !peek(t, args[2], &offset, sizeof offset)) return -EFAULT;
     char *data = buffer_for(STREAM_BYTES_MAX);
-    long size = pread(source, data, MIN(args[3], STREAM_BYTES_MAX), offset);
+    long size = pread(source, data, MIN(count, STREAM_BYTES_MAX), offset);
     if (size < 0) return errno == ESPIPE ? -EINVAL : -errno;
     int flags = fcntl(x->fd, F_GETFL);
     if ((flags & O_ACCMODE) == O_RDONLY) return -EBADF;
@@ -406,10 +406,24 @@ static long send_from(Thread *t, Transfer *x, int source) {
     return done;
 }
 
+/* A copy between regular files continues until the source ends. */
+static long send_all_from(Thread *t, Transfer *x, int source) {
+    struct stat origin;
+    MUST(!fstat(source, &origin));
+    u64 count = t->call.args[3], sent = 0;
+    if (!S_ISREG(x->status.st_mode) || !S_ISREG(origin.st_mode)) return send_from(t, x, source, count);
+    do {
+        long done = send_from(t, x, source, count - sent);
+        if (done <= 0) return sent ? (long)sent : done;
+        sent += done;
+    } while (sent < count);
+    return sent;
+}
+
 long call_sendfile(Thread *t) {
     Transfer x = {.writing = true, .number = t->call.args[0], .fd = borrow(t, t->call.args[0])};
     int source = borrow(t, t->call.args[1]);
-    long result = source < 0 || fstat(x.fd, &x.status) ? -EBADF : send_from(t, &x, source);
+    long result = source < 0 || fstat(x.fd, &x.status) ? -EBADF : send_all_from(t, &x, source);
     close(source);
     close(x.fd);
     return result;
