@@ -162,3 +162,10 @@ def test_three_nodes_are_cut_off_while_the_links_are_slow():
         delay, *cuts = (fault for fault in faults if fault.obligation == "isolate under latency")
         assert len({cut.target for cut in cuts}) == 3
         assert all(active(faults, cut.at_us) == [delay, cut] for cut in cuts)
+
+
+def test_a_node_crashes_while_its_disk_is_full_and_restarts_afterwards():
+    for faults in plans("disk-full,kill"):
+        full, kill = (fault for fault in faults if fault.obligation == "kill during disk-full")
+        assert kill.target == full.target
+        assert full.at_us < kill.at_us < full.at_us + full.duration_us < kill.at_us + kill.duration_us

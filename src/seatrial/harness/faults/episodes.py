@@ -147,6 +147,13 @@ class Composer:
             faults += [absence, replace(self.outage(kind, Target.LEADER), at_us=at_us, over_budget=True)]
         return faults
 
+    def crash_during(self, kind: str, crash: str) -> list[PlannedFault]:
+        """Crash a node just before a fault of its disk ends, so it cannot store what it had only kept in memory."""
+        node = self._rng.choice(self._nodes)
+        fault = self._fault(kind, (node,), 0, self._clamped(MISSED_WRITES_US))
+        at_us = max(1, fault.duration_us - ARMED_US)
+        return [fault, replace(self._fault(crash, (node,), at_us, self._brief() + ARMED_US), over_budget=True)]
+
     def cuts_of_slow_links(self, kind: str) -> list[PlannedFault]:
         """Cut off one node after another while all links are slow, so that writes are left half replicated."""
         cuts: list[PlannedFault] = []

@@ -23,6 +23,7 @@ from seatrial.harness.faults.targets import Target
 
 ABRUPT_CRASHES: Final = ("kill", "power-failure", "ext4-power-failure")
 CLOSING_KINDS: Final = ("kill", "terminate", "partition", "isolate", "pause")  # in order of preference
+DISK_ERRORS: Final = ("disk-full", "disk-error")
 NODES_IN_TURN_MAX: Final = 5
 # Under load, a node's last record is rarely an acknowledged one. So the clients stop just before this crash.
 AT_REST: Final = "of all nodes at rest"
@@ -82,10 +83,14 @@ def _idle_power_failure(composer: Composer) -> Obligation:
 
 
 def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Iterator[Obligation]:
-    """Yield the obligations in which faults overlap. They need a cluster that can continue without one node."""
-    if setting.nodes < 3:
-        return
+    """Yield the obligations that consist of several faults."""
     composer = Composer(choices, setting, Rng(seed).child("obligations/combinations"))
+    crash = next((kind for kind in ABRUPT_CRASHES if Choice(kind) in choices), None)
+    for error in DISK_ERRORS:
+        if crash and Choice(error) in choices:
+            yield _obligation(f"{crash} during {error}", Rank.OTHER, composer.crash_during(error, crash), composer)
+    if setting.nodes < 3:  # The others need a cluster that can continue without one node.
+        return
     kind = next((kind for kind in (*CUTS, "kill") if Choice(kind) in choices), None)
     if kind and setting.tells_leader and setting.may_crash_all("kill"):  # For a moment, there may be no majority.
         faults = composer.failover_with_stale_follower(kind)
