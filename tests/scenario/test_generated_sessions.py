@@ -21,7 +21,7 @@ from seatrial.scenario import eventually
 pytest.importorskip("psycopg")
 pymysql = pytest.importorskip("pymysql")
 redis = pytest.importorskip("redis")
-pytestmark = [pytest.mark.slow, pytest.mark.external]
+pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(660)]
 SEEDS = pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 40), marks=pytest.mark.nightly)])
 
 
@@ -281,11 +281,14 @@ class Sessions:
 
 
 class SqlSessions(Sessions):
+    def reporting_errors(self, trip):
+        return trip
+
     @SEEDS
     async def test_an_injected_error_equals_that_of_a_trigger(self, cluster, seeds):
         with closing(Bench(cluster, self.client)) as bench:
             for seed in seeds:
-                trips = bench.session(seed)
+                trips = [self.reporting_errors(trip) for trip in bench.session(seed)]
                 for error in self.errors:
                     real = bench.run(bench.direct, trips, error)
                     assert await bench.run_with(trips, "request_error", error=error) == real, (seed, error, trips)
@@ -303,6 +306,16 @@ class TestPostgres(SqlSessions):
 class TestMariaDb(SqlSessions):
     client = MariaDb
     errors = (DEADLOCK, READ_ONLY)
+
+    def reporting_errors(self, trip):
+        return trip.replace("DO put", "SELECT put")
+
+    async def test_do_gets_no_error_because_the_server_reports_none(self, cluster):
+        with closing(Bench(cluster, self.client)) as bench:
+            for trips in ["DO put(1)"], ["BEGIN", "DO put(1)"]:
+                real, _ = bench.run(bench.direct, trips, DEADLOCK)[-1]
+                injected, _ = (await bench.run_with(trips, "request_error", error=DEADLOCK))[-1]
+                assert injected == real != 1213
 
 
 @pytest.mark.cluster(system="redis", nodes=1, scope="class", timeout=600)

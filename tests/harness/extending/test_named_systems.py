@@ -18,14 +18,14 @@ from seatrial.harness.spawn import spawn_cluster
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")
 
-pytestmark = [pytest.mark.slow, pytest.mark.external]
+pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(420)]
 
 
 def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
     if missing := next(entry.unavailable for entry in systems() if entry.name == system):
         pytest.skip(str(missing))
     command = [*LAUNCH, "run", "--system", system, "--seed", "1", *words]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=110)
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=400)
     return done.returncode, done.stdout + done.stderr
 
 

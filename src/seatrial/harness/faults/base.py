@@ -271,8 +271,7 @@ async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> None:
     for node, before in exits.items():
         if cluster.exits_of(node) > before:
             cluster.excuse_exits(node, before)
-            if cluster.node_state(node).state == "down":
-                await cluster.start(node)
+            await start_again(cluster, [node])
 
 
 async def _restart_for_recovery(fault: Fault, cluster: Cluster, injection: Injection) -> None:

@@ -196,7 +196,7 @@ class MysqlSession(DatabaseSession):
         if not had_written and not (yield from self._ask(b"SAVEPOINT seatrial")).error:
             possible.add(READ_ONLY)
         response, wrote, is_committed = yield from self._run(message, [statement], Route.KEPT)
-        can_fail = wrote and not is_committed and self._transaction.has_new_name()
+        can_fail = wrote and not is_committed and _reports_errors(statement) and self._transaction.has_new_name()
         error = self.error_for(name, possible) if can_fail else None
         if error == READ_ONLY:  # Only the statement fails.
             yield from self._ask(b"ROLLBACK TO seatrial")
@@ -213,7 +213,8 @@ class MysqlSession(DatabaseSession):
         yield from self._ask(b"SET autocommit=0")
         response, wrote, is_committed = yield from self._run(message, [statement], Route.KEPT)
         if wrote and not is_committed:  # A table without transactions has already been changed.
-            error = self.error_for(name, (SERIALIZATION, DEADLOCK, READ_ONLY, CONFLICT))
+            possible = (SERIALIZATION, DEADLOCK, READ_ONLY, CONFLICT) if _reports_errors(statement) else ()
+            error = self.error_for(name, possible)
             if error is None:
                 yield from self.before_commit(name)
             else:
@@ -335,6 +336,11 @@ def _is_opaque(statement: Statement) -> bool:
     if statement.kind in (Kind.READ, Kind.OTHER):
         return bool(_CALLS_FUNCTION.search(statement.shape)) and not _AUTOCOMMIT_ON.search(statement.text)
     return statement.kind in (Kind.CALL, Kind.INDIRECT)
+
+
+def _reports_errors(statement: Statement) -> bool:
+    """MariaDB turns the errors of `DO` into warnings."""
+    return not re.match(r"(?i)do\b", statement.shape)
 
 
 def _is_plain(statement: Statement) -> bool:
