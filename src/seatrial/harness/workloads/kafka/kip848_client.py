@@ -141,10 +141,13 @@ class ConsumerMemberClient:
                 del known[partition]
 
     async def _leave(self, client: AIOKafkaClient) -> None:
-        self._left = _Left(self._epoch, dict(self._held))
+        left = _Left(self._epoch, dict(self._held))
+        self._left = None
         leaving = heartbeat(self._group, self._name, LEAVING, rebalance_ms=0, topics=None, owned=None)
         self._lose_all()
-        await self._ask(client, leaving)
+        answer = await self._ask(client, leaving)
+        if not answer.error_code:  # A member that has not left can keep its epoch, and its commit would be valid.
+            self._left = left
 
     # ---- reading ---------------------------------------------------------------------------------------------------
 
