@@ -58,9 +58,10 @@ DIGEST_TIMEOUT_S = 5.0  # computing a digest reads all of a node's data
 def _is_led(statuses: StatusByNode) -> bool:
     """Return whether all nodes responded and a majority of each group's replicas agree on its leader."""
     answers = [status for said in statuses.values() for status in said]
-    return all(status.error is None for status in answers) and all(
-        agreed_leader(statuses, group, of_group(statuses, group)) is not None for group in {s.group for s in answers}
-    )
+    if any(status.error is not None for status in answers):
+        return False
+    groups = {status.group for status in answers}
+    return all(agreed_leader(statuses, group, of_group(statuses, group)) is not None for group in groups)
 
 
 class ScenarioCluster(RecordedCluster):

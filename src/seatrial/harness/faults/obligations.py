@@ -67,8 +67,8 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
             name = f"{by_name(choice.kind).name} {AT_REST}"
             crash = composer.crash_of_all(choice.kind)
             ranked.append((Rank.OTHER, len(tests), _obligation(name, Rank.OTHER, [crash], composer)))
-        if _crashes_all(choice, setting) and choice.kind == "power-failure":
-            ranked.append((Rank.OTHER, len(tests) + 1, _idle_power_failure(composer)))
+            if choice.kind == "power-failure":
+                ranked.append((Rank.OTHER, len(tests) + 1, _idle_power_failure(composer)))
     for group in setting.service_groups:
         ranked += [(one.rank, place, one) for place, one in _of_services(group, choices, setting, seed)]
     singles = [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]

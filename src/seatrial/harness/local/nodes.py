@@ -481,8 +481,11 @@ def command_of(driver: Driver, node: Node, *, configure: bool = True) -> Command
         if driver.unprivileged and not driver.container:
             words = as_nobody(words, node.directory)
         environment = {name: str(value) for name, value in driver.environment(node).items()}
-        if (points := driver.failpoints) and points.port and (variable := FAILPOINT_VARIABLES[points.library][1]):
-            environment.setdefault(variable, str(node.address(points.port)))
+        points = driver.failpoints
+        if points and points.port:
+            address_variable = FAILPOINT_VARIABLES[points.library][1]
+            if address_variable:
+                environment.setdefault(address_variable, str(node.address(points.port)))
     except Exception as error:
         raise CannotRunHere(f"node {node.id} cannot be started: {plugins.where(error)}") from error
     return Command(tuple(map(str, words)), {**({} if driver.container else driver.package_environment), **environment})

@@ -280,9 +280,12 @@ class Processes:
 def last_words_of(log: bytes) -> bytes:
     """Return the end of a log. If Go's stack traces fill it, return their start, which has the message."""
     start = max(0, len(log) - LOG_TAIL_BYTES)
+    tail = log[start:]
+    if b".go:" not in tail:
+        return tail
     panics = [found.start() for found in GO_PANIC.finditer(log)]
-    if not panics or panics[-1] >= start or b".go:" not in log[start:]:
-        return log[start:]
+    if not panics or panics[-1] >= start:
+        return tail
     excerpt = log[panics[-1] : panics[-1] + LOG_TAIL_BYTES]
     last_place = excerpt.rfind(b"\n\t")  # A frame is a line with a function, and an indented line with its place.
     return excerpt if last_place < 0 else excerpt[:last_place].rpartition(b"\n")[0]

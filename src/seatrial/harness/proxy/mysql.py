@@ -196,7 +196,8 @@ class MysqlSession(DatabaseSession):
         if not had_written and not (yield from self._ask(b"SAVEPOINT seatrial")).error:
             possible.add(READ_ONLY)
         response, wrote, is_committed = yield from self._run(message, [statement], Route.KEPT)
-        can_fail = wrote and not is_committed and _reports_errors(statement) and self._transaction.has_new_name()
+        can_undo = wrote and not is_committed
+        can_fail = can_undo and _reports_errors(statement) and self._transaction.has_new_name()
         error = self.error_for(name, possible) if can_fail else None
         if error == READ_ONLY:  # Only the statement fails.
             yield from self._ask(b"ROLLBACK TO seatrial")
