@@ -48,7 +48,7 @@ def test_a_snapshot_over_an_open_proposal_hides_its_fate_and_leaves_later_ones_o
         proposals.appended(Term(1), Index(5), hidden)
         proposals.appended(Term(1), Index(6), open_still)
         with reaching("a snapshot was installed over an open proposal"):
-            proposals.skipped_to(Index(5))
+            proposals.skipped_to(Term(1), Index(5))
         with pytest.raises(OutcomeUnknown, match="replaced the entry"):
             await hidden
         assert not open_still.done()

@@ -1,8 +1,8 @@
 """Track one group's local proposals until their outcome is known.
 
 Invariant: a proposal succeeds only when its own entry (index and term), or the command with its request id, is applied
-locally. A proposal has definitely failed only when an entry of a later term is applied at or before its index. Every
-other outcome is unknown.
+locally. A proposal has definitely failed only when an entry of another term is applied at its index, or one of a later
+term before it. Every other outcome is unknown.
 
 A forwarded command that its sender never retries is accepted only once, even if the message is duplicated. Otherwise a
 repeated write could undo a later one.
@@ -37,7 +37,7 @@ class Waiter:
 class OpenProposals:
     """The proposals of one group that are waiting for an outcome.
 
-    Proposals appended on this node are kept in index order. Those forwarded to the leader are kept by request id.
+    Proposals appended on this node are ordered by term and index. Those forwarded are kept by request id.
 
     Args:
         request_id: Returns the request id of an encoded command.
@@ -103,6 +103,8 @@ class OpenProposals:
     def applied(self, entry: Entry, result: Any) -> None:
         """Complete the proposal, if any, that was waiting for `entry`."""
         waiters = self.waiters
+        if waiters and waiters[0].index == entry.index and waiters[0].term != entry.term:
+            self.fail_overwritten(entry.term, entry.index)
         if waiters and waiters[0].index == entry.index:
             waiter = waiters.popleft()
             if not waiter.future.done():
@@ -114,14 +116,14 @@ class OpenProposals:
                 reached("a command that was passed on to the leader was applied where it was asked")
                 future.set_result(result)
 
-    def term_begun(self, entry: Entry) -> None:
-        """Fail the pending proposals whose term is older than that of the applied `entry`.
+    def fail_overwritten(self, term: Term, index: Index) -> None:
+        """Fail the proposals that cannot be in a log with this committed entry. Call it for each term's first entry.
 
-        Terms never decrease along a log, so those proposals can no longer be committed.
+        Terms never decrease along a log. A later leader can also commit an entry that is older than a proposal.
         """
         kept: deque[Waiter] = deque()
         for waiter in self.waiters:
-            if waiter.term < entry.term:
+            if waiter.term < term or (waiter.term > term and waiter.index <= index):
                 reached("a proposal was surely lost: another leader's entry took its place")
                 fail(waiter.future, ProposalLost(f"another leader overwrote entry {waiter.index} of {self._name}"))
             else:
@@ -129,12 +131,14 @@ class OpenProposals:
         self.waiters.clear()
         self.waiters.extend(kept)
 
-    def skipped_to(self, index: Index) -> None:
-        """Fail the proposals up to `index` with OutcomeUnknown, because a snapshot has replaced their entries."""
-        while self.waiters and self.waiters[0].index <= index:
-            reached("a snapshot was installed over an open proposal")
-            hidden = OutcomeUnknown(f"a snapshot of {self._name} replaced the entry; outcome unknown")
-            fail(self.waiters.popleft().future, hidden)
+    def skipped_to(self, term: Term, index: Index) -> None:
+        """Account for a snapshot that ends with this entry. The proposals that it covers fail with OutcomeUnknown."""
+        for waiter in self.waiters:
+            if waiter.index <= index:
+                reached("a snapshot was installed over an open proposal")
+                fail(waiter.future, OutcomeUnknown(f"a snapshot of {self._name} replaced the entry; outcome unknown"))
+        self.waiters = deque(waiter for waiter in self.waiters if waiter.index > index)
+        self.fail_overwritten(term, index)
 
     def give_up(self, term: Term) -> None:
         """Fail the pending proposals of `term` and earlier terms with OutcomeUnknown.

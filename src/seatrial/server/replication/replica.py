@@ -315,7 +315,7 @@ class Replica:
         self.last_applied = meta.last_included_index
         self.applied_term = meta.last_included_term
         self._applied_since_snapshot = self._bytes_since_snapshot = 0
-        self.proposals.skipped_to(self.last_applied)
+        self.proposals.skipped_to(meta.last_included_term, self.last_applied)
         self.reads.applied(self.last_applied)
         self.wake_watchers()
 
@@ -327,7 +327,7 @@ class Replica:
             size += len(entry.data)
             if entry.term != self.applied_term:
                 self.applied_term = entry.term
-                proposals.term_begun(entry)
+                proposals.fail_overwritten(entry.term, entry.index)
             if proposals:
                 proposals.applied(entry, result)
         self.last_applied = committed[-1].index

@@ -156,7 +156,7 @@ SERVER_MUTANTS: Final = (
         summary="A waiting client gets the result of whichever entry is applied at its index.",
         source="etcd-io/etcd and MIT 6.824: a proposal is known by its term and index, or by its id",
         module="seatrial.server.replication.proposals",
-        before="            if waiter.term < entry.term:",
+        before="            if waiter.term < term or (waiter.term > term and waiter.index <= index):",
         after="            if waiter.term < 0:",
         level="full",
         cases="hand-overs",
