@@ -219,6 +219,7 @@ class Driver:
     program: str = ""  # the name or path of the program under test, for reports
     version_command: Sequence[str] = ()  # a command that prints the program's version
     default_workloads: Sequence[str] = ()  # for a run that names none; empty means the first of `clients`
+    search_workloads: Sequence[str] = ()  # A search also uses these, one in each trial.
     status_is_atomic: bool = False  # True if a status is one snapshot of the node's leader, term and indexes.
     test_hooks: bool = False  # True if the nodes filter messages on request, as `seatrial serve --test-hooks` does.
 

@@ -60,8 +60,9 @@ class Space:
         Prepared.of(base)
         if "faults" not in fixed and base.nodes >= 3 and lacks(base, driver, "membership") is None:
             base = replace(base, faults=(*base.faults, "replace-node"))
-        if "workloads" not in fixed and "kv" in base.workloads:
-            base = replace(base, workloads=tuple(dict.fromkeys((*base.workloads, "set"))))
+        if "workloads" not in fixed:
+            implied = ("set",) if "kv" in base.workloads else ()
+            base = replace(base, workloads=tuple(dict.fromkeys((*base.workloads, *implied, *driver.search_workloads))))
         return cls(base=base, driver=driver, fixed=fixed)
 
     @property

@@ -62,6 +62,7 @@ class EtcdDriver(Driver):
     service = Service("client", {"ETCDCTL_ENDPOINTS": "{nodes}"})
     failover_time = 0.6
     default_workloads = ("kv", "set", "kv-txn")
+    search_workloads = ("watch",)
     maintenance = ("defragment", "compact")
     tunables: Mapping[str, Sequence[object]] = {"snapshot_count": (None, 20, 500), "pre_vote": (None, None, False)}
     log_events: Mapping[str, str] = {

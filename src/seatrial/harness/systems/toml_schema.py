@@ -130,6 +130,7 @@ class SystemFile(Table, frozen=True):
     restart_after_disk_errors: Flag = False
     restart_after_clock_faults: Flag = False
     default_workloads: Names = ()
+    search_workloads: Names = ()
     environment: dict[str, Any] = {}
     peers: Peers = Peers()
     files: dict[str, Content] = {}
