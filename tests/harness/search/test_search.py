@@ -40,6 +40,10 @@ def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
     assert len({str(trial.tunables) for trial in trials}) > 3
 
 
+def test_a_search_also_uses_the_workloads_that_a_run_omits():
+    assert set(Space.of(ETCD).base.workloads) - set(resolve(ETCD).workloads) == {"watch"}
+
+
 def test_the_users_choices_hold_in_every_trial():
     chosen = {"nodes": 4, "workloads": ("kv",), "options": {"snapshot_count": "7"}}
     space = Space.of(ETCD | chosen | {"faults": ("kill:leader", "latency")})
