@@ -6,7 +6,8 @@
  *
  * A visit stops the thread with a chance of gain / (visits per watch) / (1 + holds), so a rare site is held about as
  * often as a frequent one. The gain of each kind adapts until most watches hold a thread. Visits count from the first
- * watch on.
+ * watch on. With high chances, the first sites of a long path would take every hold. So each watch also draws a limit
+ * for the chance, which falls with the number of known sites.
  */
 #include "holds.h"
 
@@ -19,9 +20,9 @@
 #define LOG_BYTES 300
 #define SITES_MAX 100000
 #define WATCHES 64
-#define GAIN_MIN (MILLION / 100)
+#define GAIN_MIN (MILLION / 1000)
 #define GAIN_MAX (1000 * MILLION)
-#define CHANCE_MAX (MILLION / 3)
+#define RARITY_MIN 3 /* At most one visit in this many holds a thread. */
 
 typedef enum { FILE_SITE, SEND_SITE, RECEIVE_SITE, LOG_SITE, CLOCK_SITE, NO_SITE } Kind; /* as in `SITE_KINDS` */
 
@@ -33,6 +34,8 @@ typedef struct {
     u64 nodes; /* One bit for each node, or 0 if the watch is not in use. */
     Kind kind;
     uint32_t key; /* If not 0, only this site holds a thread. */
+    u64 chance_max;
+    bool lacked_gain; /* A higher gain would have raised the chance of a visit. */
     pid_t held;
     char text[2 * TEXT_BYTES];
 } Watch;
@@ -40,11 +43,12 @@ typedef struct {
 static Map sites;
 static Watch watches[WATCHES];
 static size_t watches_used;
+static u64 site_counts[NO_SITE];
 static u64 periods[NO_SITE]; /* The number of watches during which the visits of each kind were counted. */
 /* In millionths. A kind with few sites needs a high gain. */
 static u64 gains[NO_SITE] = {
     [FILE_SITE] = MILLION,    [SEND_SITE] = 2 * MILLION,   [RECEIVE_SITE] = 4 * MILLION,
-    [LOG_SITE] = MILLION / 4, [CLOCK_SITE] = MILLION / 12,
+    [LOG_SITE] = MILLION / 4, [CLOCK_SITE] = MILLION / 100,
 };
 
 long arm_sites(u64 nodes, u64 kind, u64 key) {
@@ -52,7 +56,8 @@ long arm_sites(u64 nodes, u64 kind, u64 key) {
     size_t id = 0;
     while (id < WATCHES && watches[id].nodes) id++;
     if (id == WATCHES) return -ENOSPC;
-    watches[id] = (Watch){.nodes = nodes, .kind = kind, .key = key};
+    u64 rarity = RARITY_MIN + draw(SCHEDULE, 1 + site_counts[kind] / 3);
+    watches[id] = (Watch){.nodes = nodes, .kind = kind, .key = key, .chance_max = MILLION / rarity};
     watches_used = MAX(watches_used, id + 1);
     for (Kind each = 0; each < NO_SITE; each++) periods[each] += each != CLOCK_SITE || kind == CLOCK_SITE;
     return id;
@@ -70,7 +75,8 @@ long release_site(u64 id, u64 delay) {
     if (id >= WATCHES) return -EINVAL;
     Watch *watch = &watches[id];
     u64 *gain = &gains[watch->kind];
-    *gain = watch->held ? MAX(*gain * 4 / 5, GAIN_MIN) : MIN(*gain * 2, GAIN_MAX);
+    if (watch->held) *gain = MAX(*gain * 4 / 5, GAIN_MIN);
+    else if (watch->lacked_gain) *gain = MIN(*gain * 2, GAIN_MAX);
     Thread *held = watch->held ? find_thread(watch->held) : NULL;
     if (held) held->call.held_until = NOW + delay;
     watch->nodes = 0;
@@ -167,17 +173,18 @@ static Kind classify(const Thread *t, char *text) {
     return number == SYS_write ? classify_send(args[2], text) : SEND_SITE;
 }
 
-static Site *find_site(uint32_t key) {
+static Site *find_site(Kind kind, uint32_t key) {
     Site *site = map_get(&sites, 0, key);
     if (site || sites.count >= SITES_MAX) return site;
     site = allocate(sizeof *site);
     map_put(&sites, 0, key, site);
+    site_counts[kind]++;
     return site;
 }
 
 static u64 chance_of(const Watch *watch, const Site *site, uint32_t key) {
     if (watch->key) return watch->key == key ? MILLION : 0;
-    return MIN(gains[watch->kind] * periods[watch->kind] / site->visits / (1 + site->holds), CHANCE_MAX);
+    return MIN(gains[watch->kind] * periods[watch->kind] / site->visits / (1 + site->holds), watch->chance_max);
 }
 
 /* Called when a thread has arrived at a call. */
@@ -194,11 +201,14 @@ void visit_site(Thread *t) {
     if (!context && kind == FILE_SITE) context = t->last_file_call;
     if (kind == FILE_SITE) t->last_file_call = call;
     uint32_t key = mix(mix(0, context), call) | 1;
-    Site *site = find_site(key);
+    Site *site = find_site(kind, key);
     if (!site) return;
     site->visits++;
     Watch *watch = find_watch(node, kind);
-    if (!watch || draw(SCHEDULE, MILLION) >= chance_of(watch, site, key)) return;
+    if (!watch) return;
+    u64 chance = chance_of(watch, site, key);
+    watch->lacked_gain |= chance < watch->chance_max;
+    if (draw(SCHEDULE, MILLION) >= chance) return;
     site->holds++;
     watch->held = t->tid;
     t->call.held_until = NEVER;
