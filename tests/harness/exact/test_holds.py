@@ -2,12 +2,15 @@
 
 import json
 import re
+import string
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from seatrial.harness.exact import control
+from seatrial.harness.exact.execution import Settings, execute
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.local.machine_faults import machine_lacks
 from seatrial.harness.trial.model import BadTrial, Trial
@@ -69,6 +72,40 @@ def test_the_engine_holds_and_fails_the_same_calls_as_the_supervisor(tmp_path):
     expected = results("local")
     assert CASES // 4 < sum(map(bool, expected)) < CASES
     assert results("exact") == expected
+
+
+# A node creates 52 files in turn, and each is a site. The first pass makes them known.
+LONG_PATH = """
+import ctypes, os, string, time
+from control import Request, control
+
+for _ in range(6):
+    watch = control(Request.ARM_SITES, 0, 1 << 1, 0, 0)
+    control(Request.SET_NEXT_NODE, 1)
+    if not os.fork():
+        for name in string.ascii_letters:
+            os.open(name, os.O_CREAT | os.O_WRONLY | os.O_TRUNC)
+        os._exit(0)
+    time.sleep(1)
+    site = ctypes.create_string_buffer(512)
+    control(Request.HELD_SITE, 0, watch, ctypes.addressof(site), len(site))
+    print(site.value.decode()[-1:], flush=True)
+    control(Request.RELEASE_SITE, 0, watch, 0)
+    os.wait()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("engine")
+def test_holds_reach_the_late_sites_of_a_long_path():
+    script = f"import sys; sys.path.append({str(Path(control.__file__).parent)!r})\n{LONG_PATH}"
+    late = 0
+    for seed in range(10):
+        lines = []
+        execution = execute([sys.executable, "-IS", "-c", script], Settings(seed=seed), output=lines.append)
+        assert (execution.failure, execution.status, len(lines)) == ("", 0, 6)
+        late += sum(line.strip().decode() in set(string.ascii_letters[10:]) for line in lines)
+    assert late >= 10  # of 60
 
 
 @pytest.mark.parametrize(
