@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from seatrial.harness import registry as systems
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.model import Generated, Trial
@@ -31,3 +33,10 @@ def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, A
         plan = unstored_plan(trial, driver)
         fields["generated"] = Generated(inputs=trial.plan_inputs, plan=tuple(plan.to_data()))
     return fields
+
+
+def marked_as_current(trial: Trial) -> Trial:
+    """Return a trial that has not run yet, in a form that `upgraded` leaves unchanged once it is in a file."""
+    if trial.generated is not None or not trial.faults:
+        return trial
+    return replace(trial, generated=Generated(inputs=trial.plan_inputs))

@@ -15,8 +15,11 @@ import psutil
 import pytest
 
 from seatrial.cli import run_arguments
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.repeat import _at_home
+from seatrial.harness.trial.resolver import resolve
 
 ROOT = Path(__file__).parents[4]
 RUN = [sys.executable, "-m", "seatrial", "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
@@ -45,6 +48,20 @@ def test_the_worst_verdict_counts_and_only_what_is_not_valid_is_kept(tmp_path):
     suite = ElementTree.parse(tmp_path / "j.xml").getroot()
     assert [suite.get(name) for name in ("tests", "failures", "errors")] == ["3", "1", "1"]
     assert "--seed 5" in suite.find("testcase/failure").text
+
+
+@pytest.mark.slow
+def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "mine.py").write_text(BY_SEED)
+    words = ["--checker", "mine.py:judge", "--faults", "kill", "--duration", "3s", "--seed=5"]
+    for more in (["--repeat", "1"], ["--out", "single"]):
+        subprocess.run([*RUN, *words, *more], timeout=55)
+    plan = Trial.load(tmp_path / "single/trial.toml").stored_plan
+    assert any(fault.get("obligation") for fault in plan)
+    for path in ("runs/seed-5/trial.toml", "runs/trial.toml"):
+        trial = resolve({}, Trial.read_fields(tmp_path / path))
+        assert Prepared.of(trial).plan == FaultPlan.from_data(plan)
 
 
 @pytest.mark.slow
