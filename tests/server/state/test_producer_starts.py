@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from seatrial import marks
 from seatrial.server.raft.ids import Index, Term
 from seatrial.server.raft.messages import COMMAND, Entry
 from seatrial.server.state.partition_log import AppendError, AppendOutcome, PartitionLog, encode_append
@@ -65,7 +66,9 @@ def repeated(offset: int) -> AppendOutcome:
 @pytest.mark.parametrize("first", [1, 40, 0x7FFFFFFE])
 def test_a_producer_that_begins_in_the_middle_goes_on_from_there(first: int) -> None:
     leader = Leader()
+    marks.taken()
     assert leader.begin(first, 2) == appended(0)
+    assert "an idempotent producer began in the middle" in marks.taken()
     following = (first + 2) & 0x7FFFFFFF
     assert leader.produce(following) == appended(2)
     for now in (leader, leader.replaced()):

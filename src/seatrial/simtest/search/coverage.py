@@ -47,6 +47,10 @@ OWNED_BY_TESTS: Final[Mapping[str, tuple[str, str]]] = {
         "the scrubber is slow, and a case lasts only seconds",
         "tests/server/storage/test_scrubber.py::test_an_entry_that_has_rotted_is_told_once_and_read_from_then_on",
     ),
+    "an idempotent producer began in the middle": (
+        "a producer must abandon its very first batch; this never occurred in 985 full cases",
+        "tests/server/state/test_producer_starts.py::test_a_producer_that_begins_in_the_middle_goes_on_from_there",
+    ),
     "an order to campaign was ignored": (
         "leaders send TimeoutNow only to voters that follow them; this never occurred in 5,000 core cases",
         "tests/server/raft/test_transfer.py::test_a_timeout_now_is_ignored_where_it_makes_no_sense",
