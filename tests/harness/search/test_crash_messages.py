@@ -25,3 +25,12 @@ def test_a_long_panic_of_go_keeps_its_message(tmp_path):
     assert complaint_in(last_words_of(log).decode()) == "panic: index is behind the snapshot"
     later = b"serving\n" * 300 + b"error: the disk is gone\n"
     assert complaint_in(last_words_of(log + later).decode()) == "error: the disk is gone"
+
+
+def test_the_announcement_of_an_exit_does_not_hide_its_cause():
+    trace = "Caused by: java.io.EOFException\n\tat Log.read(Log.java:67)\n\t... 4 more\n"
+    assert (
+        complaint_in(trace + "129 [main] ERROR Service - Exiting JVM with code 1") == "Caused by: java.io.EOFException"
+    )
+    with_cause = "ERROR the log is empty, exiting with code 1"
+    assert complaint_in(trace + with_cause) == with_cause

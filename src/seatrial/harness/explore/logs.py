@@ -11,6 +11,8 @@ from typing import Final
 COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
 # A stack frame of Rust, Go, Java or JavaScript, and the line break between the place and the message of Rust's panic.
 NOISE: Final = re.compile(r"(?m)^(?: +\d+: |[ \t]+at |.*\n\t/).*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))")
+# Many programs log such a line after every fatal error, so it distinguishes none of them.
+FAREWELL: Final = re.compile(r"(?im)^.*(?:\] | - )exiting (?:\w+ )?with (?:exit )?(?:code|status):? -?\d+\.?\n")
 LINE_MAX: Final = 400
 SYSTEM_ERRORS: Final = frozenset(os.strerror(number).lower() for number in errno.errorcode)
 
@@ -36,7 +38,8 @@ def routine_patterns(log: str) -> frozenset[str]:
 
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
     """Return the last error line of a log whose pattern is not in `routine`, or an empty string."""
-    lines = (line for line in reversed(NOISE.sub("", log + "\n").splitlines()) if COMPLAINT.search(line))
+    text = FAREWELL.sub("", NOISE.sub("", log + "\n"))
+    lines = (line for line in reversed(text.splitlines()) if COMPLAINT.search(line))
     return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")
 
 
