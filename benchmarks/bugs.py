@@ -72,7 +72,7 @@ BUGS = (
     Bug("etcd-14370", "3.5.1", "3.5.5", LOST, nodes=1),
     Bug("etcd-14730", "3.5.1", "3.5.7", f"{DIVERGED} after maintenance"),
     Bug("etcd-17780", "3.5.12", "3.5.15", f"{DIVERGED} after maintenance"),
-    Bug("etcd-20271", "3.5.21", "3.5.23", "process-crashed"),
+    Bug("etcd-20271", "3.5.21", "3.5.23", f"process-crashed|{LOST}"),
     Bug("pysyncobj-201", "0.3.15", "0.3.16", f"{LOST}|{DIVERGED}"),
     Bug("pysyncobj-166", "0.3.11", "0.3.12", "commit-index-went-back"),
     Bug("zookeeper-4925", "3.9.3", "3.9.4", f"{LOST}|{DIVERGED}", nodes=5),
