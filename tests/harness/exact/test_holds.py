@@ -98,14 +98,17 @@ for _ in range(6):
 @pytest.mark.slow
 @pytest.mark.usefixtures("engine")
 def test_holds_reach_the_late_sites_of_a_long_path():
-    script = f"import sys; sys.path.append({str(Path(control.__file__).parent)!r})\n{LONG_PATH}"
+    package = str(Path(control.__file__).parent)
+    shares = [sys.prefix, sys.base_prefix, package]
+    script = f"import sys; sys.path.append({package!r})\n{LONG_PATH}"
     late = 0
-    for seed in range(10):
+    for seed in range(30):
         lines = []
-        execution = execute([sys.executable, "-IS", "-c", script], Settings(seed=seed), output=lines.append)
+        settings = Settings(seed=seed, shares=shares)
+        execution = execute([sys.executable, "-IS", "-c", script], settings, output=lines.append)
         assert (execution.failure, execution.status, len(lines)) == ("", 0, 6)
         late += sum(line.strip().decode() in set(string.ascii_letters[10:]) for line in lines)
-    assert late >= 10  # of 60
+    assert late >= 20  # of 180
 
 
 @pytest.mark.parametrize(
