@@ -108,7 +108,7 @@ def test_holds_reach_the_late_sites_of_a_long_path():
         execution = execute([sys.executable, "-IS", "-c", script], settings, output=lines.append)
         assert (execution.failure, execution.status, len(lines)) == ("", 0, 6)
         late += sum(line.strip().decode() in set(string.ascii_letters[10:]) for line in lines)
-    assert late >= 20  # of 180
+    assert late >= 30  # of 180
 
 
 @pytest.mark.parametrize(
