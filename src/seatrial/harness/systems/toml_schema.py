@@ -230,8 +230,10 @@ def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer
     for key in ("health", "status"):
         if isinstance(query := table.get(key), dict) and ("url" in query) == ("command" in query):
             yield f"[{key}] needs either url or command"
-    if (status := system.status) and status.url and not (status.leader or status.role or system.leaderless):
-        yield "[status] needs leader or role"
+    if system.status and system.status.url:
+        tells_leader = system.status.leader or system.status.role
+        if not (tells_leader or system.leaderless):
+            yield "[status] needs leader or role"
     for key, value in system.endpoints.items():
         if isinstance(value, bool) != (key == "sessions"):
             expected = "true or false" if key == "sessions" else "text in quotes"

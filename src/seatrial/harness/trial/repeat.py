@@ -119,7 +119,8 @@ def repeat_command(
         print_error(problem := str(error) or INTERRUPTED)
     runs.sort(key=lambda run: run["seed"])
     counts = Counter(run["validity"] for run in runs)
-    validity = next(word for word in EXIT_STATUS if counts[word] or (problem and word == "UNKNOWN"))
+    outcomes = {*counts, "UNKNOWN"} if problem else set(counts)
+    validity = next(word for word in EXIT_STATUS if word in outcomes)
     in_system = assertions.merged(run["assertions"] for run in runs if "assertions" in run)
     if json:
         more = {"assertions": in_system} if in_system else {}
