@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Run real-process tests against the wheel without extras, and so without uvloop.
+# Run real-process tests against the wheel without extras, and so without uvloop or the systems' client libraries.
 # The tests run outside the checkout, so that they cannot use a file that the wheel lacks. PYTHON builds the wheel.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -21,7 +21,7 @@ from importlib.util import find_spec
 import seatrial
 
 assert not seatrial.__file__.startswith(sys.argv[1]), seatrial.__file__
-assert not (extras := [name for name in ("uvloop", "grpc") if find_spec(name)]), extras
+assert not (extras := [name for name in ("uvloop", "grpc", "pysyncobj") if find_spec(name)]), extras
 EOF
 # Type checkers must resolve the import paths that earlier releases documented.
 cat >old_imports.py <<'EOF'
@@ -41,6 +41,7 @@ EOF
   tests/checkers/test_anomalies.py \
   tests/cli/test_endings.py \
   tests/cli/test_shipped.py::test_every_page_is_listed_and_printed_by_its_full_or_short_name \
+  "tests/harness/exact/test_trials.py::test_a_named_system_replays[pysyncobj]" \
   tests/harness/faults/test_nemesis.py \
   tests/harness/proxy/test_ours.py \
   tests/harness/trial/test_runs.py::test_our_own_cluster_keeps_its_promises_under_faults \

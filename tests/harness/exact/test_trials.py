@@ -162,7 +162,7 @@ def test_partitions_reach_udp_but_not_unix_sockets(bug, validity, tmp_path):
     [
         ("etcd", "etcd"),
         ("redis", "redis-server"),
-        ("pysyncobj", sys.executable),
+        pytest.param("pysyncobj", sys.executable, id="pysyncobj"),
         pytest.param("nats", "go", marks=pytest.mark.nightly),
         pytest.param("zookeeper", "mvn", marks=pytest.mark.nightly),
     ],

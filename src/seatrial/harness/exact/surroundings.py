@@ -19,6 +19,7 @@ import seatrial
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.build import short_digest
 from seatrial.harness.exact.execution import HOME
+from seatrial.harness.packages import installer
 from seatrial.sim.shim import cache_directory
 
 # The variables through which programs and libraries are found.
@@ -68,13 +69,15 @@ def compile_modules(modules: Sequence[str], variables: Mapping[str, str]) -> Non
     Whether Python finds a module compiled changes the execution. The usual caches fill up as other programs run, so a
     run reads only this one, which holds exactly `modules` and what they import.
     """
-    paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, site.getsitepackages()))]
+    # The client library of a named system may have been fetched into the cache.
+    fetched = [place for place in sys.path if Path(place).is_relative_to(installer.cache_directory())]
+    paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, [*site.getsitepackages(), *fetched]))]
     installed = str(sum(path.stat().st_mtime_ns for path in paths))  # An edit or an installation changes it.
     stamp = Path(variables["PYTHONPYCACHEPREFIX"], "stamp")
     if stamp.exists() and stamp.read_text() == installed:
         return
     writing = {name: value for name, value in variables.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    command = [sys.executable, "-P", "-c", f"import {', '.join(modules)}"]
+    command = [sys.executable, "-P", "-c", f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}"]
     done = subprocess.run(command, env=writing, capture_output=True, text=True, timeout=COMPILE_TIMEOUT_S)
     if done.returncode != 0:
         raise CannotRunHere(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
