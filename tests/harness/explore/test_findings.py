@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from tests.harness.explore.recordings import log_store
 
+from seatrial.harness.cluster.logs import complaint_in
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.findings import group
-from seatrial.harness.explore.logs import complaint_in
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.records import Experiment, Injection, Outcome, Point, Symptom
 from seatrial.harness.local.persistence import Operation, Tree

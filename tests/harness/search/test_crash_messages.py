@@ -2,10 +2,12 @@
 
 import shutil
 import subprocess
+import sys
 
 import pytest
 
-from seatrial.harness.explore.logs import complaint_in
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.logs import complaint_in
 from seatrial.harness.local.process import LOG_TAIL_BYTES, last_words_of
 
 PROGRAM = """package main
@@ -34,3 +36,47 @@ def test_the_announcement_of_an_exit_does_not_hide_its_cause():
     )
     with_cause = "ERROR the log is empty, exiting with code 1"
     assert complaint_in(trace + with_cause) == with_cause
+
+
+CAUSE = "the log has a gap"
+CRASHES = {
+    "crash.py": ([sys.executable], f'raise RuntimeError("{CAUSE}")'),
+    "crash.js": (["node"], f'function load() {{ throw new Error("{CAUSE}") }}\nload()'),
+    "Crash.java": (
+        ["java"],
+        f"""class Crash {{ public static void main(String[] words) {{
+            throw new RuntimeException("cannot start", new IllegalStateException("{CAUSE}")); }} }}""",
+    ),
+    "crash.go": (
+        ["sh", "-c", 'go build "$0" && ./crash'],
+        f'package main\nfunc main() {{ panic("{CAUSE}") }}',
+    ),
+    "crash.rs": (["sh", "-c", 'rustc "$0" && ./crash'], f'fn main() {{ panic!("{CAUSE}") }}'),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("file", CRASHES)
+def test_the_summary_of_a_crash_ends_with_its_cause_in_each_runtime(file, tmp_path):
+    command, source = CRASHES[file]
+    tool = command[-1].split()[0]
+    if not shutil.which(tool):
+        pytest.skip(f"requires {tool}")
+    (tmp_path / file).write_text(source)
+    done = subprocess.run([*command, file], cwd=tmp_path, capture_output=True, text=True, timeout=280)
+    summary = NodeExited("node 1", done.returncode, done.stderr.strip()).summary
+    assert summary.endswith(CAUSE), done.stderr
+
+
+@pytest.mark.parametrize(
+    ("log", "ending"),
+    [
+        ("", "status 1"),
+        ("error: no peer yet\nthe port is taken", ": the port is taken"),
+        ("starting\n\tat Log.read(Log.java:67)", ": at Log.read(Log.java:67)"),
+    ],
+)
+def test_otherwise_the_summary_ends_with_the_last_line(log, ending):
+    assert NodeExited("node 1", 1, log).summary.endswith(ending)

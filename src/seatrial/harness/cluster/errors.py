@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from seatrial.harness.cluster.logs import cause_in
+
 
 class ClusterError(Exception):
     """A cluster operation failed for a reason outside the harness, such as the host or a node."""
@@ -44,7 +46,7 @@ class NodeExited(ClusterError):
     Attributes:
         node: The node's id, or None if the process is a companion or a part of the harness.
         log_tail: The end of the process's log.
-        summary: A one-line description that ends with the last line of the log.
+        summary: A one-line description that ends with the last line of the log, or the error above a stack trace.
         how: A description of how the process ended. The default describes its exit status.
         cause: An explanation, if the harness itself caused the exit.
         incarnation: How many times the node had been started, including this time.
@@ -65,9 +67,8 @@ class NodeExited(ClusterError):
         self.exit_status = exit_status
         self.log_tail = log_tail
         self.how = how or self.describe_status(exit_status)
-        lines = log_tail.splitlines()
-        self.summary = ": ".join([f"{who} {self.how}", *(line.strip() for line in lines[-1:])])
-        tail = "\n".join(f"  | {line}" for line in lines)
+        self.summary = ": ".join(filter(None, [f"{who} {self.how}", cause_in(log_tail)]))
+        tail = "\n".join(f"  | {line}" for line in log_tail.splitlines())
         super().__init__(f"{who} {self.how}; the end of its log:\n{tail or '  | (empty)'}")
 
     def name_service(self, name: str) -> None:

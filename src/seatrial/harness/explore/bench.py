@@ -15,10 +15,10 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
+from seatrial.harness.cluster.logs import last_words
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.embedded import disconnect, without_redirection
 from seatrial.harness.explore.forking import ForkServer
-from seatrial.harness.explore.logs import last_words
 from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Launch, Outcome, State, Symptom
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster

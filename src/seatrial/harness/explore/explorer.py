@@ -15,13 +15,13 @@ from typing import TypeVar
 import msgspec
 
 from seatrial.checkers.base import Verdict
+from seatrial.harness.cluster.logs import routine_patterns
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.budget import CANCEL_AT, REQUIRED_FROM, SHRINKING, Budget
 from seatrial.harness.explore.cluster_bench import LAGGING
 from seatrial.harness.explore.confirmation import LIVE, SHRINK_TIMEOUTS, Confirmation, Confirmer, Contradicted
 from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment, take_verdict
 from seatrial.harness.explore.findings import Failure, Finding, group
-from seatrial.harness.explore.logs import routine_patterns
 from seatrial.harness.explore.omissions import Omissions
 from seatrial.harness.explore.plan import ClusterPlan, Entry, NodePlan, Plan, unsynced_acknowledgement
 from seatrial.harness.explore.records import (

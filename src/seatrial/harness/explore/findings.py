@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from seatrial.harness.cluster.logs import complaint_in, pattern_of, same_error
 from seatrial.harness.explore import damage
-from seatrial.harness.explore.logs import complaint_in, pattern_of, same_error
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.records import NOT_SITES, OUTAGES, RANK, Harm, Injection, Outcome, Phase, State, Symptom
 

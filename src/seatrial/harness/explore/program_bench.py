@@ -13,9 +13,9 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.logs import LINE_MAX, last_words
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.bench import NODE, WorkloadFailed
-from seatrial.harness.explore.logs import LINE_MAX, last_words
 from seatrial.harness.explore.node_bench import NodeBench, triggers_of
 from seatrial.harness.explore.programs import ShellCommands
 from seatrial.harness.explore.records import (

@@ -13,13 +13,13 @@ from typing import Any, Final
 
 import msgspec
 
+from seatrial.harness.cluster.logs import LINE_MAX, complaint_in
 from seatrial.harness.explore import damage, provenance
 from seatrial.harness.explore.bug_report import ending, format_report, shortened
 from seatrial.harness.explore.confirmation import Confirmation
 from seatrial.harness.explore.coverage import coverage_of
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
-from seatrial.harness.explore.logs import LINE_MAX, complaint_in
 from seatrial.harness.explore.node_bench import SECOND_START
 from seatrial.harness.explore.records import MODES, NOT_SITES, Harm, Injection, Outcome, strongest_mode
 from seatrial.harness.explore.reproducer import Script

@@ -11,7 +11,7 @@ import msgspec
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
-from seatrial.harness.explore.logs import LINE_MAX, complaint_in
+from seatrial.harness.cluster.logs import LINE_MAX, complaint_in
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.rundir import RunDirectory

@@ -13,6 +13,8 @@ COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|F
 NOISE: Final = re.compile(r"(?m)^(?: +\d+: |[ \t]+at |.*\n\t/).*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))")
 # Many programs log such a line after every fatal error, so it distinguishes none of them.
 FAREWELL: Final = re.compile(r"(?im)^.*(?:\] | - )exiting (?:\w+ )?with (?:exit )?(?:code|status):? -?\d+\.?\n")
+# The last line of a stack trace of Java, Node.js or Rust.
+EPILOGUE: Final = re.compile(r"\.\.\. \d+ (?:more|common frames omitted)|Node\.js v[\d.]+|note: .*RUST_BACKTRACE.*")
 LINE_MAX: Final = 400
 SYSTEM_ERRORS: Final = frozenset(os.strerror(number).lower() for number in errno.errorcode)
 
@@ -38,9 +40,24 @@ def routine_patterns(log: str) -> frozenset[str]:
 
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
     """Return the last error line of a log whose pattern is not in `routine`, or an empty string."""
-    text = FAREWELL.sub("", NOISE.sub("", log + "\n"))
-    lines = (line for line in reversed(text.splitlines()) if COMPLAINT.search(line))
+    lines = (line for line in reversed(_statements(log)) if COMPLAINT.search(line))
     return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")
+
+
+def cause_in(log: str) -> str:
+    """Return the last line of a log. If that belongs to a stack trace or announces the exit, prefer the error."""
+    log = log.rstrip()
+    if not log:
+        return ""
+    last = log.splitlines()[-1]
+    if last in _statements(log)[-1:] and not EPILOGUE.fullmatch(last.strip()):
+        return last.strip()
+    return complaint_in(log) or last.strip()
+
+
+def _statements(log: str) -> list[str]:
+    """Return the lines of a log without stack frames and without the announcement of an exit."""
+    return FAREWELL.sub("", NOISE.sub("", log + "\n")).splitlines()
 
 
 def last_words(log: str, prefix: str) -> str:
