@@ -1,5 +1,6 @@
 """`seatrial search`: its trials, its grouping of findings, and a planted bug with its sound twin."""
 
+import json
 import shlex
 from pathlib import Path
 
@@ -18,7 +19,7 @@ from seatrial.harness.search.shapes import STEP_WEIGHTS, Shapes
 from seatrial.harness.search.shrinking import candidates, rounds_until
 from seatrial.harness.search.summary import format_summary
 from seatrial.harness.search.trials import ROUNDS, Space, can_run_exactly
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
@@ -42,6 +43,26 @@ def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
 
 def test_a_search_also_uses_the_workloads_that_a_run_omits():
     assert set(Space.of(ETCD).base.workloads) - set(resolve(ETCD).workloads) == {"watch"}
+
+
+def test_an_option_for_some_workloads_keeps_the_search_to_those():
+    space = Space.of(ETCD | {"consistency": "sequential"})
+    assert space.base.workloads == ("kv", "set")
+
+
+def test_a_misspelled_workload_of_a_system_is_rejected_at_once(tmp_path):
+    system = tmp_path / "store.toml"
+    system.write_text('name = "s"\ncommand = ["true"]\nsearch_workloads = ["sett"]\nports = {peer = 7000, http = 8000}')
+    with pytest.raises(BadTrial, match="sett"):
+        Space.of({"system": str(system), "environment": "local", "faults": ("kill",)})
+
+
+def test_a_system_that_cannot_start_here_is_unknown(tmp_path, capsys):
+    options = ["--env", "local", "--system", "etcd", "--system-binary", str(tmp_path / "etcd"), "--faults", "kill"]
+    assert run_arguments(["search", *options, "--out", str(tmp_path / "found"), "--json"]) == 2
+    result = json.loads(capsys.readouterr().out)
+    assert (result["code"], result["trials"]) == ("could-not-run", 0)
+    assert "is not an executable file" in result["reason"]
 
 
 def test_the_users_choices_hold_in_every_trial():

@@ -17,6 +17,7 @@ from msgspec import structs
 
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object
 from seatrial.harness import registry as systems
+from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.harness.search.campaign import Campaign, Group, examination_of
@@ -42,15 +43,15 @@ def search_command(space: Space, repeats: Repeats, *, out: Path | None, json: bo
     root = out or fresh_directory(base)
     if root.exists() and (not root.is_dir() or any(root.iterdir())):
         raise BadTrial(f"{root} is not an empty directory; give another --out")
-    if repeats.on is None:  # A download or a build must not use up the budget.
-        systems.prepare(space.driver)
     root.mkdir(parents=True, exist_ok=True)
-    _note(f"searching with --env {base.environment} --seed {base.seed}, in {root}")
     search = _Search(space, repeats, root)
     try:
+        if repeats.on is None:  # A download or a build must not use up the budget.
+            systems.prepare(space.driver)
+        _note(f"searching with --env {base.environment} --seed {base.seed}, in {root}")
         problem = search.find()
         search.shrink()
-    except (KeyboardInterrupt, NoWorkers) as error:
+    except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
         problem = str(error) or INTERRUPTED
     result = (error_object(problem) if problem else {}) | search.save(problem)
     system = f"{space.driver.name} {base.version or ''}".strip()

@@ -27,7 +27,7 @@ from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared, lacks
 from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.settings import option_text
-from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, tuned
+from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, tuned, workloads_of
 
 ROUNDS: Final = 20  # enough to pay for the start of a cluster, and few enough to replay within a minute
 NODE_COUNTS: Final = (3, 3, 3, 3, 1, 1, 5)
@@ -57,12 +57,11 @@ class Space:
             base = resolve(request | {"environment": "exact"}, None, binary, upgrade_from)
         if not base.faults:
             raise BadTrial("a search requires faults; omit --faults to use all that suit the system")
-        Prepared.of(base)
         if "faults" not in fixed and base.nodes >= 3 and lacks(base, driver, "membership") is None:
             base = replace(base, faults=(*base.faults, "replace-node"))
         if "workloads" not in fixed:
-            implied = ("set",) if "kv" in base.workloads else ()
-            base = replace(base, workloads=tuple(dict.fromkeys((*base.workloads, *implied, *driver.search_workloads))))
+            base = replace(base, workloads=_single_workloads(base, driver))
+        Prepared.of(base)
         return cls(base=base, driver=driver, fixed=fixed)
 
     @property
@@ -119,6 +118,26 @@ class Space:
         if rng.chance(SMALL_LIMITS_CHANCE):
             picked |= {name: str(option_text(value)) for name, value in self.driver.explore_options.items()}
         return {name: value for name, value in picked.items() if name not in trial.options}
+
+
+def _single_workloads(base: Trial, driver: Driver) -> tuple[str, ...]:
+    """Return the workloads from which each trial picks one. Raises BadTrial."""
+    implied = ("set",) if "kv" in base.workloads else ()
+    names = tuple(dict.fromkeys((*base.workloads, *implied, *driver.search_workloads)))
+    Prepared.of(replace(base, workloads=names, faults=()))
+    suitable = tuple(name for name in names if _runs_alone(name, base, driver))
+    if not suitable:
+        raise BadTrial("--client and --consistency apply to different workloads; name them with --workload")
+    return suitable
+
+
+def _runs_alone(workload: str, base: Trial, driver: Driver) -> bool:
+    """Return false if an option, such as --consistency, applies only to the other workloads of a valid trial."""
+    try:
+        workloads_of(replace(base, workloads=(workload,)), driver)
+    except ValueError:
+        return False
+    return True
 
 
 def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
