@@ -1,6 +1,7 @@
 """`--upgrade-from`: a cluster starts on the older build, and each node moves to the newer one."""
 
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -16,6 +17,7 @@ from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
 
 RELEASE = "10572d9d"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 
 
 @pytest.mark.parametrize("faults", [(), ("kill", "partition")])
@@ -63,6 +65,29 @@ def test_a_newer_build_must_read_the_older_ones_data(newer, validity, ledger, re
     assert verdict["validity"] == validity, verdict
     assert verdict["faults"]["bit"] == {"upgrade": newer != "sound"}
     assert [symptom.name for symptom in symptoms_of(verdict)] == ["nonlinearizable"] * (newer == "hex")
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("node"), reason="requires Node.js")
+@pytest.mark.parametrize(("header", "validity"), [("  ", "VALID"), ("v2", "INVALID")])
+def test_after_a_downgrade_the_older_build_must_read_the_newer_ones_data(header, validity, tmp_path, result_of):
+    """The newer build begins its file with a header. The older build skips only white space."""
+    older = (EXAMPLES / "registers.js").read_text()
+    newer = older.replace("JSON.stringify(registers)", f'"{header}" + JSON.stringify(registers)')
+    newer = newer.replace("fs.readFileSync(file)", f'fs.readFileSync(file, "utf8").replace(/^{header}/, "")')
+    system = (EXAMPLES / "registers.toml").read_text().replace("[ports]", "allows_downgrade = true\n[ports]")
+    for name, program in ("older", older), ("newer", newer):
+        (tmp_path / f"{name}.js").write_text(program)
+        (tmp_path / f"{name}.toml").write_text(system.replace("registers.js", f"{name}.js"))
+    verdict = result_of("run", "--system", "newer.toml", "--upgrade-from", "older.toml", "--rate", 20, "--seed", 1)
+    assert verdict["validity"] == validity, verdict
+    if validity == "VALID":
+        assert verdict["faults"]["bit"] == {"upgrade": 5}
+    else:
+        (symptom,) = symptoms_of(verdict)
+        assert symptom.name == "process-crashed" and "SyntaxError" in symptom.message
 
 
 @pytest.mark.slow
