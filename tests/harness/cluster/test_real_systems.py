@@ -16,7 +16,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.registry import prepare
 from seatrial.harness.spawn import spawn_cluster
-from seatrial.harness.systems.etcd import EtcdDriver
+from seatrial.harness.systems.etcd import CATCH_UP_ENTRIES, EtcdDriver
 
 pytestmark = pytest.mark.slow
 OWN = pytest.param("own", None, id="own")
@@ -145,6 +145,33 @@ def test_all_killed_at_once_come_back_with_what_was_acknowledged(system: str, ve
         assert [await get(cluster, node) for node in cluster.nodes] == ["kept"] * 3
 
     with_cluster(scenario, system, version)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(("system", "version"), [ETCDS[0]])
+def test_an_idle_follower_has_caught_up_once_it_has_installed_a_snapshot(system: str, version: str) -> None:
+    """etcd reports the applied index from before the snapshot until the next write, which looked like a stuck node."""
+    writers = 20
+
+    async def write_many(url: str) -> None:
+        async with httpx.AsyncClient(trust_env=False, verify=False, timeout=30) as http:
+            for _ in range((CATCH_UP_ENTRIES + 400) // writers):
+                (await http.post(url, json={"key": encode("x")})).raise_for_status()
+
+    async def scenario(cluster: Cluster) -> None:
+        leader = await cluster.wait_for_leader(30)
+        await cluster.wait_for_consensus(30)
+        follower = cluster.others(leader)[0]
+        url = f"{cluster.addresses(leader).http}/v3/kv/put"
+        async with cluster.cut_links(cluster.links_between([follower]), mode="reset"):
+            await asyncio.gather(*(write_many(url) for _ in range(writers)))
+        await cluster.wait_for_consensus(60)
+        assert '"applied snapshot"' in (cluster.run.node(follower) / "stderr.log").read_text()
+        (values,) = digests(await cluster.statuses(digest=True)).values()
+        assert len(values) == 1 and None not in values
+
+    with_cluster(scenario, system, version, options={"snapshot_count": 100, "election_timeout": 3000})
 
 
 def test_our_server_ends_with_status_zero_when_it_is_asked_to() -> None:

@@ -9,6 +9,7 @@ The driver uses etcd's JSON gateway, which encodes 64-bit integers as strings an
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import importlib.util
 import os
@@ -20,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status, accepts
-from seatrial.harness.cluster.driver_calls import fetch_json, request
+from seatrial.harness.cluster.driver_calls import fetch, fetch_json, request
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.node import Node
 from seatrial.harness.packages import installer
@@ -41,6 +42,8 @@ FLAGS: Mapping[str, int | str | bool] = {  # options with their defaults; the na
 BATCH_LIMIT = "compaction_batch_limit"  # an option whose flag depends on the version
 COMMAND_TIMEOUT_S = 60
 CATCH_UP_ENTRIES = 5000  # the log that etcd keeps behind a snapshot by default
+STALLED_S = 3.0  # Collecting the metrics disturbs a node, so only an applied index that stalls this long is checked.
+APPLIED_METRIC = re.compile(r"^etcd_server_proposals_applied_total (\S+)$", re.MULTILINE)
 _KEY = "aW52YWxpZA=="  # "invalid" in base64
 _SCRATCH_KEY = "c2NyYXRjaA=="  # "scratch"
 # Each of these requests passes through Raft, and fails when it is applied.
@@ -78,6 +81,7 @@ class EtcdDriver(Driver):
         super().__init__(version, {**FLAGS, **(options or {})})
         self._node_of_member: dict[str, int] = {}
         self._added: set[int] = set()  # The nodes that have been added to the running cluster.
+        self._behind: dict[int, tuple[int, float]] = {}  # node -> its applied index, and since when that has lagged
 
     def unavailable(self) -> str | None:
         if self.is_user_build:
@@ -178,12 +182,36 @@ class EtcdDriver(Driver):
         # This status is not atomic. A new leader has been seen to report its predecessor's term.
         answer = await self._call(node, "maintenance/status")
         self._node_of_member[str(answer["header"]["member_id"])] = node.id
+        committed = int(answer.get("raftIndex", 0))
+        applied = int(answer.get("raftAppliedIndex", 0))
+        if self._is_stalled(node, applied, committed):
+            # Installing a snapshot does not advance raftAppliedIndex. Only the next entry does.
+            applied = max(applied, min(await self._applied_metric(node), committed))
         return Status(
             leader=self._node_of_member.get(str(answer.get("leader", "0"))),
             term=int(answer.get("raftTerm", 0)),
-            commit_index=int(answer.get("raftIndex", 0)),
-            applied=int(answer.get("raftAppliedIndex", 0)),
+            commit_index=committed,
+            applied=applied,
         )
+
+    def _is_stalled(self, node: Node, applied: int, committed: int) -> bool:
+        """Record a status, and return whether its applied index has been behind and unchanged for `STALLED_S`."""
+        if applied >= committed:
+            self._behind.pop(node.id, None)
+            return False
+        now = asyncio.get_running_loop().time()
+        earlier, since = self._behind.get(node.id, (None, now))
+        if applied != earlier:
+            self._behind[node.id] = (applied, now)
+            return False
+        return now - since >= STALLED_S
+
+    async def _applied_metric(self, node: Node) -> int:
+        response = await fetch("GET", url := f"{self.http(node)}/metrics")
+        found = APPLIED_METRIC.search(response.text)
+        if found is None:
+            raise NoAnswer(f"{url} responded without the metric of the applied index")
+        return int(float(found[1]))
 
     async def digest(self, node: Node) -> str:
         """Return the latest revision and the result of HashKV, with which etcd's members compare their states.
