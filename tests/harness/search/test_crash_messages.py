@@ -1,5 +1,6 @@
 """A crash is named by its message, however long the stack trace is."""
 
+import json
 import shutil
 import subprocess
 import sys
@@ -9,6 +10,7 @@ import pytest
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import complaint_in
 from seatrial.harness.local.process import LOG_TAIL_BYTES, last_words_of
+from seatrial.harness.search.findings import symptoms_of
 
 PROGRAM = """package main
 func handleError(depth int) { if depth == 0 { panic("index is behind the snapshot") }; handleError(depth - 1) }
@@ -80,3 +82,20 @@ def test_the_summary_of_a_crash_ends_with_its_cause_in_each_runtime(file, tmp_pa
 )
 def test_otherwise_the_summary_ends_with_the_last_line(log, ending):
     assert NodeExited("node 1", 1, log).summary.endswith(ending)
+
+
+def test_crashes_that_are_logged_as_json_are_told_apart_by_their_errors():
+    """The fields before the message are alike in all lines, so every failed start of etcd was one finding."""
+
+    def crash(error, time):
+        fields = {"level": "fatal", "ts": time, "caller": "etcdmain/etcd.go:157", "msg": "discovery failed"}
+        line = json.dumps(fields | {"error": error, "stacktrace": "main.main\n\tmain.go:31"})
+        summary = NodeExited("node 1", 1, line).summary
+        return {"name": "process-crashed", "message": summary, "detail": {"log_tail": line}}
+
+    crashes = [crash('crc mismatch in "0.wal"', 1), crash('crc mismatch in "7.wal"', 2), crash("no snapshot file", 3)]
+    symptoms = symptoms_of({"checkers": [{"validity": "INVALID", "anomalies": crashes}]})
+    assert [symptom.message for symptom in symptoms] == [
+        'node 1 exited with status 1: discovery failed: crc mismatch in "0.wal"',
+        "node 1 exited with status 1: discovery failed: no snapshot file",
+    ]

@@ -8,6 +8,8 @@ import re
 from collections.abc import Collection
 from typing import Final
 
+import msgspec
+
 COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
 # A stack frame of Rust, Go, Java or JavaScript, and the line break between the place and the message of Rust's panic.
 NOISE: Final = re.compile(r"(?m)^(?: +\d+: |[ \t]+at |.*\n\t/).*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))")
@@ -17,6 +19,25 @@ FAREWELL: Final = re.compile(r"(?im)^.*(?:\] | - )exiting (?:\w+ )?with (?:exit 
 EPILOGUE: Final = re.compile(r"\.\.\. \d+ (?:more|common frames omitted)|Node\.js v[\d.]+|note: .*RUST_BACKTRACE.*")
 LINE_MAX: Final = 400
 SYSTEM_ERRORS: Final = frozenset(os.strerror(number).lower() for number in errno.errorcode)
+
+
+class _Record(msgspec.Struct):
+    """A log line in JSON, as zap, logrus and slog write it."""
+
+    msg: str
+    error: object = None
+
+
+def message_of(line: str) -> str:
+    """Return the message and the error of a log line in JSON, without its other fields, or else the whole line."""
+    if not line.startswith("{"):
+        return line.strip()
+    try:
+        record = msgspec.json.decode(line.encode(errors="replace"), type=_Record)
+    except (msgspec.DecodeError, RecursionError):
+        return line.strip()
+    text = f"{record.msg}: {record.error}" if record.error else record.msg
+    return " ".join(text.split())
 
 
 def pattern_of(line: str) -> str:
@@ -41,7 +62,7 @@ def routine_patterns(log: str) -> frozenset[str]:
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
     """Return the last error line of a log whose pattern is not in `routine`, or an empty string."""
     lines = (line for line in reversed(_statements(log)) if COMPLAINT.search(line))
-    return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")
+    return next((message_of(line)[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")
 
 
 def cause_in(log: str) -> str:
@@ -51,7 +72,7 @@ def cause_in(log: str) -> str:
         return ""
     last = log.splitlines()[-1]
     if last in _statements(log)[-1:] and not EPILOGUE.fullmatch(last.strip()):
-        return last.strip()
+        return message_of(last)
     return complaint_in(log) or last.strip()
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
-from seatrial.harness.cluster.logs import LINE_MAX, complaint_in
+from seatrial.harness.cluster.logs import LINE_MAX, complaint_in, message_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.rundir import RunDirectory
@@ -186,7 +186,7 @@ def logged_exceptions(run: RunDirectory) -> list[Symptom]:
 
 
 def _log_templates(run: RunDirectory) -> Iterator[str]:
-    return (f"log {template_of(line)}" for _, line in _log_lines(run))
+    return (f"log {template_of(message_of(line))}" for _, line in _log_lines(run))
 
 
 def _log_lines(run: RunDirectory) -> Iterator[tuple[str, str]]:
