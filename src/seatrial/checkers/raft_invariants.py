@@ -13,12 +13,16 @@ separately, as etcd does, `atomic=False` checks only that values do not decrease
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.history import FaultEvent, StatusSample
+
+_HELD_NODE: Final = re.compile(r"node (\d+) was held at: ")  # in the evidence of a fault's trigger
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,12 +107,17 @@ class _Node:
 
 def _went_back(samples: Sequence[StatusSample], faults: Iterable[FaultEvent]) -> Iterator[Anomaly]:
     nodes: dict[tuple[int, str], _Node] = {}
+    holds: dict[int, int] = {}  # an active fault -> the node of which it holds a thread
     events: list[StatusSample | FaultEvent] = [*samples, *(fault for fault in faults if fault.type != "skip")]
     for event in sorted(events, key=lambda event: event.time_ns):
         if isinstance(event, FaultEvent):
+            if found := _HELD_NODE.search(str((event.evidence or {}).get("trigger", ""))):
+                holds[event.id] = int(found[1])
             for (number, _), node in nodes.items():
                 if number in event.targets:
-                    _touched(node, event)
+                    _touched(node, event, is_held=number in holds.values())
+            if event.type == "heal":
+                holds.pop(event.id, None)
             continue
         node = nodes.setdefault((event.node, event.group), _Node())
         if event.role is None:
@@ -122,20 +131,15 @@ def _went_back(samples: Sequence[StatusSample], faults: Iterable[FaultEvent]) ->
         yield from _compared(node, event)
 
 
-def _touched(node: _Node, fault: FaultEvent) -> None:
+def _touched(node: _Node, fault: FaultEvent, *, is_held: bool) -> None:
     if "wipe" in fault.fault or fault.fault == "replace-node":
         node.highest.clear()
         node.before = None
     elif node.incarnation is None:
         _forget_volatile(node)
-    if _crashes_held_node(fault):
+    if is_held and fault.fault in ("kill", "power-failure"):
+        # While one thread is held, another can report a term that the node has neither stored nor used.
         node.highest.pop("term", None)
-
-
-def _crashes_held_node(fault: FaultEvent) -> bool:
-    """While one thread is held, another can report a term that the node has neither stored nor used."""
-    is_held = " was held at: " in str((fault.evidence or {}).get("trigger", ""))
-    return is_held and fault.fault in ("kill", "power-failure")
 
 
 def _forget_volatile(node: _Node) -> None:
