@@ -9,8 +9,8 @@ from seatrial.history import FaultEvent, StatusSample
 HELD = "a thread of node 1 was held at: site file:36609b13, write meta"
 
 
-def event(fault, trigger="", *, type="inject"):
-    evidence = {"trigger": trigger} if trigger else None
+def event(fault, trigger="", *, type="inject", **facts):
+    evidence = {"trigger": trigger, **facts} if trigger else None
     number = ["kill", "latency"].index(fault)
     return {"type": type, "id": number, "fault": fault, "description": "", "targets": (1,), "evidence": evidence}
 
@@ -20,6 +20,8 @@ def event(fault, trigger="", *, type="inject"):
     [
         ([event("kill", HELD)], []),
         ([event("latency", HELD), event("kill")], []),
+        ([event("kill"), event("latency", HELD, triggered_ns=1)], []),
+        ([event("kill"), event("latency", HELD, triggered_ns=3)], ["term-went-back"]),
         ([event("kill", "node 1 logged: elected")], ["term-went-back"]),
         ([event("kill", HELD.replace("node 1", "node 2"))], ["term-went-back"]),
         ([event("latency", HELD)], ["term-went-back"]),

@@ -105,14 +105,34 @@ class _Node:
     highest: dict[str, int] = field(default_factory=dict)
 
 
-def _went_back(samples: Sequence[StatusSample], faults: Iterable[FaultEvent]) -> Iterator[Anomaly]:
+@dataclass(frozen=True, slots=True)
+class _Hold:
+    """The time at which a fault's trigger stopped a thread of a node. The fault itself may begin later."""
+
+    time_ns: int
+    fault_id: int
+    node: int
+
+
+def _holds_of(faults: Iterable[FaultEvent]) -> Iterator[_Hold]:
+    for fault in faults:
+        facts = fault.evidence or {}
+        found = _HELD_NODE.search(str(facts.get("trigger", "")))
+        if found and fault.type == "inject":
+            triggered_ns = facts.get("triggered_ns")
+            yield _Hold(triggered_ns if isinstance(triggered_ns, int) else fault.time_ns, fault.id, int(found[1]))
+
+
+def _went_back(samples: Sequence[StatusSample], faults: Sequence[FaultEvent]) -> Iterator[Anomaly]:
     nodes: dict[tuple[int, str], _Node] = {}
-    holds: dict[int, int] = {}  # an active fault -> the node of which it holds a thread
-    events: list[StatusSample | FaultEvent] = [*samples, *(fault for fault in faults if fault.type != "skip")]
+    holds: dict[int, int] = {}  # a fault that has not ended -> the node of which it holds a thread
+    happened = [fault for fault in faults if fault.type != "skip"]
+    events: list[_Hold | StatusSample | FaultEvent] = [*_holds_of(faults), *samples, *happened]
     for event in sorted(events, key=lambda event: event.time_ns):
+        if isinstance(event, _Hold):
+            holds[event.fault_id] = event.node
+            continue
         if isinstance(event, FaultEvent):
-            if found := _HELD_NODE.search(str((event.evidence or {}).get("trigger", ""))):
-                holds[event.id] = int(found[1])
             for (number, _), node in nodes.items():
                 if number in event.targets:
                     _touched(node, event, is_held=number in holds.values())

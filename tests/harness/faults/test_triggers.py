@@ -112,6 +112,7 @@ def test_a_log_line_starts_a_fault_on_the_node_that_logged_it(snapshots):
     inject, _ = events_of(fault("pause", when={"log": r"compacting \d+", "nth": 3}), **snapshots)
     assert inject.targets == (2,)
     assert inject.evidence["trigger"].startswith("node 2 logged: compacting")
+    assert 0 < inject.evidence["triggered_ns"] <= inject.time_ns
 
 
 @pytest.mark.slow

@@ -274,9 +274,11 @@ class _Nemesis:
             if trigger.otherwise == "skip":
                 self._event("skip", turn.number, turn.fault.name, description=turn.fault.name, reason=reason)
                 return False
+            turn.evidence = {"trigger_missed": reason}
         else:
-            await self._timetable.until_ns(self._now_ns() + trigger.delay_us * 1000)
-        turn.evidence = {"trigger": event.text} if event else {"trigger_missed": reason}
+            triggered_ns = self._now_ns()
+            await self._timetable.until_ns(triggered_ns + trigger.delay_us * 1000)
+            turn.evidence = {"trigger": event.text, "triggered_ns": triggered_ns}
         if turn.target is Target.TRIGGER:
             turn.target = (event.node,) if event else nodes if len(nodes) == 1 else Target.ONE
         return True
