@@ -10,6 +10,7 @@ import pytest
 from seatrial.checkers.base import Checker
 from seatrial.env import RealClock, Rng
 from seatrial.harness.workloads.base import Completion, Endpoint, Request
+from seatrial.harness.workloads.bursts import Bursts
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
@@ -288,5 +289,20 @@ def test_an_overloaded_system_recovers_only_if_the_load_is_eased(is_eased):
         asyncio.get_running_loop().call_later(25, stop.set)
         await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop, shape=shape)
         return any(completion.type is OpType.OK for completion in workload.told)
+
+    assert simulate(scenario, seed=1).value is is_eased
+
+
+@pytest.mark.parametrize("is_eased", [False, True])
+def test_silent_clients_send_at_once_when_the_harness_waits_for_a_recovery(is_eased):
+    """They used to sleep for 20 s more, so a shorter wait ended without a single request."""
+
+    async def scenario(world):
+        workload, shape, stop = ScriptedWorkload(ok, clients=2, limit=10), Bursts(Rng(1), 1.0), asyncio.Event()
+        if is_eased:
+            asyncio.get_running_loop().call_later(3, shape.ease)
+        asyncio.get_running_loop().call_later(4, stop.set)
+        await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop, shape=shape)
+        return bool(workload.told)
 
     assert simulate(scenario, seed=1).value is is_eased

@@ -180,7 +180,8 @@ class QuietCheck(Observer):
                 if not missing or waited_s >= (self.timeout if failing else SILENT_S):
                     return failing
                 shape.directed = [(f"{part.service}.", part.node) for part in missing if part.node is not None]
-                shape.is_eased = waited_s >= EASE_AFTER_S
+                if waited_s >= EASE_AFTER_S:
+                    shape.ease()
                 await asyncio.sleep(POLL_S)
             return {}
         finally:

@@ -132,6 +132,10 @@ class LoadShape:
         self._quiet_until = -math.inf
         self.wake()
 
+    def ease(self) -> None:
+        """Let the clients that got no response take turns, because the harness is waiting for a recovery."""
+        self.is_eased = True
+
     def wake(self) -> None:
         """Make the waiting clients check again whether they may send."""
         self._woken.set()
