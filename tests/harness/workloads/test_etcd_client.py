@@ -6,9 +6,11 @@ import asyncio
 import json
 import shutil
 import subprocess
+import time
 from base64 import b64encode
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -16,20 +18,22 @@ from typing import Any
 import httpx
 import pytest
 
-from seatrial.checkers.base import Evidence, Validity, Verdict, run_checkers
+from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.ports import AddressLease, lease_addresses
-from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.harness.workloads.base import Endpoint, Request, Workload
 from seatrial.harness.workloads.etcd.gateway import COMPARISONS, EtcdError, post, put_if_all_exist, read_range, transact
 from seatrial.harness.workloads.etcd.range_txn import TxnWorkload
+from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.list_append import EtcdLists, Txn
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.harness.workloads.runner import run_final, run_workload
+from seatrial.harness.workloads.runner import run_final, run_one, run_workload
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.history import OpType
 
 BASE = "http://etcd"
+PATIENCE_S = 40.0
 
 
 def gateway(answer: Callable[[httpx.Request], httpx.Response]) -> httpx.AsyncClient:
@@ -165,32 +169,52 @@ class Snapshots(Careless):
     consistency = "snapshot-isolation"
 
 
+async def write_skew(workload: UserWorkload, etcd: list[Endpoint], record: Recorder) -> None:
+    """Run two transactions that both read before either writes. Each appends to the list that the other has read."""
+    barrier = asyncio.Barrier(2)
+
+    class InStep(workload.kind):
+        has_waited = False
+
+        async def _write(self, lists: Mapping[str, Sequence[int]], revisions: Mapping[str, str]) -> bool:
+            if not self.has_waited:
+                self.has_waited = True
+                await barrier.wait()
+            return await super()._write(lists, revisions)
+
+    in_step = UserWorkload(Txn(), client=InStep, open_http=partial(open_client, PATIENCE_S))
+    pair = [Request("txn", "txn.", value=[["r", read, None], ["append", written, 1]]) for read, written in ("xy", "yx")]
+    completions = await asyncio.gather(*(run_one(in_step, etcd, one, record=record, rng=Rng(4)) for one in pair))
+    assert [completion.type for completion in completions] == [OpType.OK, OpType.OK], completions
+
+
 @pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.parametrize(("client", "found"), [(EtcdLists, set()), (Careless, {"G2-item"}), (Snapshots, set())])
 def test_transactions_on_etcd_are_serializable_if_they_compare_all_that_they_read(
     client: type[EtcdLists], found: set[str], etcd: list[Endpoint]
 ) -> None:
+    class Patient(client):
+        timeout = PATIENCE_S  # On a busy host, shorter waits abort most transactions.
+
     async def scenario() -> None:
-        workload = UserWorkload(Txn(), client=client, rate=0.0)
+        workload = UserWorkload(Txn(), client=Patient, open_http=partial(open_client, PATIENCE_S), rate=0.0)
         record, stop = Recorder(RealClock()), asyncio.Event()
-
-        def judged() -> Verdict:
-            (verdict,) = run_checkers(workload.checkers(), Evidence(history=record.history, nodes=(1,)))
-            return verdict
-
         await workload.setup(etcd, timeout=30.0)
+        await write_skew(workload, etcd, record)
         running = asyncio.ensure_future(run_workload(workload, etcd, record=record, rng=Rng(5), stop=stop))
-        # Which transactions meet is up to the machine: so long as it takes.
-        while record.counts["txn", OpType.OK] < 150 or not found <= {one.name for one in judged().anomalies}:
+        deadline = time.monotonic() + PATIENCE_S
+        while record.counts["txn", OpType.OK] < 150 and time.monotonic() < deadline:
             assert not running.done()
             await asyncio.sleep(0.1)
         stop.set()
         await running
+        assert record.counts["txn", OpType.OK] > 20, record.history[-5:]
         outcome = await run_final(workload, etcd, record=record, rng=Rng(6), timeout=30.0)
         assert outcome.missing == ()
-        verdict = judged()
+        (verdict,) = run_checkers(workload.checkers(), Evidence(history=record.history, nodes=(1,)))
         assert verdict.validity is (Validity.INVALID if found else Validity.VALID), verdict
+        assert found <= {anomaly.name for anomaly in verdict.anomalies}
         assert all(anomaly.name.startswith("G2-item") for anomaly in verdict.anomalies)
 
     asyncio.run(scenario())
