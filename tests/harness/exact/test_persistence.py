@@ -33,6 +33,7 @@ SURVIVORS = {
     "write(f, b'new'); write(opened('b'), b'x'); msync(f, MS_SYNC)": NEW | {"b": b""},
     "write(f, b'new'); posix_fallocate(f, 0, 9)": OLD,
     "write(f, b'new'); ftruncate(f, 2)": OLD,
+    "posix_fallocate(f, 0, 9000); fsync(f); ftruncate(f, 1); pwrite(f, b'x', 5000)": {"a": b"old".ljust(9000, b"\0")},
     "write(f, b'new'); truncate('a', 2); fsync(opened('b'))": {"a": b"ol", "b": b""},
     "call('fallocate', f, PUNCH_HOLE, 0, 2)": OLD,
     "write(opened('a', O_TRUNC), b'new')": OLD,
@@ -137,7 +138,8 @@ def generate_script(rng):
         name = rng.choice("ab")
         offset = rng.choice([0, 2, 4090, 4096, 9000])
         size = rng.choice([1, 10, 5000])
-        data = f"b'{rng.choice('stuvwxyz')}' * {size}"
+        byte = rng.choice(b"\0\0tuvwxyz")
+        data = f"bytes([{byte}]) * {size}"
         flag = rng.choice(["0", "0", "RWF_DSYNC", "RWF_APPEND"])
         choices = [
             f"write({file}, {data})",

@@ -57,12 +57,18 @@ def _reconstruct(descriptor: int, newest_first: Sequence[_Change]) -> UnsyncedFi
     """Undo the changes in memory, which reveals both the data of each write and the earlier content."""
     content = File()
     operations: list[Operation] = []
+    zeros_from = os.fstat(descriptor).st_size  # Pages that `content` lacks are on disk only up to here.
     for change in newest_first:
         for number in pages_of(change.offset, max(change.length, len(change.old_bytes), 1)):
             if number not in content.pages:
-                content.pages[number] = os.pread(descriptor, PAGE, number * PAGE).ljust(PAGE, b"\0")
+                stored_bytes = min(max(zeros_from - number * PAGE, 0), PAGE)
+                content.pages[number] = os.pread(descriptor, stored_bytes, number * PAGE).ljust(PAGE, b"\0")
         operations += reversed(_operations(change, content))
         content.apply(Operation("write", offset=change.offset, data=change.old_bytes))
+        if change.kind == Kind.TRUNCATION:  # The engine omits the zeros after `old_bytes`.
+            end_of_data = change.offset + len(change.old_bytes)
+            content.apply(Operation("truncate", offset=end_of_data))
+            zeros_from = min(zeros_from, end_of_data)
     content.apply(Operation("truncate", offset=newest_first[-1].old_size))
     return UnsyncedFile(content, operations[::-1])
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -58,14 +58,18 @@ class UnsyncedFile:
         file = File(self.before.size, dict(self.before.pages))
         for operation in kept:
             file.apply(operation)
-        for number in sorted({number for operation in lost for number in _damaged(operation, file.size)}):
-            os.pwrite(descriptor, file.pages.get(number, EMPTY_PAGE), number * PAGE)
-        os.ftruncate(descriptor, file.size)
+        _restore(descriptor, file, lost)
         return len(lost)
 
 
-def _damaged(lost: Operation, size: int) -> range:
-    """Return the page numbers that must be rewritten to revert a lost operation, in a file of `size` bytes."""
-    start = lost.offset - lost.offset % PAGE
-    end = size if lost.kind == "truncate" else min(size, lost.offset + len(lost.data))
-    return pages_of(start, end - start)
+def _restore(descriptor: int, file: File, lost: Sequence[Operation]) -> None:
+    """Rewrite the pages that the lost operations have changed. Zeros behind a lost truncation become holes."""
+    intact_size = min([file.size, *(operation.offset for operation in lost if operation.kind == "truncate")])
+    overwritten = {number for operation in lost for number in pages_of(operation.offset, len(operation.data))}
+    damaged = {number for number in overwritten if number * PAGE < intact_size}
+    if intact_size < file.size:
+        damaged |= {number for number in file.nonzero_pages() if number >= intact_size // PAGE}
+    os.ftruncate(descriptor, intact_size)
+    for number in sorted(damaged):
+        os.pwrite(descriptor, file.pages.get(number, EMPTY_PAGE), number * PAGE)
+    os.ftruncate(descriptor, file.size)

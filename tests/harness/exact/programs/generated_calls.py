@@ -106,7 +106,7 @@ TOPICS = {
             "<read(a, 9)|read(b, 9)|pread(a, 9, 1)|pread(b, 9, 1)>",
             "lseek(<a|b>, <0|2>, <SEEK_SET|SEEK_CUR|SEEK_END>)",
             "truncate(<a|b|'a'|'c'>, <-1|0|4>)",
-            "posix_fallocate(<a|b>, 0, <0|20>)",
+            "posix_fallocate(<a|b|999>, <-1|0|5000|2**63 - 5>, <-1|0|20|9000>)",
             "<fsync|fdatasync>(<a|b|999>)",
             "sendfile(b, a, <0|None>, 2)",
             "<rename|link|symlink>('<a|b|c>', '<a|b|c>')",

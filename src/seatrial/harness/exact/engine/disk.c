@@ -52,6 +52,18 @@ bool disk_has_file(int node, int fd) {
     return disk_has_path(node, path);
 }
 
+/* Advance `at` to the next page that has anything but zeros, read that page, and return its size, or 0 if there is
+ * none. Holes only speed this up, because it depends on the kernel which pages of zeros are holes. */
+size_t read_next_data(int fd, off_t *at, char *page) {
+    static const char zeros[PAGE_SIZE];
+    for (*at = lseek(fd, *at, SEEK_DATA); *at >= 0; *at = lseek(fd, *at + PAGE_SIZE, SEEK_DATA)) {
+        ssize_t size = pread(fd, page, PAGE_SIZE, *at);
+        MUST(size >= 0);
+        if (memcmp(page, zeros, size)) return size;
+    }
+    return 0;
+}
+
 /* Return the value of a fault's setting, or 0 if the fault is not active. Count the call as affected. */
 static u64 strike(int node, DiskSetting setting) {
     Disk *disk = &disks[node];
@@ -176,18 +188,18 @@ long call_msync(Thread *t) {
     return 0;
 }
 
-static long change_natively(Thread *t, int fd) {
+static long change_file(Thread *t, int fd, Handler *execute) {
     struct stat status;
-    long result = native(t);
+    long result = execute(t);
     if (result == -ENOSPC) fail("the run's files no longer fit in memory");
     if (result >= 0 && !fstat(fd, &status)) touch(t, &status);
     return result;
 }
 
 /* Execute a call that changes the size of a file, and keeps at least its first `kept` bytes. */
-static long resize_file(Thread *t, int fd, u64 kept) {
-    Change *change = before_change(t->process->node, fd, kept, UINT64_MAX);
-    long result = change_natively(t, fd);
+static long resize_file(Thread *t, int fd, u64 kept, Handler *execute) {
+    Change *change = before_change(t->process->node, fd, kept, REST_OF_FILE);
+    long result = change_file(t, fd, execute);
     after_truncation(t->process->node, fd, change);
     return result;
 }
@@ -195,13 +207,13 @@ static long resize_file(Thread *t, int fd, u64 kept) {
 /* Execute a call that truncates the file at this path, if there is one. */
 long truncate_path(Thread *t, const char *path, u64 size) {
     int fd = open(path, O_PATH);
-    long result = resize_file(t, fd, size);
+    long result = resize_file(t, fd, size, native);
     close(fd);
     return result;
 }
 
 static long truncate_descriptor(Thread *t, int fd) {
-    return resize_file(t, fd, t->call.args[1]);
+    return resize_file(t, fd, t->call.args[1], native);
 }
 
 /* truncate and ftruncate */
@@ -218,16 +230,25 @@ static long punch_hole(Thread *t, int fd, u64 offset, u64 length) {
     if (fstat(fd, &status) || offset >= (u64)status.st_size) return native(t);
     length = MIN(length, status.st_size - offset);
     Change *change = before_change(t->process->node, fd, offset, length);
-    long result = change_natively(t, fd);
+    long result = change_file(t, fd, native);
     after_write(t->process->node, fd, change, result ? 0 : length, 0);
     return result;
+}
+
+/* The run's files are in memory, and databases preallocate large logs. Allocating only the last byte of the range
+ * gives the same size, content and errors. */
+static long allocate_last_byte(Thread *t) {
+    const u64 *args = t->call.args;
+    int64_t offset = args[2], length = args[3], last;
+    if (offset < 0 || length <= 0 || __builtin_add_overflow(offset, length - 1, &last)) return native(t);
+    return native_as(t, SYS_fallocate, args[0], args[1], last, 1);
 }
 
 static long allocate_range(Thread *t, int fd) {
     const u64 *args = t->call.args;
     int mode = args[1] & ~FALLOC_FL_KEEP_SIZE;
     TRY(check_write(t->process->node, fd));
-    if (!mode) return resize_file(t, fd, UINT64_MAX);
+    if (!mode) return resize_file(t, fd, UINT64_MAX, allocate_last_byte);
     if (mode == FALLOC_FL_PUNCH_HOLE) return punch_hole(t, fd, args[2], args[3]);
     return lack(t, "a mode that zeroes or moves a range", -EOPNOTSUPP);
 }

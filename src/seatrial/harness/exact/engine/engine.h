@@ -322,6 +322,7 @@ void touch(const Thread *t, const struct stat *status);
 long open_proc(Thread *t, const char *path, int flags);
 bool disk_has_path(int node, const char *path);
 bool disk_has_file(int node, int fd);
+size_t read_next_data(int fd, off_t *at, char *page);
 long check_write(int node, int fd);
 int write_flags(int fd, int options);
 long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int options);
@@ -340,6 +341,7 @@ void wake_fifo_waiters(ino_t inode, int flags);
 /* power.c */
 long track_writes(int node);
 typedef struct Change Change;
+#define REST_OF_FILE UINT64_MAX
 Change *before_change(int node, int fd, u64 offset, u64 length);
 void after_write(int node, int fd, Change *change, long written, int flags);
 void after_truncation(int node, int fd, Change *change);

@@ -5,14 +5,10 @@
 
 static void digest_entry(int parent, const char *name);
 
-/* Pages of zeros are skipped, because it depends on the kernel which of them are holes. */
 static void digest_content(int file) {
-    static const char zeros[PAGE_SIZE];
     char page[PAGE_SIZE];
-    for (off_t at = lseek(file, 0, SEEK_DATA); at >= 0; at = lseek(file, at + PAGE_SIZE, SEEK_DATA)) {
-        ssize_t size = pread(file, page, sizeof page, at);
-        MUST(size >= 0);
-        if (!memcmp(page, zeros, size)) continue;
+    off_t at = 0;
+    for (size_t size; (size = read_next_data(file, &at, page)); at += PAGE_SIZE) {
         digest(&at, sizeof at);
         digest(page, size);
     }

@@ -127,17 +127,34 @@ static void add_change(int node, Inode *inode, Change *change) {
 }
 
 /* The descriptor may be write-only, so the file is opened again. */
-static void read_old_bytes(int fd, Change *change) {
+static int open_for_reading(int fd) {
     char path[64];
     snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
     int readable = open(path, O_RDONLY);
+    MUST(readable >= 0);
+    return readable;
+}
+
+/* Return the size of the file without the pages of zeros at its end, but at least `offset`. */
+static u64 end_of_data(int fd, u64 offset) {
+    char page[PAGE_SIZE];
+    int readable = open_for_reading(fd);
+    u64 end = offset;
+    off_t at = offset - offset % PAGE_SIZE;
+    for (size_t size; (size = read_next_data(readable, &at, page)); at += PAGE_SIZE) end = MAX(end, at + size);
+    close(readable);
+    return end;
+}
+
+static void read_old_bytes(int fd, Change *change) {
+    int readable = open_for_reading(fd);
     ssize_t size = pread(readable, change->old_bytes, change->header.saved, change->header.offset);
     MUST(size == (ssize_t)change->header.saved);
     close(readable);
 }
 
 /* Save a range of the file behind the engine's descriptor `fd`. Pass the result, which may be NULL, to `after_write` or
- * `after_truncation`. */
+ * `after_truncation`. Of `REST_OF_FILE`, the zeros at the end are not saved. */
 Change *before_change(int node, int fd, u64 offset, u64 length) {
     struct stat status;
     if (!trackers[node].tracked || fstat(fd, &status) || !S_ISREG(status.st_mode)) return NULL;
@@ -145,6 +162,7 @@ Change *before_change(int node, int fd, u64 offset, u64 length) {
     if (!inode->dirty && !disk_has_file(node, fd)) return NULL;
     u64 size = status.st_size;
     u64 saved = offset < size ? MIN(length, size - offset) : 0;
+    if (saved && length == REST_OF_FILE) saved = end_of_data(fd, offset) - offset;
     if (saved > UNSYNCED_BYTES_MAX) {
         sync_file(node, inode, NOW);
         return NULL;
