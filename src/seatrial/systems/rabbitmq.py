@@ -4,7 +4,7 @@ seatrial run --system rabbitmq --faults kill,partition
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 from typing import Any
 
@@ -34,23 +34,35 @@ export EMU=beam PROGNAME=erl ROOTDIR="$erlang" BINDIR="$(echo "$erlang"/erts-*/b
 export PATH="$BINDIR:$PATH" RABBITMQ_HOME ERL_LIBS="$RABBITMQ_HOME/plugins"
 exec erlexec "$@"
 """
-TELL_LEADER = """spawn(fun() ->
-    {ok, Here} = gen_tcp:listen(PORT, [{ip, {IP}}, {reuseaddr, true}]),
-    Accept = fun Accept() ->
-        case gen_tcp:accept(Here) of {ok, Socket} -> Socket; {error, _} -> timer:sleep(100), Accept() end
+# Each node answers one line per connection about its replica of the queue. A command-line tool would start a whole
+# Erlang VM for each request.
+CONTROL = """spawn(fun() ->
+    {ok, Here} = gen_tcp:listen(PORT, [{ip, {IP}}, {reuseaddr, true}, {active, false}, {packet, line}]),
+    Queue = {'%2F_main', node()},
+    Perform = fun
+        (["status"]) ->
+            true = is_pid(whereis('%2F_main')),
+            {ok, {{Applied, _}, 0}, Leader} = ra:local_query(Queue, fun(_) -> 0 end, 400),
+            io_lib:format("~p ~p", [Applied, Leader]);
+        (["reclaim-memory"]) -> ok = rabbit_quorum_queue:reclaim_memory(<<"/">>, <<"main">>), "";
+        (["transfer", Name]) -> ok = ra:transfer_leadership(Queue, {'%2F_main', list_to_atom(Name)}), ""
     end,
-    Tell = fun Tell() ->
-        Asking = Accept(),
-        Queue = {'%2F_main', node()},
-        Status = case whereis('%2F_main') =/= undefined andalso (catch ra:local_query(Queue, fun(_) -> 0 end, 400)) of
-            {ok, {{Applied, _}, 0}, Leader} -> io_lib:format("~p ~p", [Applied, Leader]);
-            _ -> "down"
+    Answer = fun(Socket) ->
+        Response = try
+            {ok, Line} = gen_tcp:recv(Socket, 0, 5000),
+            ["ok ", Perform(string:lexemes(Line, " \\n"))]
+        catch _:Reason -> io_lib:format("~W", [Reason, 8]) end,
+        gen_tcp:send(Socket, Response),
+        gen_tcp:close(Socket)
+    end,
+    Serve = fun Serve() ->
+        case gen_tcp:accept(Here) of
+            {ok, Socket} -> spawn(fun() -> Answer(Socket) end);
+            {error, _} -> timer:sleep(100)
         end,
-        gen_tcp:send(Asking, Status),
-        gen_tcp:close(Asking),
-        Tell()
+        Serve()
     end,
-    Tell()
+    Serve()
 end)."""
 
 
@@ -126,6 +138,13 @@ class RabbitMq(Driver):
     explore_options = {"raft.wal_max_size_bytes": 10_000, "raft.segment_max_entries": 16}
     tunables = {"raft.wal_max_size_bytes": (None, 200_000), "raft.segment_max_entries": (None, 256)}
 
+    def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
+        super().__init__(version, options)
+        self.maintenance = () if self.is_classic() else ("reclaim-memory",)
+
+    def implements(self, method: str) -> bool:
+        return super().implements(method) and not (method == "transfer_leadership" and self.is_classic())
+
     def packages(self) -> dict[str, Any]:
         debian, conda = {f"erlang-{part}": "erl" for part in ERLANG}, {"erlang": "erl"}
         if self.is_user_build:
@@ -182,7 +201,7 @@ class RabbitMq(Driver):
             # The option can also be "none".
             *("-ra", "wal_sync_method", self.options.get("wal_sync_method", "datasync")),
             *("-syslog", "logger", "[]", "-syslog", "syslog_error_logger", "false", "-s", "rabbit", "boot"),
-            *("-eval", TELL_LEADER.replace("PORT", str(leader.port)).replace("IP", comma(leader))),
+            *("-eval", CONTROL.replace("PORT", str(leader.port)).replace("IP", comma(leader))),
         ]
 
     async def ready(self, node: Node) -> None:
@@ -215,13 +234,16 @@ class RabbitMq(Driver):
         if self.is_classic():
             await connected(node.address("client"))
             return Status(leader=1)
-        reader, writer = await asyncio.open_connection(*node.address("leader"))
-        with closing(writer):
-            # Example response: 17 {'%2F_main',rabbit@n2}
-            applied, _, leader = (await reader.read()).decode().partition(" ")
-        if not leader:
-            raise ConnectionError("the node's replica of the queue is down")
+        # Example response: 17 {'%2F_main',rabbit@n2}
+        applied, _, leader = (await ask_replica(node, "status")).partition(" ")
         return Status(leader=int(leader.split("@n")[1].rstrip("}")) if "@n" in leader else None, applied=int(applied))
+
+    async def maintain(self, operation: str, node: Node) -> None:
+        """Do what `rabbitmq-queues reclaim_quorum_memory` does: start a new WAL, and move the old one to segments."""
+        await ask_replica(node, operation)
+
+    async def transfer_leadership(self, leader: Node, successor: Node) -> None:
+        await ask_replica(leader, f"transfer rabbit@n{successor.id}")
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         if self.options.get("wal_sync_method") == "none" and lost_in(POWER, anomaly, faults):
@@ -231,6 +253,17 @@ class RabbitMq(Driver):
 
 def url_of(node: Node) -> str:
     return f"amqp://guest:guest@{node.address('client')}/?heartbeat={HEARTBEAT_S}"
+
+
+async def ask_replica(node: Node, request: str) -> str:
+    """Send a request to `CONTROL`, and return its result. Raises ConnectionError if it has failed."""
+    reader, writer = await asyncio.open_connection(*node.address("leader"))
+    with closing(writer):
+        writer.write(f"{request}\n".encode())
+        response = (await reader.read()).decode()
+    if not response.startswith("ok "):
+        raise ConnectionError(f"the node's replica of the queue is down or has refused '{request}': {response}")
+    return response.removeprefix("ok ")
 
 
 async def connected(address: Address) -> Any:

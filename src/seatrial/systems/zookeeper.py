@@ -109,11 +109,12 @@ class ZooKeeper(Driver):
     clients = {"kv": Registers}
     start_timeout = 60
     explore_options = {"snapCount": 20, "preAllocSize": 64}  # The size is in kB.
-    # The last two settings decide how a follower catches up: from a diff in memory, from the log, or from a snapshot.
     tunables = {
         "snapCount": (None, None, 200, 2000),
+        # These two decide how a follower catches up: from a diff in memory, from the log, or from a snapshot.
         "commitLogCount": (None, 5000, 50_000),
         "snapshotSizeFactor": (None, -1, 100),
+        "autopurge.purgeInterval": (None, 1),  # In hours. A node also deletes old logs and snapshots at each start.
     }
     log_events = dict.fromkeys(("snapshot-transfer", "snapshot-installed"), "Getting a snapshot from leader")
 

@@ -36,7 +36,7 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
         ("nats", "kill:leader,partition"),
         # With the small batches of this seed, a former leader never catches up (see the known bugs).
         pytest.param("pysyncobj", "kill:leader,isolate --option appendEntriesBatchSizeBytes=65536", id="pysyncobj"),
-        ("rabbitmq", "partition"),
+        ("rabbitmq", "partition,maintenance,transfer-leadership"),
         ("zookeeper", "kill,partition"),
     ],
 )
