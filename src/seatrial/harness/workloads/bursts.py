@@ -76,11 +76,6 @@ class Bursts(LoadShape):
         while self._timers:
             self._timers.pop().cancel()
 
-    def ease(self) -> None:
-        if not self.is_eased:
-            super().ease()
-            self.wake()  # The last burst may be over.
-
     def is_quiet(self, now: float) -> bool:
         # The load is eased while the harness waits for a recovery, which only requests can show.
         return self.is_held or not (self._allowed or self._is_steady or self.is_eased)

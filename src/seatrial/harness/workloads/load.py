@@ -134,7 +134,9 @@ class LoadShape:
 
     def ease(self) -> None:
         """Let the clients that got no response take turns, because the harness is waiting for a recovery."""
-        self.is_eased = True
+        if not self.is_eased:
+            self.is_eased = True
+            self.wake()
 
     def wake(self) -> None:
         """Make the waiting clients check again whether they may send."""
