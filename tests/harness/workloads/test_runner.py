@@ -14,7 +14,7 @@ from seatrial.harness.workloads.bursts import Bursts
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
-from seatrial.history import Op, OpType
+from seatrial.history import FaultEvent, Op, OpType
 from seatrial.sim import simulate
 
 NODES = (Endpoint(id=1), Endpoint(id=2))
@@ -306,3 +306,31 @@ def test_silent_clients_send_at_once_when_the_harness_waits_for_a_recovery(is_ea
         return bool(workload.told)
 
     assert simulate(scenario, seed=1).value is is_eased
+
+
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_bursts_become_steady_during_a_fault_that_acts_on_requests(is_loaded):
+    def seconds_with_requests(seed):
+        async def scenario(world):
+            loop, stop, seconds = asyncio.get_running_loop(), asyncio.Event(), set()
+            began = loop.time()
+
+            def answer(request):
+                seconds.add(int(loop.time() - began))
+                return ok(request)
+
+            shape = Bursts(Rng(seed), 0.5, loaded={7} if is_loaded else ())
+            for at_s, kind in ((1, "inject"), (4, "heal")):
+                event = FaultEvent(time_ns=0, type=kind, id=7, fault="slow-disk", description="")
+                loop.call_later(at_s, shape.on_fault, event)
+            loop.call_later(8, stop.set)
+            shape.begin_episode(is_triggered=True)
+            workload = ScriptedWorkload(answer, rate=20, limit=1000)
+            await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop, shape=shape)
+            return seconds
+
+        return simulate(scenario, seed=seed).value
+
+    every = [seconds_with_requests(seed) for seed in range(5)]
+    assert [{2, 3} <= seconds for seconds in every] == 5 * [is_loaded]
+    assert any(6 not in seconds for seconds in every)

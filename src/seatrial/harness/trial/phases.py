@@ -35,7 +35,7 @@ from seatrial.harness.trial.quiet_check import QuietCheck, convergence_timeout
 from seatrial.harness.trial.sizing import omitted_obligations
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
-from seatrial.harness.workloads.bursts import Bursts
+from seatrial.harness.workloads.bursts import LOADED_NEEDS, Bursts
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
@@ -207,10 +207,7 @@ def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
     trial = prepared.trial
     plan = prepared.plan
     if trial.load_shape == "bursts" and plan.faults:
-        failover_s = prepared.driver.failover_time or 1.0
-        outages = {number: fault.duration_us for number, fault in enumerate(plan.faults) if fault.kind in OUTAGES}
-        long = {number for number, duration_us in outages.items() if duration_us >= failover_s * 1e6}
-        return Bursts(rng.child("load"), failover_s, backlogged=long)
+        return _bursts(plan, prepared.driver.failover_time or 1.0, rng.child("load"))
     last = None
     if plan.faults and not trial.plan and trial.nodes > 1 and trial.load_shape != "steady":
         last = len(plan.faults) - 1, plan.faults[-1].duration_us / 1e6
@@ -220,6 +217,13 @@ def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
     if last is not None and plan.faults[-1].target not in (Target.LEADER, Target.ALL):
         loaded.discard(last[0])
     return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last, loaded, backlogged)
+
+
+def _bursts(plan: FaultPlan, failover_s: float, rng: Rng) -> Bursts:
+    outages = {number: fault.duration_us for number, fault in enumerate(plan.faults) if fault.kind in OUTAGES}
+    long = {number for number, duration_us in outages.items() if duration_us >= failover_s * 1e6}
+    loaded = {number for number, fault in enumerate(plan.faults) if by_name(fault.kind).needs in LOADED_NEEDS}
+    return Bursts(rng, failover_s, loaded=loaded, backlogged=long)
 
 
 def _leaves_a_node_behind(fault: PlannedFault) -> bool:

@@ -2,7 +2,7 @@
 
 Requests cost most of a run's CPU time, and those that are far from a fault rarely show anything.
 
-Invariant: every choice comes from the run's seed. The load is steady after the last fault.
+Invariant: every choice comes from the run's seed. The load is steady during a `loaded` fault, and after the last fault.
 """
 
 from __future__ import annotations
@@ -24,6 +24,10 @@ SILENCE_CHANCE: Final = 0.5  # No request follows an episode's first fault, unle
 BACKLOG: Final = 48  # requests, which exceed the small limits that a search sets
 BACKLOG_CHANCE: Final = 0.4
 BURST_CHANCE: Final = 0.5
+# The faults with these capabilities act on requests, or on the work that requests cause.
+LOADED_NEEDS: Final = frozenset(
+    {"calls", "clients", "disks", "failpoints", "limits", "membership", "messages", "output", "upgrades"}
+)
 
 
 class Bursts(LoadShape):
@@ -31,8 +35,10 @@ class Bursts(LoadShape):
 
     warm_up_s = 0.0
 
-    def __init__(self, rng: Rng, failover_s: float, backlogged: Collection[int] = ()) -> None:
-        super().__init__(backlogged=backlogged)
+    def __init__(
+        self, rng: Rng, failover_s: float, loaded: Collection[int] = (), backlogged: Collection[int] = ()
+    ) -> None:
+        super().__init__(loaded=loaded, backlogged=backlogged)
         self._is_silent = False
         self._bursts = rng
         self._failover_s = failover_s
@@ -53,6 +59,11 @@ class Bursts(LoadShape):
         if event.type == "skip":
             return
         rng = self._bursts
+        if event.type == "heal":
+            self._need_load.discard(event.id)
+        elif event.id in self._loaded:
+            self._need_load.add(event.id)
+            self.wake()
         self._set_steady(event.type == "heal" and not self._is_silent and rng.chance(STEADY_CHANCE))
         if event.id in self._backlogged and event.type == "inject":
             self._is_silent = False
@@ -78,7 +89,7 @@ class Bursts(LoadShape):
 
     def is_quiet(self, now: float) -> bool:
         # The load is eased while the harness waits for a recovery, which only requests can show.
-        return self.is_held or not (self._allowed or self._is_steady or self.is_eased)
+        return self.is_held or not (self._allowed or self._is_steady or self._need_load or self.is_eased)
 
     def interval(self, usual_s: float, now: float) -> float:
         return 0.0 if self._allowed else usual_s
