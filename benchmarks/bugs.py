@@ -41,6 +41,9 @@ TRIALS_PER_SEED = 10_000
 JVM_FACTOR = 3
 LOST = "lost|nonlinearizable"
 DIVERGED = "replica-divergence"
+AHEAD = "a higher revision"  # One replica of etcd differs from the others in this way.
+BEHIND = "a lower revision"
+CRASHES = {"kill", "kill-all", "power-failure", "restart", "terminate"}
 LOGGED = "NullPointerException.* hdr "  # No checker reports this, so the run can be VALID.
 
 Record = dict[str, Any]
@@ -68,10 +71,10 @@ class Bug:
 
 
 BUGS = (
-    Bug("etcd-13766", "3.5.1", "3.5.5", f"{DIVERGED} after only crashes"),
+    Bug("etcd-13766", "3.5.1", "3.5.5", f"{BEHIND} after crashes$"),
     Bug("etcd-14370", "3.5.1", "3.5.5", LOST, nodes=1),
-    Bug("etcd-14730", "3.5.1", "3.5.7", f"{DIVERGED} after maintenance"),
-    Bug("etcd-17780", "3.5.12", "3.5.15", f"{DIVERGED} after maintenance"),
+    Bug("etcd-14730", "3.5.1", "3.5.7", f"{AHEAD} after .*maintenance"),
+    Bug("etcd-17780", "3.5.12", "3.5.15", f"{BEHIND} after crashes and maintenance$"),
     Bug("etcd-20271", "3.5.21", "3.5.23", f"process-crashed|{LOST}"),
     Bug("pysyncobj-201", "0.3.15", "0.3.16", f"{LOST}|{DIVERGED}"),
     Bug("pysyncobj-166", "0.3.11", "0.3.12", "commit-index-went-back"),
@@ -100,12 +103,22 @@ def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
     """Return the names of a run's anomalies that the system does not document, and of a logged exception."""
     names = {symptom.name for symptom in symptoms_of(verdict) if not symptom.documented}
     names |= {symptom.key for symptom in logged_exceptions(run)}
-    if DIVERGED in names:  # A divergence ends the run, so the last episode has caused it.
-        kinds = last_faults(run)
-        names |= {f"{DIVERGED} after {kind}" for kind in kinds}
-        if kinds <= {*PLAIN_FAULTS, "power-failure", "kill-all"}:
-            names.add(f"{DIVERGED} after only crashes")
+    if DIVERGED in names and (revision := odd_revision(verdict)):
+        # A divergence ends the run, so the last episode has caused it.
+        kinds = {"crashes" if kind in CRASHES else kind for kind in last_faults(run)}
+        if "maintenance" not in kinds:  # Network faults during maintenance cause another bug.
+            kinds -= PLAIN_FAULTS
+        names.add(f"{revision} after {' and '.join(sorted(kinds))}")
     return sorted(names)
+
+
+def odd_revision(verdict: Mapping[str, Any]) -> str:
+    """Return how the revision of etcd's diverged replica compares with the majority's, or "" if none differs."""
+    reasons = " ".join(checker["reason"] for checker in verdict["checkers"])
+    revisions = sorted(map(int, re.findall(r"'revision (\d+) hash", reasons)))
+    if len(set(revisions)) < 2:
+        return ""
+    return AHEAD if revisions[-1] > statistics.median(revisions) else BEHIND
 
 
 def last_faults(run: RunDirectory) -> set[str]:

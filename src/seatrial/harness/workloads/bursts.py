@@ -25,8 +25,9 @@ BACKLOG: Final = 48  # requests, which exceed the small limits that a search set
 BACKLOG_CHANCE: Final = 0.4
 BURST_CHANCE: Final = 0.5
 # The faults with these capabilities act on requests, or on the work that requests cause.
-LOADED_NEEDS: Final = frozenset(
-    {"calls", "clients", "disks", "failpoints", "limits", "membership", "messages", "output", "upgrades"}
+LOADED_NEEDS: Final = (
+    *("calls", "clients", "disks", "failpoints", "invalid-requests", "limits", "membership", "messages", "output"),
+    "upgrades",
 )
 
 
