@@ -151,7 +151,7 @@ def test_all_killed_at_once_come_back_with_what_was_acknowledged(system: str, ve
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("system", "version"), [ETCDS[0]])
 def test_an_idle_follower_has_caught_up_once_it_has_installed_a_snapshot(system: str, version: str) -> None:
-    """etcd reports the applied index from before the snapshot until the next write, which looked like a stuck node."""
+    """etcd reports the index and the term from before the snapshot until the next write, as a stuck node would."""
     writers = 20
 
     async def write_many(url: str) -> None:
@@ -160,11 +160,11 @@ def test_an_idle_follower_has_caught_up_once_it_has_installed_a_snapshot(system:
                 (await http.post(url, json={"key": encode("x")})).raise_for_status()
 
     async def scenario(cluster: Cluster) -> None:
-        leader = await cluster.wait_for_leader(30)
         await cluster.wait_for_consensus(30)
-        follower = cluster.others(leader)[0]
-        url = f"{cluster.addresses(leader).http}/v3/kv/put"
+        follower = await cluster.wait_for_leader(30)  # It is deposed, so that it also misses a term.
         async with cluster.cut_links(cluster.links_between([follower]), mode="reset"):
+            leader = await cluster.wait_for_leader(60, other_than=follower)
+            url = f"{cluster.addresses(leader).http}/v3/kv/put"
             await asyncio.gather(*(write_many(url) for _ in range(writers)))
         await cluster.wait_for_consensus(60)
         assert '"applied snapshot"' in (cluster.run.node(follower) / "stderr.log").read_text()

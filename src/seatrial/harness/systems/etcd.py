@@ -82,6 +82,7 @@ class EtcdDriver(Driver):
         self._node_of_member: dict[str, int] = {}
         self._added: set[int] = set()  # The nodes that have been added to the running cluster.
         self._behind: dict[int, tuple[int, float]] = {}  # node -> its applied index, and since when that has lagged
+        self._positions: dict[int, tuple[int, int]] = {}  # node -> its last applied index and term
 
     def unavailable(self) -> str | None:
         if self.is_user_build:
@@ -184,15 +185,20 @@ class EtcdDriver(Driver):
         self._node_of_member[str(answer["header"]["member_id"])] = node.id
         committed = int(answer.get("raftIndex", 0))
         applied = int(answer.get("raftAppliedIndex", 0))
+        term = int(answer.get("raftTerm", 0))
         if self._is_stalled(node, applied, committed):
-            # Installing a snapshot does not advance raftAppliedIndex. Only the next entry does.
-            applied = max(applied, min(await self._applied_metric(node), committed))
-        return Status(
-            leader=self._node_of_member.get(str(answer.get("leader", "0"))),
-            term=int(answer.get("raftTerm", 0)),
-            commit_index=committed,
-            applied=applied,
-        )
+            # raftAppliedIndex and raftTerm describe the last applied entry. Installing a snapshot advances neither.
+            installed = min(await self._applied_metric(node), committed)
+            if installed > applied:
+                applied = installed
+                term = max(term, self._least_term_at(installed))
+        self._positions[node.id] = (applied, term)
+        leader = self._node_of_member.get(str(answer.get("leader", "0")))
+        return Status(leader=leader, term=term, commit_index=committed, applied=applied)
+
+    def _least_term_at(self, index: int) -> int:
+        """Return the highest term that the nodes' last statuses show for an entry up to this index."""
+        return max((term for applied, term in self._positions.values() if applied <= index), default=0)
 
     def _is_stalled(self, node: Node, applied: int, committed: int) -> bool:
         """Record a status, and return whether its applied index has been behind and unchanged for `STALLED_S`."""
