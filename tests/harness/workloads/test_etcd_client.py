@@ -34,6 +34,7 @@ from seatrial.history import OpType
 
 BASE = "http://etcd"
 PATIENCE_S = 40.0
+LOAD_S = 240.0
 
 
 def gateway(answer: Callable[[httpx.Request], httpx.Response]) -> httpx.AsyncClient:
@@ -190,6 +191,7 @@ async def write_skew(workload: UserWorkload, etcd: list[Endpoint], record: Recor
 
 @pytest.mark.slow
 @pytest.mark.external
+@pytest.mark.timeout(360)
 @pytest.mark.parametrize(("client", "found"), [(EtcdLists, set()), (Careless, {"G2-item"}), (Snapshots, set())])
 def test_transactions_on_etcd_are_serializable_if_they_compare_all_that_they_read(
     client: type[EtcdLists], found: set[str], etcd: list[Endpoint]
@@ -203,13 +205,13 @@ def test_transactions_on_etcd_are_serializable_if_they_compare_all_that_they_rea
         await workload.setup(etcd, timeout=30.0)
         await write_skew(workload, etcd, record)
         running = asyncio.ensure_future(run_workload(workload, etcd, record=record, rng=Rng(5), stop=stop))
-        deadline = time.monotonic() + PATIENCE_S
-        while record.counts["txn", OpType.OK] < 150 and time.monotonic() < deadline:
+        deadline = time.monotonic() + LOAD_S
+        while record.counts["txn", OpType.OK] < 150:
             assert not running.done()
+            assert time.monotonic() < deadline, (record.counts, record.history[-5:])
             await asyncio.sleep(0.1)
         stop.set()
         await running
-        assert record.counts["txn", OpType.OK] > 20, record.history[-5:]
         outcome = await run_final(workload, etcd, record=record, rng=Rng(6), timeout=30.0)
         assert outcome.missing == ()
         (verdict,) = run_checkers(workload.checkers(), Evidence(history=record.history, nodes=(1,)))
