@@ -36,9 +36,8 @@ check: lint      ## lint, types and the tests that start no process
 test: $(STAMP)   ## the main test suite, real processes included (under 5 minutes on two cores)
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
-# The zoo's nightly entries get no turn, because some build a system from its source.
-test-rest: $(STAMP) ## what `make test` omitted or skipped, except unchanged groups; ARGS are passed to pytest
-	$(BIN)/pytest -q -n 5 --dist worksteal --nightly-share 50 -k 'not (nightly and test_zoo)' --remainder=$(SKIPPED) --changed --durations 25 $(ARGS)
+test-rest: $(STAMP) ## what `make test` omitted or skipped, with one in 40 of the `sampled` tests; ARGS are passed to pytest
+	$(BIN)/pytest -q -n 5 --dist worksteal -m 'not nightly' --sample 40 --remainder=$(SKIPPED) --durations 25 $(ARGS)
 
 test-all: lint   ## every test but the nightly ones; those that need a missing optional program are skipped
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly'
@@ -53,7 +52,7 @@ scenarios: scenarios-sim ## the scenario suites: in the simulator with 20 seeds,
 	$(BIN)/pytest -q -n 2 tests/scenarios -m real --cluster-env=local
 
 scenarios-sim: $(STAMP) ## the scenario suites in the simulator, each scenario with 20 seeds, as a table
-	$(BIN)/pytest -q -n 3 --dist loadfile --timeout 900 tests/scenarios -m 'not slow and not external' --cluster-env=sim --flake-hunt=20
+	$(BIN)/pytest -q -n 3 --dist loadfile --timeout 900 tests/scenarios -m 'not slow and not external' --cluster-env=sim --flake-hunt=20 $(ARGS)
 
 flakes: scenarios-sim ## that, and 20 runs of every real one on processes (over an hour)
 	$(BIN)/pytest -q -n 2 tests/scenarios -m real --cluster-env=local --flake-hunt=20
@@ -63,7 +62,7 @@ fuzz: $(STAMP)   ## damaged inputs against the Kafka listener, the Raft listener
 	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
 	$(BIN)/python tests/checkers/damaged_histories.py
 
-nightly: lint    ## every test and group, all known bugs, and long simulator searches; resumes after a failure
+nightly: lint    ## every test, all known bugs, and long simulator searches; resumes after a failure
 	scripts/nightly.sh
 
 mutation: $(STAMP) ## plant one-line bugs in the code that decides verdicts; the quick tests must detect 90 % of them

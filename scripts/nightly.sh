@@ -18,6 +18,7 @@ step() {
 tests() { .venv/bin/pytest -q --dist worksteal --resume="$record/tests" "$@" || [ $? = 5 ]; }
 
 trap 'exit 130' INT
+step scripts/fetch-kafka-clients.sh
 step tests -n 4 -m 'not nightly'
 step tests -n 2 -m nightly
 step make scenarios-sim

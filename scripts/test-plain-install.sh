@@ -37,7 +37,7 @@ from seatrial.transport import LinkPool, RaftClient, make_wire
 EOF
 "$PYTHON" -m mypy --strict --config-file= --python-executable "$python" old_imports.py
 # `asyncio` is what the proxy runs on here anyway.
-"$python" -m pytest -q -n 2 --dist worksteal --durations 5 -k "not asyncio" \
+"$python" -m pytest -q -n 4 --dist worksteal --durations 5 -k "not asyncio" \
   tests/checkers/test_anomalies.py \
   tests/cli/test_endings.py \
   tests/cli/test_shipped.py::test_every_page_is_listed_and_printed_by_its_full_or_short_name \

@@ -6,11 +6,10 @@ from __future__ import annotations
 
 import atexit
 import gc
+import hashlib
 import os
 import random
-import runpy
 import signal
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -70,33 +69,42 @@ def pytest_addoption(parser):
         help="run the tests that `make test` omits, and those that it skipped and recorded in FILE",
     )
     parser.addoption("--resume", type=Path, metavar="FILE", help="omit the tests in FILE, and add each that passes")
-    parser.addoption("--nightly-share", type=int, metavar="N", help="keep one in N of the nightly tests")
-    parser.addoption("--changed", action="store_true", help="omit what tests/groups.toml lists as unchanged")
+    parser.addoption("--sample", type=int, metavar="N", help="keep one in N of the `sampled` tests, or of a flake hunt")
 
 
 def _is_in(item, ids):
     return not ids.isdisjoint((item.nodeid, item.nodeid.partition("[")[0], item.nodeid.partition("::")[0]))
 
 
-def _has_its_turn(item, share):
-    """The choice changes with the base commit, and not with each commit, so a failure in CI can be repeated."""
-    base = tomllib.loads((TESTS / "groups.toml").read_text())["base"]
-    return random.Random(base + item.nodeid).randrange(share) == 0
+def _seed_of_the_sample():
+    """Return a seed that changes with the server and with each release, but not with each commit.
+
+    A failure in CI can therefore be repeated, and the fix is tested with the same sample.
+    """
+    digest = hashlib.sha256()
+    for package in ("server", "sim", "simtest"):
+        for source in sorted((TESTS.parent / "src/seatrial" / package).rglob("*.py")):
+            digest.update(source.read_bytes())
+    releases = sorted(archive.stem for archive in (TESTS / "released").glob("*.zip"))
+    return digest.hexdigest() + "".join(releases)
 
 
-def _tier(name):
-    lines = (TESTS / f"{name}_tier.txt").read_text().splitlines()
-    return {line.split(maxsplit=1)[1] for line in lines if line and not line.startswith("#")}
+def _sample(items, config):
+    """Omit most `sampled` tests. Each is drawn on its own, so a new test does not change which others run."""
+    seed, share = _seed_of_the_sample(), config.getoption("sample")
+    is_flake_hunt = config.getoption("flake_hunt", None)
+    for item in items:
+        is_optional = is_flake_hunt or item.get_closest_marker("sampled")
+        if not is_optional or random.Random(seed + item.nodeid).randrange(share) == 0:
+            yield item
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
-    """Mark the tests that the tier files list, before `-m` selects by mark. Then apply the options above."""
-    for name in ("full", "nightly"):
-        listed = _tier(name)
-        for item in items:
-            if _is_in(item, listed):
-                item.add_marker(name)
+    """Mark `sampled` tests as `full`, before `-m` selects by mark. Then apply the options above."""
+    for item in items:
+        if item.get_closest_marker("sampled"):
+            item.add_marker("full")
     kept = list(items)
     if record := config.getoption("remainder"):
         skipped = set(record.read_text().splitlines()) if record.exists() else set()
@@ -105,14 +113,11 @@ def pytest_collection_modifyitems(config, items):
             for item in kept
             if item.get_closest_marker("full") or item.get_closest_marker("external") or _is_in(item, skipped)
         ]
-    if config.getoption("changed"):
-        is_needed = runpy.run_path(str(TESTS / "groups.py"))["Selection"].of(TESTS.parent).is_needed
-        kept = [item for item in kept if is_needed(item.nodeid.partition("::")[0])]
     if (record := config.getoption("resume")) and record.exists():
         passed = set(record.read_text().splitlines())
         kept = [item for item in kept if item.nodeid not in passed]
-    if share := config.getoption("nightly_share"):
-        kept = [item for item in kept if not item.get_closest_marker("nightly") or _has_its_turn(item, share)]
+    if config.getoption("sample"):
+        kept = list(_sample(kept, config))
     config.hook.pytest_deselected(items=list(set(items) - set(kept)))
     items[:] = kept
 

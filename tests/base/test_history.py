@@ -26,6 +26,7 @@ OPS = st.builds(
 )
 
 
+@pytest.mark.full
 @given(op=OPS)
 def test_an_operation_survives_the_way_to_disk_and_back(op: Op, tmp_path_factory: pytest.TempPathFactory) -> None:
     path = tmp_path_factory.mktemp("history") / "history.jsonl"

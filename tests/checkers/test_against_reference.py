@@ -39,6 +39,7 @@ def history(seed: int, *, unique: bool) -> list[Row]:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_zones_and_numpy_agree_with_the_reference() -> None:
     bad = 0
     kinds = set()
@@ -69,6 +70,7 @@ def test_zones_and_numpy_agree_with_the_reference() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_search_agrees_with_the_reference_and_its_witnesses_hold() -> None:
     bad = 0
     for seed in range(2_000):
@@ -81,6 +83,7 @@ def test_search_agrees_with_the_reference_and_its_witnesses_hold() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_deciding_by_local_refutation_agrees_and_its_cores_are_proofs() -> None:
     """A stall of three configurations forces the local refutation on most histories."""
     sizes = []

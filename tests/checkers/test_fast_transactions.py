@@ -60,6 +60,7 @@ def compare_small(seeds: range, path: Path) -> int:
     return shortened
 
 
+@pytest.mark.full
 def test_the_suspects_give_the_verdict_of_the_whole_history(tmp_path: Path) -> None:
     assert compare_small(range(150), tmp_path / "history") > 50
 

@@ -28,6 +28,7 @@ def check(made: list[Txn], model: str, level: str) -> Verdict:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("generate", [random_history, reference.stale_history])
 @pytest.mark.parametrize(("model", "write"), [("list-append", "append"), ("rw-register", "w")])
 def test_every_level_agrees_with_brute_force(model: str, write: str, generate: Any) -> None:
@@ -92,6 +93,7 @@ def test_a_refutation_covers_both_orders_of_two_writes(padding: int) -> None:
     assert [row["client"] for row in anomaly.detail["core"]] == [20, 21, 22]
 
 
+@pytest.mark.full
 def test_a_session_orders_values_that_are_far_apart() -> None:
     others = [txn(1, 10 + 2 * n, 11 + 2 * n, ["w", "a", 100 + n]) for n in range(151)]
     own = [txn(0, 0, 1, ["w", "a", 10]), txn(0, 2, 3, ["w", "a", 20])]
@@ -100,6 +102,7 @@ def test_a_session_orders_values_that_are_far_apart() -> None:
         assert [one.name for one in check(made, "rw-register", "strong-session-serializable").anomalies] == names
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("level", ["serializable", "snapshot-isolation"])
 @pytest.mark.parametrize("prunes", [False, True])
 def test_a_small_history_keeps_its_verdict_inside_a_long_one(

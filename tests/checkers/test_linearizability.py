@@ -198,6 +198,7 @@ def test_histories_of_all_kinds_survive_the_way_through_operations() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_no_random_history_crashes_the_checker_and_each_violation_has_a_core() -> None:
     from _random_histories import spoil
 

@@ -152,6 +152,7 @@ def test_a_deeply_nested_plan_is_rejected_in_one_line(tmp_path, capsys):
     assert "nested too deeply" in capsys.readouterr().err
 
 
+@pytest.mark.full
 def test_damaged_files_give_no_traceback(tmp_path):
     fuzz = runpy.run_path(str(Path(__file__).with_name("damaged_histories.py")))["fuzz"]
     assert fuzz(range(300), tmp_path) == {0, 1, 2}

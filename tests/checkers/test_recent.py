@@ -44,6 +44,7 @@ def told_at(ops, model="log", beside=5):
     return None
 
 
+@pytest.mark.full
 def test_slow_producers_and_consumers_are_not_accused_of_what_was_forgotten():
     assert [told_at(events(seed)) for seed in range(15)] == [None] * 15
 

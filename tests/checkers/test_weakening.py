@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -31,6 +32,7 @@ def possible_from_some_state(rows: list[Row]) -> bool:
     return any(is_linearizable(rows, state) for state in states)
 
 
+@pytest.mark.full
 @settings(deadline=None, max_examples=150)
 @given(linearizable_histories, st.randoms(use_true_random=False))
 def test_weakening_keeps_linearizable_histories_linearizable(rows: list[Row], chance: random.Random) -> None:

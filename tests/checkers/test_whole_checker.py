@@ -97,6 +97,7 @@ def test_every_model_agrees_with_the_reference_on_every_key(model: str, tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_less_told_never_accuses_what_is_right(tmp_path: Path) -> None:
     """A clock that ticks seldom, and clients that share a number: VALID or UNKNOWN, and INVALID only where it is."""
     seen: Counter[tuple[bool, str]] = Counter()

@@ -163,6 +163,7 @@ def test_python_without_assertions_is_refused() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("arguments", "begun"),
     [

@@ -33,6 +33,7 @@ def stored(path: Path, *, events: int) -> Path:
     return path
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 def test_what_is_wrong_is_said_however_python_buffers(unbuffered: str) -> None:
     environment = {**os.environ, "PYTHONUNBUFFERED": unbuffered}
@@ -41,6 +42,7 @@ def test_what_is_wrong_is_said_however_python_buffers(unbuffered: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     "arguments", [["run", "--help"], ["serve", "--help"], ["list", "faults", "--json"]], ids=" ".join
 )
@@ -53,6 +55,7 @@ def test_a_reader_who_has_seen_enough_ends_a_command_in_silence(arguments: list[
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.skipif(not FULL.exists(), reason="there is no /dev/full here")
 @pytest.mark.parametrize("command", ["list", "check", "report", "sim"])
 @pytest.mark.parametrize("unbuffered", ["", "1"])
@@ -122,6 +125,7 @@ main()
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_progress_that_finds_no_room_changes_no_verdict(tmp_path: Path) -> None:
     command = [*LAUNCH, "sim", "--level", "core", "--seeds", "2", "--duration", "1s", "--json"]
     with FULL.open("wb") as full:
@@ -199,6 +203,7 @@ def begun(directory: Path, *arguments: str) -> subprocess.Popen[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_run_whose_disk_is_full_keeps_what_it_wrote_and_is_unknown(tmp_path: Path) -> None:
     process = begun(tmp_path)
     resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (20_000, 20_000))
@@ -212,6 +217,7 @@ def test_a_run_whose_disk_is_full_keeps_what_it_wrote_and_is_unknown(tmp_path: P
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("signals", [["SIGTERM"], ["SIGINT", "SIGINT"]], ids="-".join)
 def test_a_run_that_is_ended_early_says_where_its_files_are_and_can_be_judged(
     signals: list[str], tmp_path: Path
@@ -234,6 +240,7 @@ def test_a_run_that_is_ended_early_says_where_its_files_are_and_can_be_judged(
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("name", ["SIGHUP", "SIGTERM"])
 def test_a_cluster_ends_with_its_terminal(name: str) -> None:
     def heard() -> None:

@@ -27,6 +27,7 @@ def test_the_examples_are_written_once_and_replace_nothing(tmp_path: Path, capsy
     assert (directory / "registers.js").read_text() == "mine" and not (directory / "registers.toml").exists()
 
 
+@pytest.mark.full
 def test_every_page_is_listed_and_printed_by_its_full_or_short_name(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_arguments(["docs"]) == 0
     listed = {line.split()[0] for line in capsys.readouterr().out.splitlines()}

@@ -253,15 +253,14 @@ def skip_unless_installed(words: list[str]) -> None:
         pytest.skip("this example requires Docker Compose, skopeo and Redis")
 
 
-def with_tier(page: Page):
-    """Leave the pages of all releases but the latest to `make nightly`."""
-    is_old = not isinstance(page, Path) and Path(page.root.filename).stem != LATEST_RELEASE
-    return pytest.param(page, id=name_of(page), marks=[pytest.mark.nightly] if is_old else [])
+def marked(page: Page):
+    return pytest.param(page, id=name_of(page), marks=[] if isinstance(page, Path) else [pytest.mark.sampled])
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", [with_tier(page) for page in (*PAGES, *of_releases()) if commands_of(page)])
+@pytest.mark.parametrize("page", [marked(page) for page in (*PAGES, *of_releases()) if commands_of(page)])
 def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     base = tmp_path_factory.getbasetemp()
     shared = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base  # there, each worker's lies in that of all

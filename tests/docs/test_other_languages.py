@@ -26,7 +26,9 @@ DEADLINE_S = 300
 @pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.timeout(2 * DEADLINE_S)
-@pytest.mark.parametrize("language", TESTS)
+@pytest.mark.parametrize(
+    "language", ["node", *(pytest.param(name, marks=pytest.mark.nightly) for name in ("go", "java"))]
+)
 def test_an_application_is_tested_in_its_own_language(language: str, tmp_path: Path) -> None:
     program = FETCH[language].split()[0]
     if shutil.which(program) is None:

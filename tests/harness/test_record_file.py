@@ -62,6 +62,7 @@ def test_every_value_that_can_be_recorded_is_read_back(tmp_path, value):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_checking_a_file_history_does_not_load_it(tmp_path):
     path = write(tmp_path / "history", random_ops(30_000))
     tracemalloc.start()
@@ -89,6 +90,7 @@ def test_the_report_does_not_count_a_quiet_period_as_a_gap():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("lost", [0, 2])
 def test_a_long_log_gets_the_same_verdict_in_batches(tmp_path, lost):
     ops, logs = [], {"t/0": [], "t/1": [], "t/2": []}

@@ -59,6 +59,7 @@ async def test_fails(cluster):
 DEADLINE_S = 60.0
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("environment", ["sim", "local"])
 def test_coverage_includes_simulated_tests_and_the_nodes_processes(
     run_tests: RunTests, pytester: pytest.Pytester, environment: str
@@ -73,6 +74,7 @@ def test_coverage_includes_simulated_tests_and_the_nodes_processes(
     assert (ran["process.py"]["summary"]["percent_covered"] > 50) == (environment == "local")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("environment", ["sim", "local"])
 def test_nothing_outlives_an_interrupted_pytest(
     run_tests: RunTests, pytester: pytest.Pytester, environment: str
@@ -98,6 +100,7 @@ def _number_in(path: Path) -> int:
     return int(text)
 
 
+@pytest.mark.sampled
 def test_nodes_begin_anew_where_an_earlier_run_of_the_seed_failed(run_tests: RunTests) -> None:
     """Its directory, with the data of its nodes, is kept for people to look at."""
     for _ in range(2):
@@ -106,6 +109,7 @@ def test_nodes_begin_anew_where_an_earlier_run_of_the_seed_failed(run_tests: Run
         result.stdout.fnmatch_lines(["E*found None*"])
 
 
+@pytest.mark.full
 def test_a_directory_that_cannot_be_made_is_an_error_of_the_tests_that_need_it(
     run_tests: RunTests, pytester: pytest.Pytester
 ) -> None:

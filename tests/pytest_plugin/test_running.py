@@ -92,6 +92,7 @@ async def test_of_ours(cluster, led):
 """
 
 
+@pytest.mark.full
 def test_the_example_passes_on_real_processes_and_parallel_tests_do_not_collide(run_tests: RunTests) -> None:
     twice = EXAMPLE.replace("async def", 'import pytest\n@pytest.mark.parametrize("n", [1, 2])\nasync def')
     twice = twice.replace("(cluster):", "(cluster, n):")
@@ -105,12 +106,14 @@ def test_the_example_passes_on_etcd(run_tests: RunTests) -> None:
     run_tests(EXAMPLE, "--cluster-env=local", "--cluster-system=etcd").assert_outcomes(passed=1)
 
 
+@pytest.mark.full
 def test_fixtures_and_ordinary_tests_work_beside_it(run_tests: RunTests) -> None:
     result = run_tests(FIXTURES, "--cluster-env=sim")
     result.assert_outcomes(passed=4, warnings=1)
     result.stdout.fnmatch_lines(["*test_it.py:*UserWarning: said by a test"])
 
 
+@pytest.mark.full
 def test_a_failing_teardown_before_a_simulated_test_is_an_error_of_its_own(run_tests: RunTests) -> None:
     source = """
     import pytest
@@ -131,10 +134,12 @@ def test_a_failing_teardown_before_a_simulated_test_is_an_error_of_its_own(run_t
     result.stdout.fnmatch_lines(["*RuntimeError: the module's own"])
 
 
+@pytest.mark.full
 def test_fixtures_work_on_real_processes(run_tests: RunTests) -> None:
     run_tests(FIXTURES, "--cluster-env=local", "-k", "fixtures and 1").assert_outcomes(passed=1, deselected=3)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("environment", "mode"), [("sim", "auto"), ("local", "strict")])
 def test_other_plugins_for_coroutines_keep_their_tests_and_lose_ours(
     run_tests: RunTests, environment: str, mode: str
@@ -144,6 +149,7 @@ def test_other_plugins_for_coroutines_keep_their_tests_and_lose_ours(
     ).assert_outcomes(passed=3)
 
 
+@pytest.mark.sampled
 def test_a_plugin_that_takes_every_coroutine_loses_ours(run_tests: RunTests) -> None:
     of_anyio = COLLEAGUES.replace("@pytest.mark.asyncio", "@pytest.mark.anyio")
     run_tests(of_anyio, "--cluster-env=sim", "--anyio-mode=auto", "-p", "no:asyncio", plain=False).assert_outcomes(
@@ -151,6 +157,7 @@ def test_a_plugin_that_takes_every_coroutine_loses_ours(run_tests: RunTests) -> 
     )
 
 
+@pytest.mark.full
 def test_the_example_passes_in_the_simulator_and_a_run_is_decided_by_file_test_and_seed(
     run_tests: RunTests, pytester: pytest.Pytester
 ) -> None:
@@ -163,6 +170,7 @@ def test_the_example_passes_in_the_simulator_and_a_run_is_decided_by_file_test_a
     assert len(traces) == 1
 
 
+@pytest.mark.full
 def test_a_planted_bug_is_in_the_nodes_and_in_the_replay_command(run_tests: RunTests) -> None:
     split = """
     import pytest
@@ -207,6 +215,7 @@ async def test_fails(cluster, untouched, value):
 """
 
 
+@pytest.mark.sampled
 def test_hypothesis_has_a_cluster_for_each_example_and_the_seed_decides_them(run_tests: RunTests) -> None:
     result = run_tests(GIVEN, "--cluster-env=sim", "--cluster-seed=7", "-rP")
     result.assert_outcomes(passed=2, failed=1)
@@ -218,6 +227,7 @@ def test_hypothesis_has_a_cluster_for_each_example_and_the_seed_decides_them(run
     assert len({now for *_, now in first}) == 1, "a cluster is older than the others"
 
 
+@pytest.mark.full
 @pytest.mark.skipif(without_namespaces() is not None, reason=str(without_namespaces()))
 def test_a_test_runs_where_packets_can_be_lost_by_its_own_mark_or_as_the_command_line_says(
     run_tests: RunTests,

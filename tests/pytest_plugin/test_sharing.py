@@ -69,6 +69,7 @@ def test_has_its_own(cluster):
 """
 
 
+@pytest.mark.full
 def test_one_cluster_serves_a_module_healed_and_judged_between_its_tests(
     run_tests: RunTests, pytester: pytest.Pytester
 ) -> None:
@@ -83,6 +84,7 @@ def test_one_cluster_serves_a_module_healed_and_judged_between_its_tests(
     assert left == {"test_fails", "test_loses_a_node"}
 
 
+@pytest.mark.full
 def test_in_the_simulator_each_has_its_own(run_tests: RunTests) -> None:
     source = """
     import pytest

@@ -90,6 +90,7 @@ def pytest_timeout_cancel_timer(item):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("environment", ["sim", "local"])
 def test_a_failure_leaves_everything_and_can_be_replayed(
     run_tests: RunTests, pytester: pytest.Pytester, environment: str
@@ -120,6 +121,7 @@ def test_a_failure_leaves_everything_and_can_be_replayed(
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 def test_what_passes_leaves_nothing_unless_it_is_kept_and_each_run_has_pytest_timeouts_time(
     run_tests: RunTests, pytester: pytest.Pytester
 ) -> None:
@@ -150,6 +152,7 @@ async def test_passes(cluster, seeds):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("environment", "told"),
     [
@@ -166,6 +169,7 @@ def test_that_the_nodes_could_not_be_asked_is_told_beside_the_failure(
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_what_is_overdue_hangs_or_dies_is_a_failure_with_its_place(run_tests: RunTests) -> None:
     result = run_tests(OVERDUE, "--cluster-env=sim", "--timeout=3")  # pytest-timeout's: it has only the run
     result.assert_outcomes(passed=1, failed=3)
@@ -182,6 +186,7 @@ def test_what_is_overdue_hangs_or_dies_is_a_failure_with_its_place(run_tests: Ru
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_an_overdue_test_on_real_processes_says_where_it_waited(run_tests: RunTests) -> None:
     result = run_tests(OVERDUE, "--cluster-env=local", "-k", "waits")
     result.assert_outcomes(failed=1)
@@ -189,6 +194,7 @@ def test_an_overdue_test_on_real_processes_says_where_it_waited(run_tests: RunTe
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_cluster_that_does_not_start_leaves_its_logs(run_tests: RunTests) -> None:
     source = """
     import pytest
@@ -204,6 +210,7 @@ def test_a_cluster_that_does_not_start_leaves_its_logs(run_tests: RunTests) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_repeated_test_stops_at_the_first_seed_that_fails(run_tests: RunTests, pytester: pytest.Pytester) -> None:
     result = run_tests(
         SEEDS,
@@ -221,6 +228,7 @@ def test_a_repeated_test_stops_at_the_first_seed_that_fails(run_tests: RunTests,
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 def test_a_flake_hunt_prints_pass_rates_with_what_fails_first(run_tests: RunTests) -> None:
     result = run_tests(SEEDS, "--cluster-env=sim", "--cluster-seed=10", "--flake-hunt=4", "-n", "1")
     result.assert_outcomes(failed=1, passed=1, skipped=1)
@@ -234,6 +242,7 @@ def test_a_flake_hunt_prints_pass_rates_with_what_fails_first(run_tests: RunTest
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_flake_hunt_of_a_file_that_cannot_be_imported_says_why_and_prints_an_empty_table(run_tests: RunTests) -> None:
     result = run_tests("import a_module_that_is_not_there", "--cluster-env=sim", "--flake-hunt=2")
     result.assert_outcomes(errors=1)
@@ -267,6 +276,7 @@ def test_what_makes_no_sense_is_refused_with_what_to_write(
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_pytest_without_such_tests_imports_nothing(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -46,6 +46,7 @@ def release(request, tmp_path):
     return tmp_path
 
 
+@pytest.mark.full
 def test_every_module_imports_under_its_old_name_and_is_loaded_once():
     program = """
 import collections, importlib, sys
@@ -66,6 +67,7 @@ def test_every_documented_python_name_resolves():
         assert pkgutil.resolve_name(name.replace("seatrial:", "seatrial.")) is not None
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("command", listed("command"))
 def test_every_option_is_still_offered(command):
     options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
@@ -73,16 +75,19 @@ def test_every_option_is_still_offered(command):
     assert options <= offered
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", ["system", "fault", "workload", "checker", "environment"])
 def test_every_name_is_still_listed(kind):
     assert set(listed(kind)) <= words_of(output_of(*SEATRIAL, "list", f"{kind}s", "--json"))
 
 
+@pytest.mark.full
 def test_the_pytest_plugin_keeps_its_options_marks_and_fixtures(tmp_path):
     for kind, flag in (("pytest-option", "--help"), ("pytest-mark", "--markers"), ("pytest-fixture", "--fixtures")):
         assert set(listed(kind)) <= words_of(output_of(sys.executable, "-m", "pytest", flag, cwd=tmp_path))
 
 
+@pytest.mark.full
 def test_the_stored_run_is_reported_and_checked(release):
     output_of(*SEATRIAL, "report", "run", cwd=release)
     assert (release / "run/report.html").exists()
@@ -91,6 +96,7 @@ def test_the_stored_run_is_reported_and_checked(release):
         output_of(*SEATRIAL, "check", "run", "--model", model, cwd=release)
 
 
+@pytest.mark.full
 def test_the_stored_case_is_valid(release):
     output_of(*SEATRIAL, "sim", "case.toml", cwd=release)
 

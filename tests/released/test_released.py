@@ -82,6 +82,7 @@ def test_each_import_that_the_pages_show_works(release: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @FIRST_RELEASE
 def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
     stored = json.loads((release / "run/verdict.json").read_text())
@@ -98,6 +99,7 @@ def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @FIRST_RELEASE
 def test_stored_data_is_served(release: Path) -> None:
     process = subprocess.Popen([*LAUNCH, "up", "--directory", "data"], cwd=release, stdout=subprocess.PIPE, text=True)
@@ -117,6 +119,7 @@ def test_stored_data_is_served(release: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.timeout(300)
 @FIRST_RELEASE
 def test_one_node_after_the_other_is_upgraded_under_load(

@@ -137,6 +137,7 @@ def app(shared: tuple[ScenarioCluster, Callable[[Any], Any]]) -> Bench:
     return Bench(*shared)
 
 
+@pytest.mark.full
 @both
 def test_a_commit_before_the_work_is_found_although_timestamps_are_kept(app: Bench, has_bug: bool) -> None:
     app.feed()
@@ -145,6 +146,7 @@ def test_a_commit_before_the_work_is_found_although_timestamps_are_kept(app: Ben
     assert app.answer["not_checked"] == app.answer["approximate"] == {}
 
 
+@pytest.mark.full
 @both
 def test_offsets_in_a_transaction_count_when_it_commits(app: Bench, has_bug: bool) -> None:
     async def application() -> None:
@@ -182,6 +184,7 @@ def test_without_a_journal_commits_are_sampled_and_the_verdict_says_so(app: Benc
     assert "sampled" in verdict.stats["approximate"]["early"] and "stood_still_ms" in verdict.stats["not_checked"]
 
 
+@pytest.mark.full
 def test_a_stall_is_measured_by_the_broker_although_timestamps_are_kept(app: Bench) -> None:
     async def stall() -> None:
         async with app.cluster.inject("slow-clients", 1):
@@ -208,6 +211,7 @@ def test_each_kind_of_fault_must_take_effect(app: Bench) -> None:
     assert app.check()[0] == "UNKNOWN" and app.answer["reason"].startswith("no kill was injected")
 
 
+@pytest.mark.full
 def test_commits_in_an_earlier_topic_of_the_same_name_do_not_count(app: Bench) -> None:
     async def recreate() -> None:
         async with administered(app.cluster.bootstrap_servers) as admin:
@@ -229,6 +233,7 @@ def test_a_misspelt_group_is_an_error(app: Bench) -> None:
     assert response.status_code == 400 and "no consumer group 'nobody'" in response.json()["error"]
 
 
+@pytest.mark.full
 def test_exactly_once_is_undecided_until_the_input_is_committed(app: Bench) -> None:
     app.feed()
     app.work(app.copy, commits="first")
@@ -253,6 +258,7 @@ def test_a_filter(app: Bench, has_bug: bool) -> None:
     assert found == outcome(has_bug, "unexpected")
 
 
+@pytest.mark.full
 @both
 def test_a_dead_letter_topic(app: Bench, has_bug: bool) -> None:
     def route(record: Any) -> str:
@@ -266,6 +272,7 @@ def test_a_dead_letter_topic(app: Bench, has_bug: bool) -> None:
     assert found == outcome(has_bug, "lost", "unexpected")
 
 
+@pytest.mark.full
 @both
 def test_two_inputs(app: Bench, has_bug: bool) -> None:
     app.feed(value='{"order": {"id": {n}}}')
@@ -279,6 +286,7 @@ def test_two_inputs(app: Bench, has_bug: bool) -> None:
     assert app.check(input=[app.source, app.second], id="json:order.id", output_id="value") == outcome(has_bug, "lost")
 
 
+@pytest.mark.full
 @both
 def test_an_aggregate(app: Bench, has_bug: bool) -> None:
     totals: Counter[bytes] = Counter()
@@ -293,6 +301,7 @@ def test_an_aggregate(app: Bench, has_bug: bool) -> None:
     assert found == outcome(has_bug, "wrong-value")
 
 
+@pytest.mark.full
 def test_the_check_waits_for_a_repartition_topic_of_the_group(app: Bench) -> None:
     async def commit_through(count: int) -> None:
         async with app.clients() as (records, consumer, _):
@@ -321,6 +330,7 @@ def test_an_input_that_arrives_during_the_check_is_not_invented(app: Bench, has_
     assert (verdict.validity.name, {anomaly.name for anomaly in verdict.anomalies}) == outcome(has_bug, "invented")
 
 
+@pytest.mark.full
 @both
 def test_a_compacted_output(app: Bench, has_bug: bool) -> None:
     async def is_compacted() -> bool:
@@ -341,6 +351,7 @@ def test_a_compacted_output(app: Bench, has_bug: bool) -> None:
     assert app.check(final={"key-0": 12, "key-1": 10, "key-2": 11}) == outcome(has_bug, "wrong-value")
 
 
+@pytest.mark.full
 @both
 def test_a_sql_table(app: Bench, has_bug: bool) -> None:
     with contextlib.closing(sqlite3.connect(":memory:")) as db:
@@ -369,6 +380,7 @@ def test_results_taken_before_the_application_finished_decide_nothing(app: Bench
     assert app.check(output=None, results=[]) == ("UNKNOWN", set())
 
 
+@pytest.mark.full
 @both
 def test_binary_values_and_headers(app: Bench, has_bug: bool) -> None:
     values = [base64.b64encode(bytes([0xFF, 0, n])).decode() for n in range(3)]
@@ -392,6 +404,7 @@ async def _has(app: Bench, count: int) -> bool:
     return await Topic(app.cluster.bootstrap_servers, app.source).read_on() == count
 
 
+@pytest.mark.full
 @both
 def test_an_input_whose_beginning_was_deleted(app: Bench, has_bug: bool) -> None:
     async def delete() -> None:

@@ -94,6 +94,7 @@ def test_the_feed_does_not_use_up_a_fault(shared: Shared) -> None:
     assert shared[1](feed()).bit is False
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("idempotent", "copies"), [(True, 1), (False, 2)])
 def test_a_dropped_response_duplicates_a_record_without_idempotence(
     shared: Shared, idempotent: bool, copies: int

@@ -85,6 +85,7 @@ KAFKA_LOAD: dict[str, Callable[[], bool | Workload]] = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "kind",
     sorted(kind for kind, fault in FAULTS.items() if fault.needs in ("", "links", "messages")),
@@ -100,6 +101,7 @@ async def test_each_kind_of_fault_under_load(cluster: ScenarioCluster, kind: str
     assert bitten(events) == {kind} or kind == "messages", events
 
 
+@pytest.mark.full
 @pytest.mark.real
 @pytest.mark.cluster(nodes=5, timeout=150)
 async def test_faults_of_every_kind_in_turn(cluster: ScenarioCluster) -> None:
@@ -112,6 +114,7 @@ async def test_faults_of_every_kind_in_turn(cluster: ScenarioCluster) -> None:
     assert len(bitten(events)) >= 3, events
 
 
+@pytest.mark.full
 @pytest.mark.environments("sim", reason="only a simulated machine has such disks, clocks and power")
 async def test_faults_of_disks_clocks_and_power(cluster: ScenarioCluster) -> None:
     """Full and slow disks, clocks that jump and drift, and power cuts that lose what was not synced, each at a node of
@@ -148,6 +151,7 @@ async def _strike(cluster: ScenarioCluster, node: int, kind: str, rng: Rng) -> N
     assert injection.bit or kind == "full", f"{injection} did nothing"
 
 
+@pytest.mark.full
 @pytest.mark.cluster(system="own", timeout=120)
 async def test_faults_while_members_come_and_go(cluster: ScenarioCluster) -> None:
     """A node is added, given the lead and removed again while links are cut and nodes die: whatever of it is carried
@@ -193,8 +197,11 @@ async def test_random_kills_leave_it_alive_as_long_as_a_majority_is(cluster: Sce
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.timeout(240)
-@pytest.mark.parametrize(("environment", "nodes", "seconds"), [("sim", 5, 40), ("local", 3, 25)])
+@pytest.mark.parametrize(
+    ("environment", "nodes", "seconds"), [("sim", 5, 40), pytest.param("local", 3, 25, marks=pytest.mark.nightly)]
+)
 def test_seatrial_run_with_all_faults(environment: str, nodes: int, seconds: int, tmp_path: Path) -> None:
     """`seatrial run --faults all`: chaos with every kind of fault that the environment has, and the verdict is VALID.
 

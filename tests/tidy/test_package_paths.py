@@ -14,6 +14,7 @@ from seatrial.simtest.search.coverage import marks_in_code
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_version_check_of_dask_workers_covers_every_package(tmp_path):
     shutil.copytree(PACKAGE, tmp_path / "seatrial", ignore=shutil.ignore_patterns("__pycache__"))
     program = """

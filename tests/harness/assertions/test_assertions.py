@@ -140,6 +140,7 @@ async def restart_twice(system):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_failure_survives_a_restart_and_fails_a_test_that_checks_nothing(tmp_path):
     with pytest.raises(CheckFailed, match=rf"{FAILED}' at \S*store.py:\d+, with {{\"missing\": 1}}"):
         asyncio.run(restart_twice(python_store(tmp_path, "miscounts")))

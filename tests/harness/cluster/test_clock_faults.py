@@ -43,6 +43,7 @@ async def clocks(cluster: ProcessCluster, node: int = 1) -> tuple[float, float]:
     return wall - time.time(), monotonic - time.monotonic()
 
 
+@pytest.mark.full
 def test_a_clock_is_off_for_its_node_alone_and_then_right_again() -> None:
     async def run() -> None:
         spec = ClusterSpec(system=f"{NOTEBOOK}:Careful", nodes=2, links=False)
@@ -83,6 +84,7 @@ def test_the_newer_of_two_clock_faults_applies_and_each_reports_its_own_offset()
     asyncio.run(run())
 
 
+@pytest.mark.full
 def test_a_clock_that_drifts_runs_too_slow() -> None:
     async def run() -> None:
         async with (
@@ -105,6 +107,7 @@ def test_the_code_is_its_source_assembled(tmp_path: Path) -> None:
     assert (tmp_path / "patch.bin").read_bytes() == clock_patch.CODE
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "fault", ['"clock-skew"\nsettings = { offset_ms = -3_600_000 }', '"clock-jump"\nsettings = { every_ms = 50 }']
 )

@@ -39,6 +39,7 @@ def starts(cluster: Cluster, node: int) -> int:
     return len((cluster.run.node(node) / "data" / "starts").read_text().splitlines())
 
 
+@pytest.mark.full
 def test_a_node_starts_while_it_is_cut_off_though_it_cannot_be_ready() -> None:
     """It was waited for until the deadline, as if the system had failed."""
 
@@ -55,6 +56,7 @@ def test_a_node_starts_while_it_is_cut_off_though_it_cannot_be_ready() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_a_killed_leader_is_replaced_and_comes_back_with_its_data() -> None:
     async def scenario(cluster: Cluster) -> None:
         assert cluster.nodes == (1, 2, 3)
@@ -91,6 +93,7 @@ def test_without_status_a_cluster_has_no_leader_that_could_be_asked_for(tmp_path
     with_cluster(scenario, links=False, system=str(system))
 
 
+@pytest.mark.full
 def test_a_paused_node_is_stopped_until_it_is_resumed() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.pause(2)
@@ -106,6 +109,7 @@ def test_a_paused_node_is_stopped_until_it_is_resumed() -> None:
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_a_paused_node_can_be_terminated_restarted_and_wiped() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.pause(1)
@@ -123,6 +127,7 @@ def test_a_paused_node_can_be_terminated_restarted_and_wiped() -> None:
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_all_nodes_at_once() -> None:
     async def scenario(cluster: Cluster) -> None:
         reports = await cluster.kill_all()
@@ -142,6 +147,7 @@ def test_all_nodes_at_once() -> None:
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_what_makes_no_sense_is_refused_and_says_how_the_node_is() -> None:
     async def scenario(cluster: Cluster) -> None:
         with pytest.raises(ClusterError, match=r"node 1 is already running \(pid \d+, incarnation 1\)"):
@@ -158,6 +164,7 @@ def test_what_makes_no_sense_is_refused_and_says_how_the_node_is() -> None:
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_a_status_request_waits_as_long_as_its_caller_allows() -> None:
     async def scenario(cluster: Cluster) -> None:
         process = psutil.Process(cluster.node_state(1).pid)
@@ -170,6 +177,7 @@ def test_a_status_request_waits_as_long_as_its_caller_allows() -> None:
     with_cluster(scenario, links=False, nodes=1)
 
 
+@pytest.mark.full
 def test_an_expired_wait_says_what_it_last_saw_of_every_node(monkeypatch: pytest.MonkeyPatch) -> None:
     # The last poll must get a response from node 3, even if that node is descheduled.
     monkeypatch.setattr("seatrial.harness.cluster.cluster.LAST_LOOK_S", 30)
@@ -190,6 +198,7 @@ def test_an_expired_wait_says_what_it_last_saw_of_every_node(monkeypatch: pytest
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_an_exit_that_nobody_asked_for_is_kept_with_the_end_of_the_log() -> None:
     async def scenario(cluster: Cluster) -> None:
         os.kill(cluster.node_state(3).pid, signal.SIGKILL)
@@ -265,6 +274,7 @@ async def every_cut_link_holds_bytes(cluster: Any) -> bool:
     return all(f"hold-1-{source}-{target}-upstream" in held for source, target in cluster.links.cuts.links())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("system", [DUMMY, DUMMY_ONE_ADDRESS], ids=["per link", "per destination"])
 def test_a_cut_off_node_is_no_leader_and_the_cut_heals(system: str) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -294,6 +304,7 @@ async def heard_by(cluster: Cluster, node: int, nodes: set[int]) -> None:
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("system", [DUMMY, DUMMY_ONE_ADDRESS], ids=["per link", "per destination"])
 @pytest.mark.parametrize("mode", ["hold", "reset"])
 def test_a_one_way_cut_leaves_the_other_direction_whole(system: str, mode: Any) -> None:
@@ -312,6 +323,7 @@ def test_a_one_way_cut_leaves_the_other_direction_whole(system: str, mode: Any) 
     with_cluster(scenario, system=system)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("fault", "proof"),
     [
@@ -338,6 +350,7 @@ def test_a_fault_of_links_proves_that_it_bit_and_leaves_no_trace(
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_a_cut_of_links_that_carry_nothing_did_not_bite() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill_all()
@@ -348,6 +361,7 @@ def test_a_cut_of_links_that_carry_nothing_did_not_bite() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_overlapping_faults_on_a_link_end_independently() -> None:
     async def scenario(cluster: Cluster) -> None:
         async with cluster.isolate(1):
@@ -360,6 +374,7 @@ def test_overlapping_faults_on_a_link_end_independently() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_healing_everything_under_an_active_fault_is_no_error() -> None:
     async def scenario(cluster: Cluster) -> None:
         async with cluster.isolate(1):
@@ -369,6 +384,7 @@ def test_healing_everything_under_an_active_fault_is_no_error() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_a_fault_on_a_link_that_is_not_there_is_refused() -> None:
     async def scenario(cluster: Cluster) -> None:
         with pytest.raises(ValueError, match=r"there is no link \(1, 9\)"):
@@ -379,6 +395,7 @@ def test_a_fault_on_a_link_that_is_not_there_is_refused() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_two_clusters_at_once_do_not_disturb_each_other(tmp_path: Path) -> None:
     async def scenario() -> None:
         kept = tmp_path / "run"

@@ -44,6 +44,7 @@ def test_where_no_file_matches_that_is_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("fault", "seed", "refused"), [(BitFlip(), 0, False), (BitFlip(), 11, True), (Truncate(files="no*"), 0, False)]
 )

@@ -76,6 +76,7 @@ async def held_put(cluster: ProcessCluster, calls: set[int]) -> asyncio.Future[s
     return begun
 
 
+@pytest.mark.full
 def test_a_full_disk_refuses_writes_of_its_node_alone_until_it_ends() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         refused: Counter[str] = Counter()
@@ -89,6 +90,7 @@ def test_a_full_disk_refuses_writes_of_its_node_alone_until_it_ends() -> None:
     with_nodes(scenario, nodes=2)
 
 
+@pytest.mark.full
 def test_a_slow_disk_delays_syncs_and_lets_them_go_at_its_end() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         slowed: Counter[str] = Counter()
@@ -118,6 +120,7 @@ def test_a_failing_disk_fails_once() -> None:
     with_nodes(scenario)
 
 
+@pytest.mark.full
 def test_calls_are_chosen_by_kind_file_and_number() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         answers = []
@@ -138,6 +141,7 @@ def test_calls_are_chosen_by_kind_file_and_number() -> None:
     with_nodes(scenario)
 
 
+@pytest.mark.full
 def test_a_write_that_waits_is_lost_with_its_process() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         notes = cluster.data_directory(1) / "notes"
@@ -155,6 +159,7 @@ def test_a_write_that_waits_is_lost_with_its_process() -> None:
     with_nodes(scenario)
 
 
+@pytest.mark.full
 def test_a_node_that_is_held_in_a_call_can_be_killed() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         async with cluster.machines.slow_disk(1, 60_000, Counter()):
@@ -206,6 +211,7 @@ def test_where_running_processes_cannot_be_held_nodes_have_to_be_started_for_it(
     asyncio.run(run())
 
 
+@pytest.mark.full
 @pytest.mark.skipif(held.unavailable() is not None, reason=str(held.unavailable()))
 def test_a_node_is_as_it_was_after_it_was_held() -> None:
     """Again and again, at any moment of its work; each time it is watched already."""
@@ -227,6 +233,7 @@ def test_a_node_is_as_it_was_after_it_was_held() -> None:
     with_nodes(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("manner", "verdict"), [("Careful", "VALID"), ("Careless", "INVALID")])
 def test_who_ignores_that_the_disk_is_full_is_caught(manner: str, verdict: str, tmp_path: Path) -> None:
     plan = tmp_path / "plan.toml"

@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, re
 DUMMY = str(Path(__file__).parent / "testdata" / "dummy.toml")
 
 
+@pytest.mark.full
 def test_mapped_memory_is_lost_unless_it_was_synced_and_the_files_outlive_the_image(tmp_path):
     async def run():
         spec = ClusterSpec(system=DUMMY, nodes=1, links=False, needs=["images"], directory=tmp_path)

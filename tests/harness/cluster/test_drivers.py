@@ -164,6 +164,7 @@ def test_a_missing_etcd_is_unavailable_and_says_what_to_install() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_wheel_that_pip_cannot_fetch_is_unavailable_with_pips_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

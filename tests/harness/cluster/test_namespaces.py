@@ -99,6 +99,7 @@ async def silence(cluster: ProcessCluster, at: str = "") -> bool:
     return (await answers(cluster, at=at, patience_s=0.5))[0] == 0
 
 
+@pytest.mark.full
 def test_every_packet_of_a_link_is_cut_lost_delayed_or_doubled() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         answering = inside(cluster, 2, ANSWERING, host_of(cluster, 2))
@@ -133,6 +134,7 @@ def test_every_packet_of_a_link_is_cut_lost_delayed_or_doubled() -> None:
     with_nodes(scenario, boot=False)
 
 
+@pytest.mark.full
 def test_clients_outside_reach_a_node_exactly_while_it_listens() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         async with httpx.AsyncClient(trust_env=False, timeout=20) as http:
@@ -154,6 +156,7 @@ def test_clients_outside_reach_a_node_exactly_while_it_listens() -> None:
     with_nodes(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("mode", ["hold", "timeout", "reset"])
 def test_nodes_agree_again_after_a_cut(mode: str) -> None:
     async def scenario(cluster: ProcessCluster) -> None:
@@ -168,6 +171,7 @@ def test_nodes_agree_again_after_a_cut(mode: str) -> None:
     with_nodes(scenario, nodes=3)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("privilege", [CAP_SYS_ADMIN, CAP_NET_ADMIN])
 def test_who_may_not_make_network_namespaces_does_it_in_a_user_namespace(privilege: int) -> None:
     """As a user without privileges, and root in a container."""

@@ -75,12 +75,14 @@ def assert_nothing_left(printed: dict[str, Any], below: list[psutil.Process]) ->
             server.bind(split_address(address))
 
 
+@pytest.mark.full
 def test_an_exception_leaves_nothing(request: pytest.FixtureRequest) -> None:
     harness, printed, below = start_harness(request, TESTDATA / "dummy.toml", "raise")
     assert harness.wait(DEADLINE_S) == 1
     assert_nothing_left(printed, below)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL])
 def test_a_signal_leaves_nothing(request: pytest.FixtureRequest, number: signal.Signals) -> None:
     harness, printed, below = start_harness(request, TESTDATA / "dummy.toml", "wait")
@@ -90,6 +92,7 @@ def test_a_signal_leaves_nothing(request: pytest.FixtureRequest, number: signal.
     assert_nothing_left(printed, below)
 
 
+@pytest.mark.full
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_a_call_that_is_held_ends_with_the_harness(request: pytest.FixtureRequest, number: signal.Signals) -> None:
@@ -99,6 +102,7 @@ def test_a_call_that_is_held_ends_with_the_harness(request: pytest.FixtureReques
     assert_nothing_left(printed, below)
 
 
+@pytest.mark.full
 @pytest.mark.skipif(without_namespaces() is not None, reason=str(without_namespaces()))
 @pytest.mark.parametrize("how", ["down", "wait", "cut"])
 def test_namespaces_end_with_the_harness(request: pytest.FixtureRequest, how: str) -> None:
@@ -117,6 +121,7 @@ def test_namespaces_end_with_the_harness(request: pytest.FixtureRequest, how: st
     assert {path.name for path in Path("/sys/class/net").iterdir()} == interfaces
 
 
+@pytest.mark.full
 @pytest.mark.skipif(without_images() is not None, reason=str(without_images()))
 def test_images_end_with_the_harness(request: pytest.FixtureRequest) -> None:
     harness, printed, below = start_harness(request, TESTDATA / "dummy.toml", "mounted")
@@ -144,6 +149,7 @@ def networks_now() -> dict[int, str]:
     return found
 
 
+@pytest.mark.full
 def test_a_group_that_is_interrupted_as_a_terminal_does_it_leaves_nothing(request: pytest.FixtureRequest) -> None:
     harness, printed, below = start_harness(request, TESTDATA / "dummy.toml", "wait")
     os.killpg(harness.pid, signal.SIGINT)
@@ -151,6 +157,7 @@ def test_a_group_that_is_interrupted_as_a_terminal_does_it_leaves_nothing(reques
     assert_nothing_left(printed, below)
 
 
+@pytest.mark.full
 def test_grandchildren_end_even_when_the_harness_is_killed(request: pytest.FixtureRequest, tmp_path: Path) -> None:
     """A system that is started by a script: only the guardian can reach what the script has started."""
     description = (TESTDATA / "dummy.toml").read_text().replace("{here}", str(TESTDATA))

@@ -18,6 +18,7 @@ CHATTY = Path(__file__).parent / "testdata" / "chatty.py"
 REQUESTS = 200  # more lines than a pipe holds
 
 
+@pytest.mark.full
 def test_a_node_that_logs_each_request_stands_still_until_somebody_reads(tmp_path: Path) -> None:
     done: list[int] = []
 

@@ -87,6 +87,7 @@ def digests(statuses: StatusByNode) -> dict[str, set[str | None]]:
     return found
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("system", "version"), [OWN, *ETCDS])
 def test_a_killed_leader_is_replaced_and_catches_up(system: str, version: str | None) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -108,6 +109,7 @@ def test_a_killed_leader_is_replaced_and_catches_up(system: str, version: str | 
     with_cluster(scenario, system, version)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("system", "version"), [OWN, ETCDS[0], ETCDS[1]])
 def test_a_cut_off_leader_is_replaced_and_follows_after_the_heal(system: str, version: str | None) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -123,6 +125,7 @@ def test_a_cut_off_leader_is_replaced_and_follows_after_the_heal(system: str, ve
     with_cluster(scenario, system, version)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("system", "version"), [OWN, ETCDS[0]])
 def test_a_leader_that_nobody_hears_is_replaced(system: str, version: str | None) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -135,6 +138,7 @@ def test_a_leader_that_nobody_hears_is_replaced(system: str, version: str | None
     with_cluster(scenario, system, version)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("system", "version"), [OWN, ETCDS[0]])
 def test_all_killed_at_once_come_back_with_what_was_acknowledged(system: str, version: str | None) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -174,6 +178,7 @@ def test_an_idle_follower_has_caught_up_once_it_has_installed_a_snapshot(system:
     with_cluster(scenario, system, version, options={"snapshot_count": 100, "election_timeout": 3000})
 
 
+@pytest.mark.full
 def test_our_server_ends_with_status_zero_when_it_is_asked_to() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.wait_for_leader(15)
@@ -182,6 +187,7 @@ def test_our_server_ends_with_status_zero_when_it_is_asked_to() -> None:
     with_cluster(scenario, "own", None)
 
 
+@pytest.mark.full
 def test_our_servers_options_reach_it() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.wait_for_leader(15)

@@ -33,6 +33,7 @@ def spec(**more: object) -> ClusterSpec:
     return ClusterSpec(system=f"{NOTEBOOK}:Careful", nodes=1, links=False, **more)  # type: ignore[arg-type]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("share", "period_ms"), [(0.05, 20), (0.2, 100), (0.5, 500)])
 def test_a_node_stands_still_for_the_rest_of_its_share_and_runs_afterwards(share: float, period_ms: float) -> None:
     async def run() -> None:
@@ -61,6 +62,7 @@ def test_a_node_stands_still_for_the_rest_of_its_share_and_runs_afterwards(share
     asyncio.run(run())
 
 
+@pytest.mark.full
 def test_a_node_that_is_killed_and_started_meanwhile_gets_as_little() -> None:
     async def run() -> None:
         async with spawn_cluster(spec()) as cluster:
@@ -88,6 +90,7 @@ async def put(cluster: ProcessCluster, megabytes: int = 0) -> None:
         answer.raise_for_status()
 
 
+@pytest.mark.full
 @limited
 def test_a_node_without_open_files_left_takes_no_connection_until_it_has_some() -> None:
     async def run() -> None:
@@ -119,6 +122,7 @@ def test_a_node_is_restarted_after_a_lack_of_files_only_if_its_driver_says_so(ne
     asyncio.run(run())
 
 
+@pytest.mark.full
 @limited
 def test_a_node_without_memory_left_fails_at_what_takes_more() -> None:
     async def run() -> None:

@@ -262,6 +262,7 @@ def test_a_command_that_fails_tells_no_leader(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("links", ["per_link", "per_destination"])
 def test_a_partition_cuts_the_second_port_that_nodes_talk_by(tmp_path: Path, links: str) -> None:
     text = DUMMY.read_text().replace("{here}", str(DUMMY.parent)).replace("peer = 7000", "peer = 7000\ngossip = 7001")

@@ -205,6 +205,7 @@ def test_corruption_may_stop_a_store_but_must_not_change_its_data(explore):
     assert cells == {"snapshot": "passed", "log": "failed"}  # It takes a truncated log for a torn write.
 
 
+@pytest.mark.full
 def test_an_exhausted_budget_reports_the_remaining_experiments(explore):
     verdict = explore("--system", f"{PLANTED}:Store", "--budget", "1ms")
     assert (verdict["validity"], verdict["coverage"]["experiments"]) == ("UNKNOWN", 1)
@@ -212,6 +213,7 @@ def test_an_exhausted_budget_reports_the_remaining_experiments(explore):
     assert statuses(verdict) == {"passed", "not reached"}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("write", "reason"), [("self.data[key] = value", "wrote no file"), ("pass", "cannot be read back")]
 )

@@ -38,6 +38,7 @@ def judged(verdict: dict[str, Any]) -> dict[str, str]:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_users_workload_and_fault_are_run_judged_and_kept_for_a_replay(tmp_path: Path) -> None:
     status, verdict, said = ran(
         tmp_path, "--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:Snapshots:leader,kill"
@@ -55,6 +56,7 @@ def test_a_users_workload_and_fault_are_run_judged_and_kept_for_a_replay(tmp_pat
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_what_a_users_client_loses_its_checker_finds(tmp_path: Path) -> None:
     status, verdict, said = ran(tmp_path, "--workload", f"{BROUGHT}:Sets", "--client", f"{BROUGHT}:Losing")
     assert status == 1, said
@@ -62,6 +64,7 @@ def test_what_a_users_client_loses_its_checker_finds(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("workload", "checker"),
     [("txn", "list-append (txn)"), ("queue", "total-queue (queue)"), ("stream", "partition-log (stream)")],
@@ -79,6 +82,7 @@ def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
@@ -105,6 +109,7 @@ def test_what_goes_wrong_in_a_users_file_is_unknown_and_names_its_line(
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_workload_kv_drives_a_users_blocking_client_on_real_processes(tmp_path: Path) -> None:
     words = ["--workload", "kv", "--client", f"{BROUGHT}:Registers", "--duration", "2s", "--seed", "1", "--out", "run"]
     done = subprocess.run([*LAUNCH, "run", *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
@@ -120,6 +125,7 @@ def test_a_system_is_tried_with_its_own_workload_and_client() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_workload_kv_judges_a_users_client(tmp_path: Path) -> None:
     status, verdict, said = ran(tmp_path, "--workload", "kv", "--client", f"{BROUGHT}:Forgetful")
     assert status == 1, said
@@ -127,6 +133,7 @@ def test_the_workload_kv_judges_a_users_client(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_blocking_client_is_refused_in_the_simulator_with_the_reason(tmp_path: Path) -> None:
     status, _, said = ran(tmp_path, "--workload", "kv", "--client", f"{BROUGHT}:Registers")
     assert status == 2
@@ -134,6 +141,7 @@ def test_a_blocking_client_is_refused_in_the_simulator_with_the_reason(tmp_path:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("words", "message"),
     [
@@ -186,6 +194,7 @@ def test_a_read_that_failed_changed_nothing() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_users_system_is_configured_started_joined_and_asked(tmp_path: Path) -> None:
     from seatrial.harness.cluster.spec import ClusterSpec
     from seatrial.harness.spawn import spawn_cluster

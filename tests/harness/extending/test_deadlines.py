@@ -58,6 +58,7 @@ def littered(directory, command, *words):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_tasks_and_threads_that_never_end_do_not_keep_a_run_from_its_verdict(tmp_path):
     words = ("--workload", "kv", "--client", f"{STUBBORN}:InMemory", "--duration", "1s", "--out", "run", "--json")
     done = littered(tmp_path, "run", *words)
@@ -67,6 +68,7 @@ def test_tasks_and_threads_that_never_end_do_not_keep_a_run_from_its_verdict(tmp
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_nor_up_from_the_status_of_its_command(tmp_path):
     done = littered(tmp_path, "up", "--control", "127.0.0.1:0", "--", "sh", "-c", "exit 7")
     assert done.returncode == 7, done.stderr
@@ -138,6 +140,7 @@ def test_the_methods_of_a_client_share_their_context_variables():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(("driver", "method"), [("NeverReady", "ready"), ("NeverFormed", "form")])
 def test_a_method_of_a_driver_that_never_returns_is_named(driver, method, tmp_path, impatient):
     async def scenario():

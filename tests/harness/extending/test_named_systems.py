@@ -36,8 +36,8 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
         ("nats", "kill:leader,partition"),
         # With the small batches of this seed, a former leader never catches up (see the known bugs).
         pytest.param("pysyncobj", "kill:leader,isolate --option appendEntriesBatchSizeBytes=65536", id="pysyncobj"),
-        ("rabbitmq", "partition,maintenance,transfer-leadership"),
-        ("zookeeper", "kill,partition"),
+        pytest.param("rabbitmq", "partition,maintenance,transfer-leadership", marks=pytest.mark.nightly),
+        pytest.param("zookeeper", "kill,partition", marks=pytest.mark.nightly),
     ],
 )
 def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path) -> None:
@@ -60,7 +60,7 @@ def test_the_nodes_of_pysyncobj_import_the_requested_version():
     assert subprocess.check_output(command, env=asyncio.run(environment_of_a_node()), text=True) == "0.3.15\n"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> None:
     if shutil.which("mongod") is None:
         pytest.skip("mongod is not on the PATH, and it is too large to fetch within a test")
@@ -70,7 +70,11 @@ def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> 
 
 @pytest.mark.parametrize(
     ("system", "option"),
-    [("hashicorp-raft", "sync=false"), ("rabbitmq", "wal_sync_method=none"), ("zookeeper", "forceSync=no")],
+    [
+        ("hashicorp-raft", "sync=false"),
+        pytest.param("rabbitmq", "wal_sync_method=none", marks=pytest.mark.nightly),
+        pytest.param("zookeeper", "forceSync=no", marks=pytest.mark.nightly),
+    ],
 )
 def test_what_is_not_synced_is_lost_with_the_power(system: str, option: str, tmp_path: Path) -> None:
     status, said = exit_status(system, tmp_path, *UNSYNCED, option)

@@ -50,7 +50,9 @@ def test_redis_loses_what_a_primary_acknowledged_that_was_cut_off(
 
 
 @needs("nats", "nats-server")
-@pytest.mark.parametrize(("workload", "client"), [("stream", "Stream"), ("queue", "Queue")])
+@pytest.mark.parametrize(
+    ("workload", "client"), [("stream", "Stream"), pytest.param("queue", "Queue", marks=pytest.mark.nightly)]
+)
 def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: Path) -> None:
     for file in ("nats_jetstream.py", "nats_streams.py"):
         shutil.copy(ROOT / "examples" / file, tmp_path)
@@ -62,7 +64,11 @@ def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: P
 @needs("redis", "redis-server", "redis-sentinel")
 @pytest.mark.parametrize(
     ("workload", "client", "checker"),
-    [("txn", "Lists", "list-append"), ("queue", "Queue", "total-queue"), ("stream", "Stream", "partition-log")],
+    [
+        ("txn", "Lists", "list-append"),
+        pytest.param("queue", "Queue", "total-queue", marks=pytest.mark.nightly),
+        pytest.param("stream", "Stream", "partition-log", marks=pytest.mark.nightly),
+    ],
 )
 def test_what_redis_loses_is_found_in_every_kind_of_data(
     workload: str, client: str, checker: str, tmp_path: Path

@@ -42,6 +42,7 @@ def blamed(text):
     return STUBBORN.read_text().splitlines()[number - 1].strip()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("words", "brought"),
     [((), {"client": "Blocking"}), ((), {"system": "BlockingLeader"}), (("--faults", f"{STUBBORN}:BlockingFault"), {})],
@@ -52,6 +53,7 @@ def test_a_call_that_blocks_for_ever_is_named_and_ends_the_run(tmp_path, words, 
         assert blamed(unknown(process)["reason"]) == "threading.Event().wait()"
 
 
+@pytest.mark.full
 def test_it_is_told_long_before_and_one_signal_is_enough(tmp_path):
     with running(tmp_path, client="Blocking", limits="blocking.LOOKS_UNTIL_REPORTED = 3") as process:
         assert blamed(next(line for line in process.stderr if "stubborn.py" in line)) == "threading.Event().wait()"
@@ -61,6 +63,7 @@ def test_it_is_told_long_before_and_one_signal_is_enough(tmp_path):
     assert not psutil.wait_procs(started, timeout=30)[1]
 
 
+@pytest.mark.full
 def test_a_cluster_is_not_unavailable_because_the_harness_was_suspended(tmp_path):
     run = RunDirectory(tmp_path)
     words = ("--duration", "8s", "--unavailability-max", "2s")

@@ -63,6 +63,7 @@ def test_plans_name_only_rules_that_the_server_has_and_numbers_that_it_takes() -
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_plan_of_message_faults_bites_on_every_node_and_leaves_no_filter() -> None:
     async def scenario(cluster: Cluster) -> None:
         events: list[FaultEvent] = []
@@ -94,6 +95,7 @@ def test_a_plan_of_message_faults_bites_on_every_node_and_leaves_no_filter() -> 
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_filters_are_attached_again_when_their_node_is_back_and_counted_over_its_lives() -> None:
     async def scenario(cluster: Cluster) -> None:
         injection: Injection
@@ -114,6 +116,7 @@ def test_filters_are_attached_again_when_their_node_is_back_and_counted_over_its
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_what_a_frozen_node_had_counted_goes_with_its_process_and_the_evidence_says_so() -> None:
     async def scenario(cluster: Cluster) -> None:
         async with injected(Messages(rule="drop-appends"), cluster, (2,), Rng(1)) as injection:
@@ -127,6 +130,7 @@ def test_what_a_frozen_node_had_counted_goes_with_its_process_and_the_evidence_s
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_rule_that_the_nodes_do_not_have_is_refused_with_those_they_have() -> None:
     async def scenario(cluster: Cluster) -> None:
         with pytest.raises(ClusterError, match="drop-appends"):
@@ -138,6 +142,7 @@ def test_a_rule_that_the_nodes_do_not_have_is_refused_with_those_they_have() -> 
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("settings", "says"), [({"options": {}}, "test_hooks=true"), ({"system": DUMMY}, "system own")]
 )

@@ -103,6 +103,7 @@ async def run_until_it_takes_effect(cluster: Any, fault: PlannedFault) -> list[F
     return await running
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("faults", [NETWORK_FAULTS, PROCESS_FAULTS], ids=["network", "processes"])
 def test_a_fault_bites_takes_out_its_target_and_heals(
     faults: list[tuple[str, dict[str, Any], str]],
@@ -128,6 +129,7 @@ def test_a_fault_bites_takes_out_its_target_and_heals(
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_the_evidence_of_a_kill_is_the_exit_status_and_the_new_process(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DUMMY_SILENCE_S", "60")  # Node 1 stays the leader even if it is descheduled.
 
@@ -148,6 +150,7 @@ def test_the_evidence_of_a_kill_is_the_exit_status_and_the_new_process(monkeypat
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_a_partition_of_nodes_that_say_nothing_did_not_bite() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.pause_all()
@@ -160,6 +163,7 @@ def test_a_partition_of_nodes_that_say_nothing_did_not_bite() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_killing_all_is_only_done_by_name_and_leaves_no_majority() -> None:
     async def scenario(cluster: Cluster) -> None:
         refused, *rest = await run(cluster, planned("kill", target=Target.ALL))
@@ -177,6 +181,7 @@ def test_killing_all_is_only_done_by_name_and_leaves_no_majority() -> None:
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_after_killing_all_a_majority_goes_on_alone_and_loses_its_leader_as_the_others_come_back() -> None:
     async def scenario(cluster: Cluster) -> None:
         before = {node: cluster.node_state(node).pid for node in cluster.nodes}
@@ -193,6 +198,7 @@ def test_after_killing_all_a_majority_goes_on_alone_and_loses_its_leader_as_the_
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_killing_all_waits_for_nodes_that_another_fault_is_starting_again() -> None:
     """It killed one that a terminated node was becoming, whose fault then had no evidence: a trial was UNKNOWN."""
 
@@ -209,6 +215,7 @@ def test_killing_all_waits_for_nodes_that_another_fault_is_starting_again() -> N
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_overlapping_faults_wait_for_room_in_the_budget() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [
@@ -230,6 +237,7 @@ def test_two_faults_can_restart_one_node_at_the_same_moment() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_a_fault_that_takes_several_nodes_waits_until_so_many_may_be_out() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [planned("pause", duration_ms=500), planned("isolate", at_ms=50, target=Target.HALF)]
@@ -241,6 +249,7 @@ def test_a_fault_that_takes_several_nodes_waits_until_so_many_may_be_out() -> No
     with_cluster(scenario, nodes=5)
 
 
+@pytest.mark.full
 def test_a_node_that_one_fault_has_taken_out_is_not_hit_by_another_before_it_is_back() -> None:
     """A node that had given up on its full disk was started again while the next sync was to fail: it was accused."""
 
@@ -254,6 +263,7 @@ def test_a_node_that_one_fault_has_taken_out_is_not_hit_by_another_before_it_is_
     with_cluster(scenario, nodes=5)
 
 
+@pytest.mark.full
 def test_a_fault_keeps_its_distance_to_a_late_one_on_the_same_node(tmp_path: Path) -> None:
     """A kill came 40 ms after a full disk and not a second, so that there was nothing to lose."""
     source = tmp_path / "tardy.py"
@@ -281,6 +291,7 @@ class Tardy(Fault):
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_what_only_slows_a_node_down_is_done_to_one_that_is_there() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [
@@ -296,6 +307,7 @@ def test_what_only_slows_a_node_down_is_done_to_one_that_is_there() -> None:
     with_cluster(scenario, nodes=5)
 
 
+@pytest.mark.full
 def test_a_fault_that_finds_no_room_in_time_is_skipped_with_the_reason() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill(2)
@@ -310,6 +322,7 @@ def test_a_fault_that_finds_no_room_in_time_is_skipped_with_the_reason() -> None
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_a_fault_that_this_cluster_cannot_have_is_skipped_with_the_reason() -> None:
     async def scenario(cluster: Cluster) -> None:
         (skip,) = await run(cluster, planned("partition"))
@@ -335,6 +348,7 @@ def test_a_fault_that_is_rejected_when_it_begins_is_not_retried(monkeypatch: pyt
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_a_ring_of_majorities_bites_and_leaves_no_connected_majority() -> None:
     async def scenario(cluster: Cluster) -> None:
         inject, heal = await run(cluster, planned("majorities-ring", target=Target.ALL, over_budget=True))
@@ -344,6 +358,7 @@ def test_a_ring_of_majorities_bites_and_leaves_no_connected_majority() -> None:
     with_cluster(scenario, nodes=5)
 
 
+@pytest.mark.full
 def test_a_leader_that_nobody_knows_is_not_hit() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill(2)
@@ -354,6 +369,7 @@ def test_a_leader_that_nobody_knows_is_not_hit() -> None:
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_a_fault_that_is_still_tried_when_the_run_ends_tells_why() -> None:
     async def scenario(cluster: Cluster) -> None:
         stop = asyncio.Event()
@@ -367,6 +383,7 @@ def test_a_fault_that_is_still_tried_when_the_run_ends_tells_why() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_stopping_early_heals_at_once_and_starts_nothing_more() -> None:
     async def scenario(cluster: Cluster) -> None:
         stop = asyncio.Event()
@@ -380,6 +397,7 @@ def test_stopping_early_heals_at_once_and_starts_nothing_more() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_cancelling_heals_before_it_goes_on() -> None:
     async def cancel_under(cluster: Cluster, kind: str) -> None:
         injected = asyncio.Event()
@@ -406,6 +424,7 @@ def test_cancelling_heals_before_it_goes_on() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 def test_what_others_broke_is_whole_at_the_end_too() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill(1)
@@ -425,6 +444,7 @@ def test_a_plan_with_a_wrong_setting_is_refused_before_anything_is_done() -> Non
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_the_same_seed_hits_the_same_nodes() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [planned("latency", at_ms=at_ms, duration_ms=10) for at_ms in (0, 50, 100, 150)]
@@ -441,6 +461,7 @@ def test_the_same_seed_hits_the_same_nodes() -> None:
     with_cluster(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("needed", "tries"), [(1, 1), (3, 3), (9, 4)])
 def test_a_kind_that_never_bit_gets_more_chances(needed: int, tries: int, tmp_path: Path) -> None:
     source = tmp_path / "shy.py"
@@ -469,6 +490,7 @@ class Shy(Fault):
     with_cluster(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_slow", [False, True])
 def test_a_node_that_outlives_its_grace_period_is_killed_and_restarted(tmp_path, is_slow):
     description = Path(DUMMY).read_text().replace("{here}", str(Path(DUMMY).parent))

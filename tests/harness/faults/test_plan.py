@@ -35,6 +35,7 @@ targets = st.none() | st.sampled_from([target for target in Target if target is 
 choices = st.lists(st.builds(Choice, st.sampled_from(sorted(FAULTS)), targets), max_size=6)
 
 
+@pytest.mark.full
 @given(choices, st.integers(4, 7), st.integers(0, 60), seeds)
 def test_a_plan_is_decided_by_its_seed_and_survives_json(
     choices: list[Choice], nodes: int, seconds: int, seed: int
@@ -65,6 +66,7 @@ def test_the_demo_has_three_of_each_of_its_faults_in_thirty_seconds(seed: int) -
     assert max(counts.values()) - min(counts.values()) <= 1
 
 
+@pytest.mark.full
 @given(seeds, st.integers(0, 60), st.booleans())
 @example(7498647, 0, True)
 def test_every_fault_that_three_nodes_can_suffer_has_its_place(seed: int, more_s: int, machines: bool) -> None:
@@ -98,6 +100,7 @@ def test_the_pace_is_rapid_only_where_all_there_is_are_crashes() -> None:
     assert pace_of(parse_kinds("kill,pause")) == STEADY
 
 
+@pytest.mark.full
 @given(seeds)
 def test_only_what_was_asked_for_by_name_may_exceed_the_budget(seed: int) -> None:
     ordinary = [Choice(kind) for kind, rule in FAULTS.items() if not rule.over_budget]

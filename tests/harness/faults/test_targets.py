@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -17,6 +18,7 @@ def views(draw: st.DrawFn) -> View:
     return View(nodes=nodes, running=running, leader=leader, room=draw(st.none() | st.integers(1, 3)))
 
 
+@pytest.mark.full
 @given(st.sampled_from(Target), views(), st.integers(0, 2**32))
 def test_the_same_word_view_and_seed_give_the_same_running_nodes(target: Target, view: View, seed: int) -> None:
     chosen = choose(target, view, Rng(seed))
@@ -25,11 +27,13 @@ def test_the_same_word_view_and_seed_give_the_same_running_nodes(target: Target,
     assert list(chosen) == sorted(set(chosen))
 
 
+@pytest.mark.full
 @given(st.sampled_from(sorted(set(Target) - LEAVE_NO_MAJORITY)), views(), st.integers(0, 2**32))
 def test_words_that_leave_a_majority_hit_no_more_than_the_budget(target: Target, view: View, seed: int) -> None:
     assert len(choose(target, view, Rng(seed))) <= budget_of(len(view.nodes))
 
 
+@pytest.mark.full
 @given(views(), st.integers(0, 2**32))
 def test_a_minority_keeps_to_the_room_that_is_left(view: View, seed: int) -> None:
     chosen = choose(Target.MINORITY, view, Rng(seed))

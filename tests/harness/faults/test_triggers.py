@@ -87,6 +87,7 @@ def test_a_kill_at_a_held_rename_precedes_the_rename(snapshots):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @needs_seccomp
 def test_a_node_is_killed_during_its_recovery_and_restarted(snapshots):
     during_recovery = {"syscall": "write", "files": "starts"}
@@ -116,6 +117,7 @@ def test_a_log_line_starts_a_fault_on_the_node_that_logged_it(snapshots):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_line_that_was_logged_before_the_trigger_was_armed_does_not_count():
     when = {"log": "listening", "within_us": 100_000}
     skip, inject, _ = events_of(
@@ -126,6 +128,7 @@ def test_a_line_that_was_logged_before_the_trigger_was_armed_does_not_count():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_leader_change_ends_one_fault_and_starts_another():
     after_the_election = {"leader_change": True, "delay_us": 2_000_000}
     events = events_of(
@@ -138,6 +141,7 @@ def test_a_leader_change_ends_one_fault_and_starts_another():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_ordered_faults_keep_their_order_although_restarts_take_longer_than_planned():
     events = events_of(
         fault(target=[1], duration_us=40, ordered=True),
@@ -149,6 +153,7 @@ def test_ordered_faults_keep_their_order_although_restarts_take_longer_than_plan
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("overtime_ns", "injected"), [(0, ["kill", "terminate"]), (1000 * MINUTE_US, ["kill", "kill", "terminate"])]
 )

@@ -56,6 +56,7 @@ def test_runs_and_the_pytest_plugin_work_on_another_python(python, environment, 
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(("platform", "command"), [("darwin", "run"), ("darwin", "up"), ("win32", "run")])
 def test_a_command_that_requires_linux_says_so_in_one_line(platform, command, tmp_path):
     words = [sys.executable, "-c", ELSEWHERE, platform, command]

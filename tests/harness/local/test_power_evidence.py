@@ -60,6 +60,7 @@ async def cut_power(spec):
         return injection
 
 
+@pytest.mark.full
 def test_a_power_failure_that_saw_a_write_took_effect(tmp_path):
     injection = asyncio.run(cut_power(spec_of(tmp_path, WRITE, ["power"])))
     assert injection.bit
@@ -77,6 +78,7 @@ def test_the_evidence_is_kept_if_the_node_does_not_restart(tmp_path):
     asyncio.run(run())
 
 
+@pytest.mark.full
 def test_a_power_failure_that_saw_no_write_had_no_effect_and_names_the_likely_causes(tmp_path):
     mapping = "f = os.open('db', os.O_RDWR | os.O_CREAT); os.ftruncate(f, 9); m = mmap.mmap(f, 9); m[0] = 1"
     injection = asyncio.run(cut_power(spec_of(tmp_path, f"{mapping}; {WRITE.replace('log', '../log')}", ["power"])))
@@ -85,6 +87,7 @@ def test_a_power_failure_that_saw_no_write_had_no_effect_and_names_the_likely_ca
     assert "node 1 maps db for writing" in injection.evidence["note"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("interface", "setup"),
     [("io_uring", "425, 1, ctypes.create_string_buffer(120)")],
@@ -160,6 +163,7 @@ def test_an_io_uring_is_accepted_only_if_it_serves_epoll(tmp_path, opcode, accep
             asyncio.run(cut_power(spec))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("name", "restarts", "status", "cause"),
     [

@@ -261,6 +261,7 @@ def requires(need):
     return pytest.mark.skipif(machine_lacks(need) is not None, reason=str(machine_lacks(need)))
 
 
+@pytest.mark.full
 def test_process_faults_reach_every_process(shape):
     async def check(cluster, records):
         await check_pause(cluster, records)
@@ -298,6 +299,7 @@ def test_host_faults_reach_every_process(shape):
         pytest.skip(f"only some faults were checked: {missing[0]}")
 
 
+@pytest.mark.full
 @requires("power")
 def test_a_power_failure_loses_the_unsynced_write_of_every_worker(shape):
     async def check(cluster, records):
@@ -335,6 +337,7 @@ def test_a_fault_that_no_process_experiences_has_no_effect(fault, note):
     run_checks(check, {"shape": "single"})
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("driver", "noticed"), [("Watched", True), ("Probe", False)])
 def test_the_exit_of_a_second_process_is_a_crash_if_it_is_critical(driver, noticed):
     async def run():
@@ -353,6 +356,7 @@ def test_the_exit_of_a_second_process_is_a_crash_if_it_is_critical(driver, notic
     asyncio.run(run())
 
 
+@pytest.mark.full
 def test_a_critical_process_that_never_appears_is_reported():
     async def run():
         async with spawn_cluster(spec_of("Misspelt")):
@@ -362,6 +366,7 @@ def test_a_critical_process_that_never_appears_is_reported():
         asyncio.run(run())
 
 
+@pytest.mark.full
 def test_a_process_that_ignores_sigterm_is_killed_at_the_timeout():
     async def run():
         async with spawn_cluster(spec_of(shape="sidecar")) as cluster:
@@ -377,6 +382,7 @@ def test_a_process_that_ignores_sigterm_is_killed_at_the_timeout():
     asyncio.run(run())
 
 
+@pytest.mark.full
 def test_no_detached_process_survives_a_harness_that_is_killed(tmp_path):
     command = [sys.executable, TESTDATA / "probe.py", tmp_path]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as harness:
@@ -389,6 +395,7 @@ def test_no_detached_process_survives_a_harness_that_is_killed(tmp_path):
     asyncio.run(eventually(lambda: not any(is_alive(process.pid) for process in below)))
 
 
+@pytest.mark.full
 def test_the_proxy_of_a_dead_node_refuses_connections():
     async def run():
         async with spawn_cluster(spec_of(nodes=2, shape="single")) as cluster:
@@ -403,6 +410,7 @@ def test_the_proxy_of_a_dead_node_refuses_connections():
     asyncio.run(run())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("driver", ["SelfDialling", "UniqueName"])
 def test_a_restarted_node_finds_its_advertised_address_as_it_expects(driver):
     async def run():
@@ -484,6 +492,7 @@ def test_a_node_with_distorted_deadlines_is_restarted_if_its_driver_asks(driver,
     asyncio.run(run())
 
 
+@pytest.mark.full
 def test_a_server_outside_the_node_is_noticed():
     async def run():
         async with spawn_cluster(spec_of(shape="single")) as cluster:

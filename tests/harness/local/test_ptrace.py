@@ -10,6 +10,7 @@ from seatrial.harness.local.linux.ptrace import GETPID, Tracee, unavailable, wit
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 
 
+@pytest.mark.full
 def test_a_process_can_be_held_as_soon_as_it_is_started():
     """On a busy machine about one in 500 is still in its `exec`."""
     for _ in range(500):

@@ -67,6 +67,7 @@ def record(root, program, *triggers):
     return operations
 
 
+@pytest.mark.full
 def test_operations_are_recorded_in_order_and_rejected_calls_are_not(tmp_path):
     program = """
 os.write(f, b'abc'); os.fsync(f); os.mkdir('d'); os.rename('log', 'd/7'); os.fsync(os.open('d', os.O_RDONLY))
@@ -81,6 +82,7 @@ os.pread(f, 1, 0); os.link('d/7', 'hard'); os.symlink('d/7', 'soft'); os.unlink(
     ]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "program",
     [
@@ -134,6 +136,7 @@ assert fails(os.stat, 'log') and fails(os.fstat, f) and fails(os.listdir, '.')
     assert [operation.label for operation in operations if operation.error] == labels
 
 
+@pytest.mark.full
 def test_triggers_fail_the_chosen_operations(tmp_path):
     program = """
 def error(call, *arguments):
@@ -168,6 +171,7 @@ assert error(os.write, f, b'a') == error(os.posix_fallocate, f, 0, 9000) == {err
     asyncio.run(run())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("action", "content"), [("stop", b"a"), ("stop-after", b"ab")])
 def test_a_node_can_be_killed_at_an_exact_operation(tmp_path, action, content):
     async def run():
@@ -186,6 +190,7 @@ def test_a_node_can_be_killed_at_an_exact_operation(tmp_path, action, content):
     asyncio.run(run())
 
 
+@pytest.mark.full
 def test_a_recording_continues_its_history_and_adopts_the_files_of_the_driver(tmp_path):
     async def run():
         async with opened(tmp_path) as bench:
@@ -244,6 +249,7 @@ AFTER_POWER_FAILURE = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("way", AFTER_POWER_FAILURE)
 def test_a_power_failure_loses_exactly_the_unsynced_data(tmp_path, way):
     program, expected = AFTER_POWER_FAILURE[way]

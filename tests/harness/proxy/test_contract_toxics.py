@@ -69,6 +69,7 @@ def test_latency_delays_one_stream_only(server: Any, make_link: Any, stream: str
     assert any(seconds(*free) < 0.149 for _ in range(100)), "never once faster than the other stream's delay"
 
 
+@pytest.mark.full
 def test_latency_does_not_limit_throughput(server: Any, make_link: Any, tools: Any) -> None:
     """16 chunks that enter 20 ms apart leave 20 ms apart: 0.3 s + one latency, not 16 latencies."""
     link = make_link(server)
@@ -122,6 +123,7 @@ def test_bandwidth_of_nothing_lets_nothing_pass(server: Any, make_link: Any, too
     assert tools.silent(upstream, 0.25)
 
 
+@pytest.mark.full
 def test_slow_close_delays_the_end_but_not_the_bytes(server: Any, make_link: Any, tools: Any) -> None:
     def send_and_close(delay_ms: int) -> socket.socket:
         link = make_link(server, f"delay-{delay_ms}")

@@ -359,6 +359,7 @@ def test_a_toxic_that_met_no_bytes_has_not_bitten(ours: Any, make_link: Any) -> 
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_one_seed_decides_which_connections_a_toxicity_hits(start_proxy: Any, make_link: Any) -> None:
     def hits(seed: str) -> list[bool]:
         process, server = start_proxy("--seed", seed)

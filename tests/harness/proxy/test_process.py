@@ -41,6 +41,7 @@ def listens(address: str) -> bool:
         return probe.connect_ex((host, int(port))) == 0
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_it_with_status_0(number: int) -> None:
     process, ready = start("--listen", "127.0.0.1:0", "--seed", "5")
@@ -68,6 +69,7 @@ def test_live_connections_do_not_delay_the_end(start_proxy: Any) -> None:
     assert (process.returncode, errors) == (0, b"")
 
 
+@pytest.mark.full
 def test_it_goes_when_its_parent_is_killed(tools: Any) -> None:
     owner = subprocess.Popen(
         [sys.executable, "-c", OWNER, *COMMAND, "--listen", "127.0.0.1:0"],
@@ -90,6 +92,7 @@ def state(pid: str) -> str:
         return "Z"
 
 
+@pytest.mark.full
 def test_it_goes_when_its_stdin_ends() -> None:
     process, _ = start("--listen", "127.0.0.1:0", "--exit-on-stdin-eof", stdin=subprocess.PIPE)
     assert process.stdin is not None
@@ -143,6 +146,7 @@ def test_a_port_in_use_ends_the_start_and_names_it() -> None:
         assert f"listen tcp {address}: bind: address already in use" in refusal(69, "--listen", address)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [

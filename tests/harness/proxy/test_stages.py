@@ -434,6 +434,7 @@ STEPS = st.one_of(
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @settings(max_examples=200, deadline=None)
 @given(st.lists(STEPS, min_size=8, max_size=40))
 def test_no_change_of_toxics_loses_or_reorders_a_byte(steps: list[tuple[str, Any]]) -> None:

@@ -117,6 +117,7 @@ def test_two_toxics_of_one_name_in_a_proxy_are_a_conflict(ours: Any) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_configuration_file_brings_its_toxics(start_proxy: Any, tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "toxiproxy.json"

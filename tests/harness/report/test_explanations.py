@@ -56,6 +56,7 @@ def test_only_the_offending_operation_is_marked(tmp_path):
     assert re.findall(r'class="bar ok offending".*?<span>(.*?)</span>', page_of(tmp_path, events)) == ["✗ read → 1"]
 
 
+@pytest.mark.full
 def test_the_report_has_the_faults_and_log_lines_around_the_first_anomaly(synthetic):
     run = synthetic(seconds=20.0, rate=30.0).write("INVALID")
     verdict = json.loads(run.verdict.read_text())
@@ -112,6 +113,7 @@ def test_the_headline_counts_the_anomalies_that_are_not_listed() -> None:
     )
 
 
+@pytest.mark.full
 def test_a_lost_write_is_explained_by_the_fault_that_followed_it(synthetic):
     run = synthetic(seconds=20.0, rate=30.0).write("INVALID")
     fault = next(event for event in run.load_faults() if event.type == "inject")

@@ -62,6 +62,7 @@ class Page(HTMLParser):
             self.text += data + " "
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("validity", ["VALID", "INVALID", "UNKNOWN", "UNFINISHED"])
 def test_the_page_is_whole_html_that_needs_nothing_from_outside(synthetic: Synthetic, validity: str) -> None:
     run = synthetic(seconds=6.0, rate=60.0).write(validity)
@@ -126,6 +127,7 @@ def test_many_anomalies_are_all_listed(synthetic: Synthetic) -> None:
     assert "In all, 301 anomalies were found." in page.text
 
 
+@pytest.mark.full
 def test_every_fault_is_shown_with_whether_it_bit_and_its_evidence(synthetic: Synthetic) -> None:
     made = synthetic(seconds=14.0, rate=60.0)
     run = made.write("VALID")
@@ -139,6 +141,7 @@ def test_every_fault_is_shown_with_whether_it_bit_and_its_evidence(synthetic: Sy
     assert "the run was about to end" in page.text  # why the last fault was skipped
 
 
+@pytest.mark.full
 def test_every_node_has_a_lane_with_its_roles_and_outages(synthetic: Synthetic) -> None:
     page = Page(render(synthetic(seconds=14.0, rate=60.0).write("VALID")))
     for node in (1, 2, 3):
@@ -199,6 +202,7 @@ def test_a_verdict_that_cannot_be_read_is_refused_by_name(synthetic: Synthetic) 
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_run_of_100_000_operations_renders_to_under_3_mb(synthetic: Synthetic) -> None:
     run = synthetic(seconds=30.0, rate=60.0).write("INVALID")
     with run.history.open("w") as file:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from seatrial.harness.report.html import render
 from seatrial.harness.report.spacetime import draw_messages
 from seatrial.history import MessageSeen, to_json
@@ -26,6 +28,7 @@ def test_messages_go_from_line_to_line_late_or_in_time_or_to_nowhere() -> None:
     assert draw_messages(seen, [1, 2, 3], 3 * S, 4 * S) is None
 
 
+@pytest.mark.full
 def test_a_report_shows_them_around_each_fault_where_they_were_seen(synthetic: Callable[..., Any]) -> None:
     run = synthetic().write()
     assert 'id="messages"' not in render(run).read_text()

@@ -99,6 +99,7 @@ def test_a_companion_fails_separately_from_its_node_but_shares_its_network(envir
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_crash_of_a_companion_is_reported_and_healing_restarts_it(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(system=with_registry(tmp_path), nodes=1)) as cluster:
@@ -190,6 +191,7 @@ class ReportsSources(Driver):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_node_that_binds_its_source_address_appears_to_connect_from_its_advertised_address() -> None:
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(system=f"{__file__}:ReportsSources", nodes=2)) as cluster:

@@ -177,6 +177,7 @@ def run(file, scenario, nodes=3):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_nodes_join_and_then_a_router_and_a_job_start(tmp_path):
     log = "echo {} >> {{here}}/log".format
     describe(tmp_path, HEAD.replace("000", "100") + 'environment = { TO = "{main_http_peers}" }', name="router")
@@ -209,6 +210,7 @@ def test_a_job_that_fails_stops_the_start_with_its_output(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_leader_targets_reach_the_leader_of_every_shard(tmp_path):
     status = ["sh", "-c", "echo shard=$(({node} % 2)); echo role=$(({node} < 3))"]
     text = f'{HEAD}status = {{ command = {json.dumps(status)}, shard = "shard", role = "role", leader_role = 1 }}'

@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+import pytest
+
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import first_violation
@@ -13,6 +15,7 @@ from seatrial.history import Op, OpType, to_json
 STALE_S = 60
 
 
+@pytest.mark.full
 def test_a_stale_read_is_told_within_a_second_of_its_answer(tmp_path: Path) -> None:
     """The run's clock moves only while the watch sleeps: what it waits for is counted, and not this machine's speed."""
     run = RunDirectory(tmp_path)

@@ -42,6 +42,7 @@ def reading(seed: int, *faults: str, **more: Any) -> Trial:
     return Trial(environment="sim", workloads=("log",), read_from="followers", faults=faults, seed=seed, **more)
 
 
+@pytest.mark.full
 def test_a_trial_that_reads_from_followers_is_judged_by_the_log_and_by_its_sessions(tmp_path: Path) -> None:
     run = RunDirectory(tmp_path / "run")
     verdict = run_simulated(Prepared.of(reading(3, "partition", "kill", duration_s=8.0)), run, quiet=True)
@@ -56,6 +57,7 @@ def test_a_trial_that_reads_from_followers_is_judged_by_the_log_and_by_its_sessi
     assert_no_violation_in_a_beginning(run)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("mutant", "trial", "anomalies"),
     [

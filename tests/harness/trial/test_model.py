@@ -28,6 +28,7 @@ TRIALS = st.builds(
 )
 
 
+@pytest.mark.full
 @given(trial=TRIALS)
 def test_a_trial_survives_its_file(trial: Trial, tmp_path_factory: pytest.TempPathFactory) -> None:
     path = tmp_path_factory.mktemp("trial") / "trial.toml"
@@ -36,6 +37,7 @@ def test_a_trial_survives_its_file(trial: Trial, tmp_path_factory: pytest.TempPa
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @given(seed=st.integers(0, 2**32), nodes=st.integers(3, 9))
 def test_a_seed_has_one_plan_on_loopback_and_in_network_namespaces(seed: int, nodes: int) -> None:
     plans = [

@@ -13,6 +13,7 @@ from seatrial.harness.trial.simulated import run_simulated
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("nodes", [1, 2, 4, 5, 7])
 def test_a_sound_cluster_of_any_size_is_valid(nodes: int, tmp_path: Path) -> None:
     faults = ("kill", "partition") if nodes > 2 else ("pause",)

@@ -56,6 +56,7 @@ def test_our_own_cluster_keeps_its_promises_under_faults(tmp_path: Path) -> None
     assert not stored.client_log.exists(), stored.client_log.read_text()
 
 
+@pytest.mark.full
 @pytest.mark.skipif(without_namespaces() is not None, reason=str(without_namespaces()))
 def test_a_trial_in_network_namespaces_breaks_packets(tmp_path: Path) -> None:
     kinds = ("cut", "packet-loss", "packet-duplication")
@@ -66,6 +67,7 @@ def test_a_trial_in_network_namespaces_breaks_packets(tmp_path: Path) -> None:
     assert all(verdict["faults"]["bit"][kind] >= 1 for kind in kinds)
 
 
+@pytest.mark.full
 def test_our_own_cluster_keeps_what_only_its_leader_acknowledged(tmp_path: Path) -> None:
     """It waits for the commit with acks=1 too."""
     words = (
@@ -85,6 +87,7 @@ def test_our_own_cluster_keeps_what_only_its_leader_acknowledged(tmp_path: Path)
 ISOLATED_LEADER = ("--faults", "isolate:leader", "--fault-duration", "4s", "--duration", "60s")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("unsafe", "words"),
     [
@@ -101,6 +104,7 @@ def test_a_planted_bug_is_caught(unsafe: str, words: tuple[str, ...], tmp_path: 
     assert any(checker["anomalies"] for checker in verdict["checkers"])
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("goes_on", "duration"), [(False, "150s"), (True, "3s")])
 def test_a_run_ends_with_its_first_violation_unless_it_shall_keep_going(
     goes_on: bool, duration: str, tmp_path: Path
@@ -122,6 +126,7 @@ class Registers(Client):
     assert ("-7" in assumptions["reason"]) is not goes_on, assumptions
 
 
+@pytest.mark.full
 def test_after_a_violation_final_reads_are_not_tried_for_long(tmp_path: Path) -> None:
     (tmp_path / "broken.py").write_text("""
 from seatrial.api import Client
@@ -144,6 +149,7 @@ class Stream(Client):
     assert 0 < len(tries) < 30  # with the pauses between them; a minute has room for over 60
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("environment", ["local", "sim"])
 def test_what_a_client_s_library_logs_is_in_a_file_and_not_between_our_lines(environment: str, tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text("""
@@ -174,6 +180,7 @@ class Registers(Client):
     assert "log.txt" in (tmp_path / "run" / "report.html").read_text()
 
 
+@pytest.mark.nightly
 @pytest.mark.external
 @pytest.mark.timeout(400)
 def test_the_known_bug_of_etcd_is_found(tmp_path: Path) -> None:
@@ -205,6 +212,7 @@ def test_an_etcd_without_the_bug_is_valid(tmp_path: Path) -> None:
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
 
 
+@pytest.mark.full
 def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path: Path) -> None:
     status, first = run(tmp_path / "first", "--workload", "kv", "--duration", "1s", "--seed", "3")
     assert status == 0, why(first)
@@ -219,6 +227,7 @@ def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path
     assert (checked.returncode, json.loads(checked.stdout)["validity"]) == (0, "VALID")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_nothing_is_left_when_the_run_is_ended(number: signal.Signals, tmp_path: Path) -> None:
     process = subprocess.Popen(
@@ -239,6 +248,7 @@ def test_nothing_is_left_when_the_run_is_ended(number: signal.Signals, tmp_path:
     assert RunDirectory(tmp_path / "run").load_history(), "what was recorded can be read"
 
 
+@pytest.mark.full
 def test_what_cannot_run_is_unknown_with_its_reason(tmp_path: Path) -> None:
     command = [*LAUNCH, "run", "--system", "etcd", "--etcd-version", "0.0.1", "--out", str(tmp_path / "run"), "--json"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)

@@ -87,6 +87,7 @@ PROOFS: dict[str, tuple[str, dict[str, Any]]] = {
 SIMULATED = {"links", "messages", *(need for need in NEEDS if simulation_lacks(need) is None)}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", every_kind(nodes=5, has=SIMULATED))
 def test_every_fault_that_a_plan_can_name_bites_and_is_undone(simulate: Simulate, kind: str) -> None:
     proof, settings = PROOFS[kind]
@@ -193,6 +194,7 @@ def test_filters_are_attached_again_when_their_node_is_back_and_counted_over_its
     simulate(scenario)
 
 
+@pytest.mark.full
 def test_the_same_seed_gives_the_same_events_and_another_seed_others(simulate: Simulate) -> None:
     def events_of(seed: int) -> list[str]:
         told: list[str] = []

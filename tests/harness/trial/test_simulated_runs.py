@@ -29,6 +29,7 @@ def seatrial(*arguments: str, **environment: str) -> subprocess.CompletedProcess
     )
 
 
+@pytest.mark.full
 def test_the_same_trial_gives_the_same_history_in_another_process_watched_or_not(tmp_path: Path) -> None:
     trial = Trial(environment="sim", faults=("kill", "messages"), duration_s=6.0, seed=11)
     quiet = RunDirectory(tmp_path / "quiet")
@@ -58,6 +59,7 @@ def test_the_same_trial_gives_the_same_history_in_another_process_watched_or_not
     assert {sample.node for sample in watched.load_statuses()} == {1, 2, 3}
 
 
+@pytest.mark.nightly
 def test_a_machine_without_a_c_compiler_simulates_too(tmp_path: Path) -> None:
     """No shim, so compiled clients would see the real time: the server refused their records, and runs differed."""
     without = {"PATH": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}
@@ -80,6 +82,7 @@ def test_a_machine_without_a_c_compiler_simulates_too(tmp_path: Path) -> None:
     assert told.returncode == 0, told.stdout + told.stderr
 
 
+@pytest.mark.full
 def test_a_planted_bug_is_found_and_the_exit_status_says_so(tmp_path: Path) -> None:
     told = seatrial(
         *("run", "--env", "sim", "--workload", "kv", "--faults", "partition", "--duration", "10s", "--seed", "2"),
@@ -91,6 +94,7 @@ def test_a_planted_bug_is_found_and_the_exit_status_says_so(tmp_path: Path) -> N
     assert "nonlinearizable" in found, found
 
 
+@pytest.mark.full
 def test_a_client_of_the_user_s_that_answers_what_it_may_not_ends_the_run_with_what_is_wrong(tmp_path: Path) -> None:
     client = tmp_path / "mine.py"
     client.write_text("""

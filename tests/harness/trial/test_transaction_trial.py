@@ -16,6 +16,7 @@ from seatrial.history import OpType
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.full
 def test_each_input_has_its_effect_once_while_nodes_are_killed_and_cut_off(tmp_path: Path) -> None:
     faults = ("cut", "kill", "isolate")
     trial = Trial(environment="sim", workloads=("transactions",), faults=faults, duration_s=10.0, seed=1)

@@ -43,6 +43,7 @@ def old_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / "run"
 
 
+@pytest.mark.full
 def test_any_moment_of_an_old_run_is_told(old_run: Path) -> None:
     with viewed("run", cwd=old_run.parent) as url, httpx.Client(base_url=url) as client:
         end = client.get("/state").json()
@@ -58,6 +59,7 @@ def test_any_moment_of_an_old_run_is_told(old_run: Path) -> None:
         assert client.get("/state?at=soon").status_code == 400
 
 
+@pytest.mark.full
 def test_the_chart_follows_a_run_in_which_no_operation_has_ended(tmp_path: Path) -> None:
     (tmp_path / "status.jsonl").touch()
     with viewed(".", cwd=tmp_path) as url, (tmp_path / "status.jsonl").open("a") as statuses:
@@ -67,6 +69,7 @@ def test_the_chart_follows_a_run_in_which_no_operation_has_ended(tmp_path: Path)
             assert (set(rates["ok"]), rates["end_ns"]) == ({0}, time_ns + 1)
 
 
+@pytest.mark.full
 def test_other_machines_need_a_token_and_what_is_no_run_is_refused(old_run: Path) -> None:
     for words, says in ((["run", "--listen", "0.0.0.0:0"], "--listen-token"), (["."], "not a run directory")):
         done = subprocess.run([*LAUNCH, "view", *words], cwd=old_run.parent, capture_output=True, text=True, timeout=60)

@@ -15,6 +15,7 @@ from seatrial.history import OpType
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.usefixtures("long_kafka_timeouts")
 def test_an_idempotent_append_survives_a_broker_that_forgot_its_producer() -> None:
     """librdkafka then fails for good and raises from `poll`; that once ended the whole run with a traceback."""

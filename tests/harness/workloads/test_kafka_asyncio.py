@@ -112,6 +112,7 @@ async def polled(client: Client, count: int) -> list[object]:
     raise AssertionError(f"only {found} after 40 polls")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("idempotent", [True, False])
 @pytest.mark.usefixtures("long_kafka_timeouts")
 def test_an_acknowledged_append_has_its_offset(mock_servers: str, idempotent: bool) -> None:
@@ -123,6 +124,7 @@ def test_an_acknowledged_append_has_its_offset(mock_servers: str, idempotent: bo
     with_clients(scenario, lambda: AsyncAppendClient(mock_servers, "append", idempotent=idempotent))
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("long_kafka_timeouts")
 def test_a_poller_reads_in_order_and_goes_on_where_it_left_a_partition(mock_servers: str) -> None:
     async def scenario(appender: Client, poller: Client) -> None:
@@ -160,6 +162,7 @@ def test_with_nobody_there_nothing_was_sent_and_so_surely_failed() -> None:
     )
 
 
+@pytest.mark.full
 def test_a_broker_that_never_answers_holds_nobody_up(silent_server: str) -> None:
     async def scenario(*clients: Client) -> None:
         for client, request in zip(clients, (append(1), append(1), POLL), strict=True):
@@ -239,6 +242,7 @@ def test_a_consumer_that_cannot_say_good_bye_hangs_up_all_the_same() -> None:
     with_clients(scenario)
 
 
+@pytest.mark.full
 def test_set_up_says_what_it_last_saw() -> None:
     async def scenario() -> None:
         nobody = [Endpoint(id=1, kafka="127.0.0.1:1")]
@@ -248,6 +252,7 @@ def test_set_up_says_what_it_last_saw() -> None:
     with_clients(scenario)
 
 
+@pytest.mark.full
 def test_an_append_that_nobody_answered_is_unknown_and_is_not_sent_again() -> None:
     """The leader is frozen with the request in its socket; once thawed it appends it, and that happens once."""
 
@@ -277,6 +282,7 @@ def test_an_append_that_nobody_answered_is_unknown_and_is_not_sent_again() -> No
     asyncio.run(scenario())
 
 
+@pytest.mark.full
 def test_a_whole_workload_across_a_leader_s_death_is_judged_valid() -> None:
     async def scenario() -> None:
         async with spawn_cluster(3) as cluster:

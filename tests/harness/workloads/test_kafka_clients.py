@@ -92,6 +92,7 @@ def test_a_poller_reads_in_order_and_goes_on_where_it_left_a_partition(mock_clus
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("idempotent", [True, False])
 def test_an_append_that_nobody_answers_is_unknown_in_time(idempotent: bool) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -125,6 +126,7 @@ def test_errors_that_kafka_also_answers_after_an_append_are_never_definite() -> 
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.usefixtures("long_kafka_timeouts")
 def test_a_final_read_proves_its_node_or_fails(mock_cluster: list[Endpoint]) -> None:
     """The mock's followers serve nothing by rack, so that only the leader's own read can be proven."""
@@ -164,6 +166,7 @@ def test_a_final_read_that_comes_to_no_end_ends_when_its_client_is_closed(
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_workload_on_a_sound_cluster_is_valid_and_blocks_no_loop(mock_cluster: list[Endpoint]) -> None:
     async def scenario() -> Recorder:
         workload, record, stop = LogWorkload(rate=0.0), Recorder(RealClock()), asyncio.Event()
@@ -188,6 +191,7 @@ def test_the_workload_on_a_sound_cluster_is_valid_and_blocks_no_loop(mock_cluste
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_set_up_that_nobody_answers_says_so_in_time() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = Endpoint(id=1, kafka=f"127.0.0.1:{silent.getsockname()[1]}")

@@ -191,6 +191,7 @@ def judge(store: Any, serve: Any) -> tuple[Validity, Recorder]:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_sound_store_is_found_valid_and_read_from_every_node(store: Any, serve: Any) -> None:
     validity, record = judge(store, serve)
     assert validity is Validity.VALID
@@ -200,6 +201,7 @@ def test_a_sound_store_is_found_valid_and_read_from_every_node(store: Any, serve
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_store_with_stale_reads_on_one_node_is_found_invalid(store: Any, serve: Any) -> None:
     store.stale_node = 2
     validity, _ = judge(store, serve)
@@ -207,6 +209,7 @@ def test_a_store_with_stale_reads_on_one_node_is_found_invalid(store: Any, serve
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_store_that_denies_writes_which_it_made_is_found_invalid(store: Any, serve: Any) -> None:
     store.after = lambda node, status: (
         JSONResponse({"error": "no leader", "definite": True}, 503) if node == 1 else None

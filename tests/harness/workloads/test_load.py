@@ -137,6 +137,7 @@ def test_a_varied_load_pauses_and_bursts_and_a_steady_one_does_neither(tmp_path)
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_padded_values_reach_the_disk_and_the_history_has_the_numbers(tmp_path):
     history = run(tmp_path, "--nodes 1 --workload kv,log --duration 1s --clients 3 --rate max --value-size 1KiB")
     for f in ("write", "append"):

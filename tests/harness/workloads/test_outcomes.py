@@ -72,6 +72,7 @@ async def worked(workload: Workload, endpoints: list[Endpoint], liar: Liar) -> R
     return record
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("api", "sessions", "open_http"),
     [
@@ -97,6 +98,7 @@ def test_registers(api: Callable[[Liar], Exchange], sessions: bool, open_http: C
     asyncio.run(scenario())
 
 
+@pytest.mark.full
 @pytest.mark.skipif(find_spec("kazoo") is None, reason="kazoo is not installed: pip install kazoo")
 def test_registers_in_zookeeper() -> None:
     async def scenario() -> None:
@@ -114,6 +116,7 @@ def test_registers_in_zookeeper() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.full
 @pytest.mark.skipif(find_spec("aio_pika") is None, reason="aio-pika is not installed: pip install aio-pika")
 def test_messages_of_rabbitmq() -> None:
     from lying_rabbitmq import lying_rabbitmq
@@ -148,6 +151,7 @@ def test_a_get_that_rabbitmq_rejects_cannot_excuse_a_lost_message(operation: str
     asyncio.run(scenario())
 
 
+@pytest.mark.full
 def test_transactions_of_etcd_that_are_watched() -> None:
     async def scenario() -> None:
         liar = Liar(SEED)
@@ -159,6 +163,7 @@ def test_transactions_of_etcd_that_are_watched() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("threads", [True, False], ids=["librdkafka", "aiokafka"])
 def test_appends(threads: bool) -> None:
     """Idempotent and plain ones, half of each."""
@@ -176,6 +181,7 @@ def test_appends(threads: bool) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.full
 def test_offset_commits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each member has a group of its own, so that nobody else commits for it."""
     monkeypatch.setattr(group_clients, "RECORDS_MAX", 1)  # so that there is something to commit each time
@@ -250,6 +256,7 @@ async def changed(change: Callable[[int, int], Awaitable[object]]) -> None:
     await asyncio.gather(*map(client, range(40)))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("system", "api"), [("own", own_api), ("etcd", etcd_api)])
 def test_registers_of_a_scenario(system: str, api: Callable[[Liar], Exchange]) -> None:
     async def scenario() -> None:
@@ -275,6 +282,7 @@ def test_registers_of_a_scenario(system: str, api: Callable[[Liar], Exchange]) -
     asyncio.run(scenario())
 
 
+@pytest.mark.full
 def test_appends_of_a_scenario() -> None:
     async def scenario() -> None:
         liar = Liar(SEED)

@@ -265,6 +265,7 @@ def test_a_read_of_many_keys_is_one_operation_a_key_over_the_same_interval() -> 
     assert len({op.client for op in history}) == 2
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_eased", [False, True])
 def test_an_overloaded_system_recovers_only_if_the_load_is_eased(is_eased):
     class Backlogged(ScriptedClient):

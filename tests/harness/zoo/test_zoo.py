@@ -37,6 +37,7 @@ def test_a_row_is_replaced_when_its_bug_is_measured_again(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_package_that_does_not_exist_is_told_and_leaves_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -59,13 +59,15 @@ def etcd() -> Run:
     return on_etcd
 
 
-@pytest.fixture(params=["sim", "local"])
+@pytest.fixture(params=["sim", pytest.param("local", marks=pytest.mark.full)])
 def run(request: pytest.FixtureRequest) -> Run:
     """In each environment."""
     return in_sim if request.param == "sim" else in_local
 
 
-@pytest.fixture(params=["sim", "local", pytest.param("etcd", marks=pytest.mark.external)])
+@pytest.fixture(
+    params=["sim", pytest.param("local", marks=pytest.mark.full), pytest.param("etcd", marks=pytest.mark.external)]
+)
 def run_any(request: pytest.FixtureRequest) -> Run:
     """In each environment, and on a system that is not ours."""
     return {"sim": in_sim, "local": in_local, "etcd": on_etcd}[request.param]

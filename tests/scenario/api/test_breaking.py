@@ -135,6 +135,7 @@ def test_a_damaged_node_lives_with_a_torn_tail_and_serves_nothing_that_is_wrong(
     simulate(damaged(kind))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", ["torn-tail", "bit-flip"])
 def test_files_of_a_process_are_damaged_alike(on_processes: Run, kind: str) -> None:
     on_processes(damaged(kind))
@@ -167,6 +168,7 @@ def damaged(kind: str) -> Callable[[ScenarioCluster], Awaitable[None]]:
     return scenario
 
 
+@pytest.mark.full
 def test_what_processes_cannot_be_made_to_suffer_is_refused_with_the_reason(
     on_processes: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

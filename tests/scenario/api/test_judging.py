@@ -64,6 +64,7 @@ def test_long_values_are_told_apart_in_the_history_by_their_digests() -> None:
     assert all(len(recorded(value)) < 80 for value in long)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("lied", [False, True], ids=["sound", "lied to"])
 def test_traffic_goes_on_through_a_fault_and_is_judged_by_its_own_checkers(simulate: Run, *, lied: bool) -> None:
     async def scenario(cluster: ScenarioCluster) -> None:
@@ -101,6 +102,7 @@ def test_traffic_goes_on_through_a_fault_and_is_judged_by_its_own_checkers(simul
     simulate(scenario)
 
 
+@pytest.mark.full
 def test_traffic_runs_on_processes_and_on_other_systems(run_any: Run) -> None:
     async def scenario(cluster: ScenarioCluster) -> None:
         async with cluster.traffic(kv=True, log=cluster.system == "own") as traffic:

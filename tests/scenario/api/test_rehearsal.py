@@ -32,6 +32,7 @@ def trace_after(rehearsed: bool) -> tuple[str, int]:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_rehearsal_changes_nothing_of_what_is_run_after_it() -> None:
     cold, warm = run_forked(trace_after, False), run_forked(trace_after, True)
     assert not isinstance(cold, Died), cold.reason

@@ -10,6 +10,7 @@ from seatrial.scenario import ScenarioCluster
 pytestmark = [pytest.mark.slow, pytest.mark.cluster(options={"tls": True})]
 
 
+@pytest.mark.full
 def test_a_client_of_the_test_is_given_its_settings(cluster: ScenarioCluster) -> None:
     settings = cluster.kafka_settings
     assert settings["security.protocol"] == "SSL" and settings["bootstrap.servers"] == cluster.bootstrap_servers
@@ -18,6 +19,7 @@ def test_a_client_of_the_test_is_given_its_settings(cluster: ScenarioCluster) ->
     assert producer.flush(30) == 0
 
 
+@pytest.mark.full
 async def test_the_cluster_s_own_clients_know_it(cluster: ScenarioCluster) -> None:
     assert cluster.env == "local"
     log = cluster.log("orders")

@@ -47,6 +47,7 @@ def somebody_has(servers: str) -> bool:
         return any(tried.connect_ex((CLAIMS, int(address.split(":")[1]))) == 0 for address in servers.split(","))
 
 
+@pytest.mark.full
 def test_faults_are_begun_ended_and_told_and_clients_can_be_cut_off() -> None:
     with up("--topic", "orders:2") as (told, control):
         assert sorted(control.get("/nodes").json()[0]) == ["http", "kafka", "leads", "node", "pid", "state"]
@@ -71,6 +72,7 @@ def test_faults_are_begun_ended_and_told_and_clients_can_be_cut_off() -> None:
             assert next(end for end in ends if end["fault"] == "slow-clients")["targets"] == short.json()["targets"]
 
 
+@pytest.mark.full
 @pytest.mark.skipif(without_namespaces() is not None, reason=str(without_namespaces()))
 def test_an_application_outside_reaches_a_cluster_that_loses_packets() -> None:
     with up("--env", "netns", "--topic", "orders:1") as (told, control):
@@ -114,6 +116,7 @@ def alone() -> Iterator[httpx.Client]:
         yield control
 
 
+@pytest.mark.full
 def test_an_application_is_judged_by_what_it_made_of_the_records(tmp_path: Path) -> None:
     """One that forgets a record, and one that does not; the cluster has the same addresses again."""
     words = ("--topic", "orders:1", "--topic", "shipped:1", "--directory", str(tmp_path))
@@ -144,6 +147,7 @@ def test_an_application_is_judged_by_what_it_made_of_the_records(tmp_path: Path)
         assert verdict.get("validity") == "VALID", verdict
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("too_early", "validity"), [(True, "INVALID"), (False, "VALID")])
 def test_offsets_that_are_committed_before_the_work_is_done_are_found_without_a_crash(
     too_early: bool, validity: str, alone: httpx.Client
@@ -180,6 +184,7 @@ def test_offsets_that_are_committed_before_the_work_is_done_are_found_without_a_
     assert sum(rates["ok"]) * rates["bin_ns"] / 1e9 >= 8
 
 
+@pytest.mark.full
 def test_only_what_transactions_committed_counts(alone: httpx.Client) -> None:
     """An application that does its work exactly once gives up a transaction, and does it again."""
     servers = alone.get("/nodes").json()[0]["kafka"]
@@ -199,17 +204,20 @@ def test_only_what_transactions_committed_counts(alone: httpx.Client) -> None:
     assert (verdict["validity"], verdict["stats"]["outputs"]) == ("VALID", 3), verdict
 
 
+@pytest.mark.full
 def test_other_machines_need_a_token() -> None:
     done = subprocess.run([*LAUNCH, "up", "--control", "0.0.0.0:0"], capture_output=True, text=True, timeout=60)
     assert done.returncode == 64 and "--control-token" in done.stderr
 
 
+@pytest.mark.full
 def test_a_topic_s_name_that_kafka_does_not_take_is_refused() -> None:
     words = ["up", "--nodes", "1", "--topic", "no/slash:2"]
     done = subprocess.run([*LAUNCH, *words], capture_output=True, text=True, timeout=100)
     assert done.returncode == 2 and "'no/slash' with 2 partitions was rejected: InvalidTopicError" in done.stderr
 
 
+@pytest.mark.full
 def test_with_tls_clients_trust_the_authority_that_is_told_and_records_are_sent_and_judged() -> None:
     with up("--tls", "--topic", "orders", "--topic", "shipped") as (told, control):
         settings = {"bootstrap.servers": told["bootstrap_servers"], "security.protocol": "SSL", "log_level": 0}

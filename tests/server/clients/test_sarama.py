@@ -14,6 +14,7 @@ REASON = SARAMA.unavailable()
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.external,
+    pytest.mark.nightly,
     pytest.mark.timeout(300),
     pytest.mark.skipif(REASON is not None, reason=str(REASON)),
 ]

@@ -100,6 +100,7 @@ def offset_at(admin: AdminClient, name: str, spec: Any) -> int:
     return int(offset)
 
 
+@pytest.mark.sampled
 def test_a_topic_grows_by_either_client(cluster: Servers, confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2, 3])
     confluent.create_partitions([NewPartitions(name, 3)])[name].result(PATIENCE_S)
@@ -108,6 +109,7 @@ def test_a_topic_grows_by_either_client(cluster: Servers, confluent: AdminClient
     fill(cluster, name, 1)
 
 
+@pytest.mark.sampled
 def test_settings_are_changed_and_read_back_by_either_client(confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2, 3], retention_ms="1000000")
     changes = [
@@ -137,6 +139,7 @@ def test_settings_are_changed_and_read_back_by_either_client(confluent: AdminCli
     until(lambda: values()[1] == "7", values, PATIENCE_S)
 
 
+@pytest.mark.sampled
 def test_records_are_deleted_by_either_client(cluster: Servers, confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2, 3])
     fill(cluster, name, 30)
@@ -147,6 +150,7 @@ def test_records_are_deleted_by_either_client(cluster: Servers, confluent: Admin
     assert offset_at(confluent, name, SPECS.earliest()) == 20
 
 
+@pytest.mark.sampled
 def test_a_partition_moves_with_its_records(cluster: Servers, confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2])
     fill(cluster, name, 20)

@@ -16,6 +16,7 @@ from seatrial.sim.zygote import Died, Zygote
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.full
 def test_the_bug_is_found_replayed_and_made_small() -> None:
     found = trial.find(range(20))
     assert found is not None
@@ -29,6 +30,7 @@ def test_the_bug_is_found_replayed_and_made_small() -> None:
         assert zygote.run(trial.lost, smaller) == still
 
 
+@pytest.mark.full
 def test_the_mended_store_loses_nothing() -> None:
     with Zygote(trial.lost) as zygote:
         for seed in range(6):

@@ -34,6 +34,7 @@ def said(program: str, **environment: str) -> str:
 
 @linux
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_pinned_process_lies_at_the_same_addresses_with_the_same_hashes() -> None:
     program = "import sys; print(id(object()), hash('text'), hash(None), sys.flags.hash_randomization)"
     assert said(program) == said(program)
@@ -75,6 +76,7 @@ def test_a_missing_compiler_is_said_and_not_fatal(tmp_path: Path, monkeypatch: p
 
 @linux
 @pytest.mark.slow
+@pytest.mark.full
 def test_without_the_shim_compiled_clients_are_warned_of() -> None:
     program = "from seatrial.sim.launch import pinning; print(pinning())"
     with_it, without = said(program), said(program, LD_PRELOAD="")
@@ -85,6 +87,7 @@ def test_without_the_shim_compiled_clients_are_warned_of() -> None:
 
 @linux
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_shim_gives_compiled_code_the_hosts_clock_and_entropy() -> None:
     """`ctypes` calls libc past every Python patch, as a Cython module does."""
     program = """
@@ -120,6 +123,7 @@ print(early() > 0, libc.nanosleep(ctypes.byref(Timeval(0, 1)), None))
 
 @linux
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_program_pins_itself_by_restarting(tmp_path: Path) -> None:
     def digest(**more: str) -> str:
         environment = {**os.environ, **more}

@@ -16,6 +16,7 @@ from seatrial.sim.zygote import Zygote, run_forked
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.full
 def test_a_seed_replays_after_others_in_one_zygote(zygote: Zygote) -> None:
     first = zygote.run(programs.echo, (1, ""))
     other = zygote.run(programs.echo, (2, ""))
@@ -25,6 +26,7 @@ def test_a_seed_replays_after_others_in_one_zygote(zygote: Zygote) -> None:
     assert first[1]["errors"] > 5
 
 
+@pytest.mark.full
 def test_watching_a_run_does_not_change_it(zygote: Zygote, tmp_path: Path) -> None:
     silent, _ = zygote.run(programs.echo, (4, ""))
     watched, _ = zygote.run(programs.echo, (4, str(tmp_path / "trace")))
@@ -35,6 +37,7 @@ def test_watching_a_run_does_not_change_it(zygote: Zygote, tmp_path: Path) -> No
     assert any(line.endswith("programs.echo.<locals>.ask") or "echo.<locals>.ask" in line for line in lines)
 
 
+@pytest.mark.full
 def test_a_seed_replays_in_fresh_processes_with_other_environments(monkeypatch: pytest.MonkeyPatch) -> None:
     digests = set()
     for hash_seed, filler in (("0", ""), ("1", "x" * 700), ("random", "y" * 4_000)):
@@ -54,6 +57,7 @@ def test_sources_of_variation_between_processes_are_pinned(zygote: Zygote) -> No
     assert zygote.run(programs.observed, 2) != first
 
 
+@pytest.mark.full
 def test_a_third_party_web_server_and_client_replay(zygote: Zygote) -> None:
     first = zygote.run(programs.web, 1)
     assert isinstance(first, tuple), first

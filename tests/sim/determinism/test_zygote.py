@@ -123,6 +123,7 @@ def fake_run(case: Case) -> Outcome:
     return crashed(Died("made up"))
 
 
+@pytest.mark.full
 def test_a_case_whose_run_dies_has_a_violation() -> None:
     outcomes = dict(run_many((Case(level="full", seed=seed) for seed in range(5)), fake_run, jobs=2))
     assert {case.seed for case in outcomes} == set(range(5))
@@ -137,6 +138,7 @@ def test_functions_of_the_package_are_known_by_name_alone() -> None:
     assert reference_to(programs.double).file == programs.__file__
 
 
+@pytest.mark.full
 def test_a_process_that_had_to_compile_is_restarted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The first run after a change must not differ from all later ones."""
     module = tmp_path / "compiled_late.py"
@@ -162,6 +164,7 @@ def until_gone(pids: list[int]) -> None:
         assert time.monotonic() < deadline, f"still there: {left}"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL])
 def test_nothing_is_left_when_the_parent_is_interrupted_or_killed(how: signal.Signals) -> None:
     program = (
@@ -185,6 +188,7 @@ def test_nothing_is_left_when_the_parent_is_interrupted_or_killed(how: signal.Si
     until_gone(pids)
 
 
+@pytest.mark.full
 def test_a_run_whose_asker_has_gone_ends_without_a_word() -> None:
     """Ctrl-C in a hunt printed the traceback of an EOFError of each run that was just being started."""
     program = (
@@ -208,6 +212,7 @@ def test_a_run_whose_asker_has_gone_ends_without_a_word() -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, "[0]\n", "")
 
 
+@pytest.mark.full
 def test_a_run_that_imports_a_part_of_ours_only_then_is_refused_and_told() -> None:
     """An edit between two runs would make them differ."""
     with Zygote(run_quietly) as zygote:  # which imports a level where it is first needed
@@ -247,6 +252,7 @@ with Zygote(run) as zygote:
 """
 
 
+@pytest.mark.full
 def test_a_program_that_runs_as_it_is_imported_is_told_so_instead_of_starting_itself_without_end(
     tmp_path: Path,
 ) -> None:

@@ -143,6 +143,7 @@ def fuzz(make_bench: MakeBench, seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("first", range(0, 100, 50))
 def test_everything_acknowledged_is_there_after_any_crash(bench: MakeBench, first: int) -> None:
     for seed in range(first, first + 50):

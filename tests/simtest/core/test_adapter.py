@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from toy_raft import ToyAdapter
 
 from seatrial.server.raft.config import RaftConfig
@@ -39,6 +40,7 @@ def case(seed: int) -> Case:
     )
 
 
+@pytest.mark.sampled
 def test_another_core_lives_through_power_cuts_and_serves() -> None:
     for seed in range(3):
         outcome = run_case(case(seed), make_core=making(answers_early=False))

@@ -37,6 +37,7 @@ def test_offsets_that_go_back_are_out_of_order() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.timeout(600)
 def test_more_than_a_leader_takes_at_once_is_written_in_its_order() -> None:
     waited = 0

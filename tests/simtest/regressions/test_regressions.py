@@ -31,6 +31,7 @@ def outcome_of() -> dict[str, Outcome]:
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
 def test_a_bug_that_was_found_once_does_not_come_back(path: Path, outcome_of: dict[str, Outcome]) -> None:
     violations = outcome_of[path.stem].violations

@@ -7,6 +7,8 @@ import platform
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from seatrial.sim.case import Case, FaultSpec, Outcome, Violation
 from seatrial.simtest.search.regression import case_file, pasteable_test, save
 from seatrial.simtest.search.swarm import draw_case
@@ -26,6 +28,7 @@ def test_a_case_file_reads_back_as_the_case_and_says_what_went_wrong() -> None:
         assert f"# Recorded with Python {platform.python_version()}." in text
 
 
+@pytest.mark.sampled
 def test_a_pasted_test_runs_the_very_case() -> None:
     """For any case that the swarm draws: the source is executed over a level that notes what it is given."""
     for level in ("core", "full"):

@@ -39,6 +39,7 @@ def test_two_faults_far_apart_are_found_and_moved_together_though_not_each_run_s
     assert smallest.duration_s < (10 if one_in == 1 else 65)
 
 
+@pytest.mark.sampled
 def test_a_fault_that_has_to_come_late_stays_late():
     def attempt(trial):
         return len(trial.plan) if any(fault["at_us"] > 60 * 10**6 for fault in trial.plan) else None
@@ -62,6 +63,7 @@ def test_a_step_that_failed_by_luck_is_taken_back(fails, chosen):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 def test_a_trial_that_failed_is_left_with_the_faults_that_it_takes(tmp_path: Path) -> None:
     words = ["--env", "sim", "--workload", "kv", "--faults", "partition", "--option", "unsafe=stale-reads"]
     words += ["--duration", "6s", "--seed", "2", "--out", "run", "--shrink"]

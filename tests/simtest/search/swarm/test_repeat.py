@@ -36,6 +36,7 @@ def judge(run):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 def test_the_worst_verdict_counts_and_only_what_is_not_valid_is_kept(tmp_path):
     (tmp_path / "mine.py").write_text(BY_SEED)
     words = ["--checker", "mine.py:judge", "--duration", "1s", "--repeat", "3", "--jobs", "2", "--junit", "j.xml"]
@@ -65,6 +66,7 @@ def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch)
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
     words = ["--option", "users_file=missing.toml", "--repeat", "500", "--json"]
     done = subprocess.run([*RUN, *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
@@ -74,6 +76,7 @@ def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 def test_the_workflow_fails_with_the_command_of_the_seed_in_its_summary(tmp_path):
     (tmp_path / "mine.py").write_text(BY_SEED)
     script = re.search(r"run: \|\n((?: {10}.*\n)+)", (ROOT / "examples/github-actions.yml").read_text())[1]
@@ -87,6 +90,7 @@ def test_the_workflow_fails_with_the_command_of_the_seed_in_its_summary(tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 2), (signal.SIGKILL, -9)])
 def test_no_run_outlives_the_search(tmp_path, request, number, status):
     search = subprocess.Popen([*RUN, "--duration", "10m", "--repeat", "2"], cwd=tmp_path)
