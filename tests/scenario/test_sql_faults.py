@@ -1,5 +1,6 @@
 """The faults of single commits, and the verdict on an application, with real servers and their usual clients."""
 
+import random
 from contextlib import closing, suppress
 from itertools import count
 from urllib.parse import urlsplit
@@ -14,6 +15,13 @@ ERRORS = (psycopg.Error, pymysql.Error)
 INSERT = "INSERT INTO t VALUES (%s)"
 SERIALIZABLE = "-c default_transaction_isolation=serializable"
 NUMBERS = count(1_000_000)
+WRITE = "INSERT INTO rows VALUES (1)"
+PARTS = [
+    *("BEGIN", "BEGIN NOT DEFERRABLE", "START TRANSACTION READ ONLY", "COMMIT", "END", "ROLLBACK", "ABORT"),
+    *("COMMIT AND CHAIN", "COMMIT AND NO CHAIN", "ROLLBACK AND CHAIN", "SAVEPOINT a", "RELEASE a", "ROLLBACK TO a"),
+    *("COMMIT PREPARED 'x'", "ROLLBACK PREPARED 'x'", "SELCT 1", "SELECT 'a", "SELECT 1/0", "SELECT 1", "VACUUM rows"),
+    *("LOCK rows", "SET TRANSACTION READ ONLY", "SET TRANSACTION NOT DEFERRABLE", "DO $$BEGIN COMMIT; END$$", ""),
+]
 
 
 def connect(cluster, options=""):
@@ -43,6 +51,16 @@ def write(db, how, number):
         db.commit()
     else:
         run(db, INSERT + (" RETURNING id" if how == "returning" else ""), number)
+
+
+def observed(db, queries):
+    """Return the response and the transaction's status after each simple query, and the rows that were committed."""
+    seen = []
+    for sql in [*queries, "ROLLBACK", "DELETE FROM rows"]:
+        result = db.pgconn.exec_(sql.encode())
+        error = [result.error_field(ord(field)) for field in "CMP"]
+        seen.append((result.command_status, error, db.pgconn.transaction_status))
+    return seen
 
 
 class Commits:
@@ -112,6 +130,23 @@ class Commits:
 class TestPostgres(Commits):
     ways = (*Commits.ways, "pipeline", "copy")
     codes = {"serialization-failure": "40001", "deadlock": "40P01", "read-only": "25006"}  # noqa: RUF012
+
+    @pytest.mark.parametrize("separator", "?&")
+    def test_parameters_can_be_appended_to_the_url(self, cluster, separator):
+        with psycopg.connect(f"{cluster.url}{separator}application_name=a%20b&connect_timeout=60") as db:
+            assert run(db, "SELECT current_database(), current_setting('application_name')") == [("postgres", "a b")]
+
+    def test_queries_do_the_same_while_commits_are_watched(self, cluster):
+        rng = random.Random(1)
+        sessions = [[f"BEGIN; {WRITE}; COMMIT; SELCT 1"], *([f"{WRITE}; {one}", f"{one}; {WRITE}"] for one in PARTS)]
+        for _ in range(150):
+            sessions.append(["; ".join(rng.choices([WRITE] * 6 + PARTS, k=rng.randint(1, 4))) for _ in range(3)])
+        with closing(connect(cluster)) as db:
+            run(db, "CREATE TEMPORARY TABLE rows (id int)")
+            unwatched = [observed(db, queries) for queries in sessions]
+            with cluster.inject("request-error", "all", error="serialization-failure"):  # It cannot occur here.
+                for queries, expected in zip(sessions, unwatched, strict=True):
+                    assert observed(db, queries) == expected, queries
 
 
 @pytest.mark.cluster(system="galera", nodes=1, scope="class", timeout=150)

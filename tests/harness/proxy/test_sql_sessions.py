@@ -66,6 +66,19 @@ def test_only_the_response_to_an_applied_write_is_dropped(protocol, before, requ
     assert closed == is_commit == counters.requests_affected
 
 
+@pytest.mark.parametrize(
+    ("of_client", "of_server", "prefix"),
+    [(1 << 27, 0, b""), (1 << 27, 1 << 27, b"\0\1"), (0, 1 << 27, b""), (1 << 26 | 0x20, 0, b"")],
+)
+def test_a_capability_of_mysql_applies_only_if_both_sides_announce_it(of_client, of_server, prefix):
+    offered = of_server.to_bytes(4, "little")
+    greeting = b"\x0a8.4\0" + b"\xff" * 12 + b"\0" + offered[:2] + b"\xff" * 3 + offered[2:] + b"\xff" * 11
+    login = [(b"", my(0, greeting)), (my(1, of_client.to_bytes(4, "little") + bytes(28)), my(2, MY_OK))]
+    query = my(0, b"\3" + prefix + b"insert into t values (1)")
+    counters = replay("mysql", [*login, (query, my(1, MY_OK))])[3]
+    assert counters.transactions == {"insert into t values (?)": 1}
+
+
 @pytest.mark.parametrize("piece", [1, 1000])
 @pytest.mark.parametrize(
     ("has_id", "error", "is_commit"), [(True, b"", True), (False, b"", False), (True, pg(b"E", b"C23505\0\0"), False)]

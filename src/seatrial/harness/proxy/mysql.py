@@ -98,7 +98,8 @@ class MysqlSession(DatabaseSession):
 
     def __init__(self, wire: Wire) -> None:
         super().__init__(wire)
-        self._capabilities = 0
+        self._greeting = b""
+        self._capabilities = 0  # those that both sides have announced
         self._prepared: dict[bytes, _Prepared] = {}
         self._response: MysqlResponse | None = None  # the one that is arriving
         self._status = AUTOCOMMIT
@@ -115,6 +116,7 @@ class MysqlSession(DatabaseSession):
 
     def on_response(self, message: bytes) -> None:
         if self._response is None:
+            self._greeting = self._greeting or message[4:]
             self.emit(message)
             return
         self._response.read(message[4:])
@@ -122,8 +124,9 @@ class MysqlSession(DatabaseSession):
 
     def serve(self) -> Steps[None]:
         login = yield from self.next_request()
-        self._capabilities = int.from_bytes(login[4:8], "little")
-        if self._capabilities & packets.UNREADABLE:
+        of_client = int.from_bytes(login[4:8], "little")
+        self._capabilities = of_client & packets.capabilities_of_server(self._greeting)
+        if of_client & packets.TLS or self._capabilities & packets.COMPRESSION:
             raise ValueError("the connection is encrypted or compressed")
         yield from self._call(login, Route.CLIENT, packets.CHANGE_USER)
         while True:

@@ -14,8 +14,9 @@ PREPARE, EXECUTE, LONG_DATA, CLOSE, RESET, FETCH, BULK_EXECUTE = 0x16, 0x17, 0x1
 # The first byte of a packet from the server
 OK, LOCAL_FILE, EOF, ERROR = 0x00, 0xFB, 0xFE, 0xFF
 PROGRESS: Final = b"\xff\xff\xff"
-# Capabilities of the client
-UNREADABLE: Final = 0x20 | 0x800 | 1 << 26  # compression with zlib, TLS, compression with zstd
+# Capabilities
+TLS: Final = 0x800
+COMPRESSION: Final = 0x20 | 1 << 26  # with zlib or zstd
 DEPRECATE_EOF, QUERY_ATTRIBUTES = 1 << 24, 1 << 27
 # Status flags of the server
 IN_TRANSACTION, AUTOCOMMIT, MORE_RESULTS, CURSOR_EXISTS = 1, 2, 8, 0x40
@@ -33,6 +34,12 @@ def integer(data: bytes, start: int) -> tuple[int, int]:
     size = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(data[start], 0)
     value = int.from_bytes(data[start + 1 : start + 1 + size], "little") if size else data[start]
     return value, start + 1 + size
+
+
+def capabilities_of_server(greeting: bytes) -> int:
+    """Return the capabilities in the payload of the server's first packet."""
+    start = greeting.find(b"\0") + 14  # after the version, the connection's id and the start of the challenge
+    return int.from_bytes(greeting[start : start + 2] + greeting[start + 5 : start + 7], "little")
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,8 @@
 
 While commits are watched, the session runs one statement at a time. Just before each commit, it asks the server whether
 the transaction has an id, which it gets with its first write. A simple query commits as soon as it ends, so the session
-puts it into an explicit transaction.
+puts it into an explicit transaction. It first lets the server parse a query of several statements as a whole, because a
+syntax error in any of them prevents all.
 
 To fail a statement, the session sends one that the server rejects. The server therefore aborts the transaction and
 skips the rest of a pipeline itself, as it does after the real error.
@@ -28,6 +29,7 @@ from seatrial.harness.proxy.database_session import (
     Steps,
     Wire,
 )
+from seatrial.harness.proxy.postgres_login import with_appended_parameters
 from seatrial.harness.proxy.sql_text import SEPARATOR, Kind, Statement, Transaction, statements_of, tokens
 
 ENCRYPTION_REQUESTS: Final = (80877103, 80877104)  # for TLS and for GSSAPI
@@ -50,6 +52,7 @@ _CHANGES_TABLE: Final = re.compile(r"(?!.*\bconcurrently\b)(?:truncate|refresh|(
 _MAY_COMMIT: Final = re.compile(rb"\b(?:commit|rollback|call)\b", re.I)
 _ALREADY_IN_BLOCK: Final = b"\0C25001\0"
 _NOT_IN_BLOCK: Final = b"\0C25P01\0"
+_SEVERAL_STATEMENTS: Final = b"\0Rexec_parse_message\0"  # the source of the error for a Parse that is otherwise valid
 
 
 def _message(kind: bytes, body: bytes = b"") -> bytes:
@@ -120,7 +123,7 @@ class PostgresSession(DatabaseSession):
             message = yield from self.next_request()
             self._is_negotiating = int.from_bytes(message[4:8], "big") in ENCRYPTION_REQUESTS
             self._is_started = not self._is_negotiating
-            self.send(message)
+            self.send(with_appended_parameters(message))
         self._pending.append(_Response(route=Route.CLIENT, request=b"Q"))  # The login also ends with ReadyForQuery.
         previous = b"S"
         is_watched = False
@@ -189,10 +192,14 @@ class PostgresSession(DatabaseSession):
             self.emit(_message(b"Z", self._status))
 
     def _query(self, message: bytes, statements: Sequence[Statement]) -> Steps[None]:
+        if len(statements) > 1 and not (yield from self._parses_as_several(message[5:])):
+            statements = [Statement()]
         is_single = len(statements) <= 1
         response = Response(route=Route.KEPT)
         for statement in statements or [Statement()]:
             self.deliver(response)
+            if self._owns_block and _requires_explicit_block(statement):
+                yield from self._ask(b"ROLLBACK")  # The server now rejects the statement, as it would have.
             if self._status == IDLE and _runs_in_block(statement, is_single=is_single):
                 yield from self._ask(b"BEGIN")
                 self._owns_block = True
@@ -210,6 +217,19 @@ class PostgresSession(DatabaseSession):
             yield from self._commit(_message(b"Q", b"COMMIT\0"), Statement(kind=Kind.COMMIT))
             self.emit(completion)
         self.deliver(response)
+
+    def _parses_as_several(self, sql: bytes) -> Steps[bool]:
+        """Return whether a query consists of several statements without a syntax error. Nothing of it is run."""
+        if self._status == IDLE and self._transaction.name:  # An error would abort the pipeline before the query.
+            return True
+        needs_savepoint = self._status == IN_BLOCK  # The server answers with an error in either case.
+        if needs_savepoint:
+            yield from self._ask(b"SAVEPOINT seatrial")
+        parsed = self._request(_message(b"P", b"\0" + sql + bytes(2)), Route.HIDDEN)
+        yield from self._call(_SYNC, Route.HIDDEN)
+        if needs_savepoint:
+            yield from self._ask(b"ROLLBACK TO seatrial; RELEASE seatrial")
+        return _SEVERAL_STATEMENTS in parsed.error
 
     def _sync(self) -> Steps[None]:
         if self._status == IDLE and self._transaction.name and not self._committing:
@@ -381,11 +401,11 @@ class PostgresSession(DatabaseSession):
             self._pending.popleft()
 
     def _is_own_notice(self, message: bytes) -> bool:
-        """Return whether the message is a warning that the session's own BEGIN or ROLLBACK has caused."""
+        """Return whether the message is a warning that one of the session's own requests has caused."""
         if message[:1] != b"N" or not self._pending:
             return False
         if self._pending[0].route is Route.HIDDEN:
-            return _NOT_IN_BLOCK in message
+            return self._pending[0].request == b"P" or _NOT_IN_BLOCK in message
         return self._owns_block and _ALREADY_IN_BLOCK in message
 
     def _on_error(self, response: _Response, message: bytes) -> None:
@@ -429,8 +449,14 @@ def _with_body(block: Statement) -> Statement:
 def _runs_in_block(statement: Statement, *, is_single: bool) -> bool:
     """Return whether a statement of a simple query does the same inside an explicit transaction."""
     if not is_single:  # The server also runs several statements in a block.
-        return statement.may_write or statement.kind in (Kind.READ, Kind.OTHER)
+        ends_prepared = statement.shape.lower().startswith(("commit prepared", "rollback prepared"))
+        return statement.may_write or ends_prepared or statement.kind in (Kind.READ, Kind.OTHER)
     return statement.kind in (Kind.WRITE, Kind.INDIRECT, Kind.READ) or bool(_CHANGES_TABLE.match(statement.shape))
+
+
+def _requires_explicit_block(statement: Statement) -> bool:
+    """Return whether the server rejects a statement in the implicit transaction of a query."""
+    return statement.kind is Kind.SAVEPOINT or (statement.kind in (Kind.COMMIT, Kind.ROLLBACK) and statement.chains)
 
 
 def _read_only(statement: Statement) -> bytes:

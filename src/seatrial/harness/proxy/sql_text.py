@@ -19,7 +19,7 @@ SEPARATOR: Final = "; "
 class Kind(Enum):
     """The kinds of statements, each with the pattern of its text. The first match applies."""
 
-    BEGIN = r"begin\b(?! not\b)|start transaction\b|xa (?:start|begin)\b"
+    BEGIN = r"begin\b(?! not atomic\b)|start transaction\b|xa (?:start|begin)\b"
     COMMIT_PREPARED = r"commit prepared\b|xa commit\b"
     COMMIT = r"(?:commit|end)\b"
     SAVEPOINT = r"savepoint\b|release\b|rollback (?:\w+ )?to\b"

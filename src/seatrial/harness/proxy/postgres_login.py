@@ -1,0 +1,32 @@
+"""Accepts a login to PostgreSQL whose parameters were appended to `DATABASE_URL` with `&`.
+
+That URL had a query in release 0.3.0 and has none since, so programs append either `&key=value` or `?key=value`. No URL
+allows both. A client takes the first form for a part of the database's name, where the proxy can still read it.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_APPENDED: Final = re.compile(rb"postgres((?:&\w+=[^&]*)+)")
+_OF_THE_CLIENT: Final = re.compile(
+    rb"ssl\w*|gss\w+|keepalives\w*|pool_\w+|connect_timeout|tcp_user_timeout|target_session_attrs|channel_binding"
+    rb"|password|fallback_application_name"
+)
+
+
+def with_appended_parameters(startup: bytes) -> bytes:
+    """Return a startup message with the parameters in its database's name moved to their own fields."""
+    words = startup[8:].split(b"\0")[:-2]
+    parameters = dict(zip(words[::2], words[1::2], strict=False))
+    appended = _APPENDED.fullmatch(parameters.get(b"database", b""))
+    if not appended:
+        return startup
+    parameters[b"database"] = b"postgres"
+    for pair in appended[1].split(b"&")[1:]:
+        name, _, value = pair.partition(b"=")
+        if not _OF_THE_CLIENT.fullmatch(name):
+            parameters[b"database" if name == b"dbname" else name] = value
+    body = startup[4:8] + b"".join(b"%s\0%s\0" % pair for pair in parameters.items()) + b"\0"
+    return (len(body) + 4).to_bytes(4, "big") + body
