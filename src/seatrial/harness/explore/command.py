@@ -9,7 +9,7 @@ import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -47,6 +47,7 @@ from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory, client_log_of, write_whole
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.output_directory import claimed, new_output
 from seatrial.harness.trial.run_command import require_place_for_junit
 from seatrial.harness.workloads.base import Unsupported
 from seatrial.inputs import cancellation, plugins
@@ -89,10 +90,10 @@ def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json:
     """Explore a system and return the exit status. Raises BadTrial for invalid options."""
     _validate(subject, limits)
     name = re.sub(r"[^\w.-]+", "-", Path(subject.system).name)[:60]
-    root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
-    if root.exists() and (not root.is_dir() or any(root.iterdir())):
-        raise BadTrial(f"{root} is not an empty directory; give another --out")
-    return _conclude(partial(_explore, subject, limits, root, None, quiet=json), json=json, junit_file=junit_file)
+    default = Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
+    return _conclude(
+        partial(_explore, subject, limits, new_output(out, default), None, quiet=json), json=json, junit_file=junit_file
+    )
 
 
 def resume_command(root: Path, limits: Limits, *, allow_code: bool, json: bool, junit_file: Path | None) -> int:
@@ -104,16 +105,23 @@ def resume_command(root: Path, limits: Limits, *, allow_code: bool, json: bool, 
     subject = provenance.trusted(msgspec.json.encode(resumed.subject), root, resumed.subject, allow_code=allow_code)
     modes_of([*resumed.modes, *(fault.mode for trail in resumed.findings for fault in trail)])
     _validate(subject, limits := replace(limits, modes=resumed.modes))
-    return _conclude(partial(_explore, subject, limits, root, resumed, quiet=json), json=json, junit_file=junit_file)
+    run = partial(_explore, subject, limits, claimed(root), resumed, quiet=json)
+    return _conclude(run, json=json, junit_file=junit_file)
 
 
-def _explore(subject: Subject, limits: Limits, root: Path, resumed: Checkpoint | None, *, quiet: bool) -> Any:
+def _explore(
+    subject: Subject, limits: Limits, output: AbstractContextManager[Path], resumed: Checkpoint | None, *, quiet: bool
+) -> dict[str, Any]:
+    _require_support(subject)
+    with output as root:
+        return _explore_in(root, subject, limits, resumed, quiet=quiet)
+
+
+def _explore_in(root: Path, subject: Subject, limits: Limits, resumed: Checkpoint | None, *, quiet: bool) -> Any:
     def save(checkpoint: Checkpoint) -> None:
         write_whole(root / CHECKPOINT, msgspec.json.encode(checkpoint).decode())
         provenance.remember(msgspec.json.encode(checkpoint.subject), root, checkpoint.subject)
 
-    _require_support(subject)
-    root.mkdir(parents=True, exist_ok=True)
     if not quiet:
         options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
         print(f"exploring {subject.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)

@@ -27,7 +27,8 @@ from seatrial.harness.search.shrinking import candidates, rounds_until
 from seatrial.harness.search.summary import format_progress, format_summary
 from seatrial.harness.search.trials import Space, with_plan
 from seatrial.harness.trial.dask_runner import NoWorkers
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.output_directory import new_output
 from seatrial.harness.trial.repeat import TRIES, Job, Repeats, Verdict, run_jobs
 from seatrial.harness.trial.run_command import fresh_directory
 from seatrial.inputs.terminal import printable
@@ -39,11 +40,12 @@ SHRINK_SHARE: Final = 0.25  # After the budget, shrinking may start runs for thi
 
 def search_command(space: Space, repeats: Repeats, *, out: Path | None, json: bool) -> int:
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
+    with new_output(out, fresh_directory(space.base)) as root:
+        return _search_in(root, space, repeats, json=json)
+
+
+def _search_in(root: Path, space: Space, repeats: Repeats, *, json: bool) -> int:
     base = space.base
-    root = out or fresh_directory(base)
-    if root.exists() and (not root.is_dir() or any(root.iterdir())):
-        raise BadTrial(f"{root} is not an empty directory; give another --out")
-    root.mkdir(parents=True, exist_ok=True)
     search = _Search(space, repeats, root)
     try:
         if repeats.on is None:  # A download or a build must not use up the budget.

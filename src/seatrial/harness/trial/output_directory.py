@@ -1,0 +1,58 @@
+"""Gives a command the exclusive use of its output directory.
+
+The claim is a lock on the directory itself, so it leaves no file behind and ends with the process.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import itertools
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from seatrial.harness.trial.settings import BadTrial
+
+
+@contextmanager
+def new_output(out: Path | None, default: Path) -> Iterator[Path]:
+    """Claim the empty directory `out`, or else a new one that is named after `default`. Raises BadTrial."""
+    root = out or _create_numbered(default)
+    not_empty = BadTrial(f"{root} is not an empty directory; give another --out")
+    if root.exists() and not root.is_dir():
+        raise not_empty
+    root.mkdir(parents=True, exist_ok=True)
+    with claimed(root):
+        if any(root.iterdir()):
+            raise not_empty
+        yield root
+
+
+@contextmanager
+def claimed(root: Path) -> Iterator[Path]:
+    """Keep other commands out of an existing directory during the block. Raises BadTrial if one is using it."""
+    descriptor = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise BadTrial(f"another command is writing to {root}; choose another directory") from None
+        except OSError:  # NFS cannot lock a directory. A default name is still unique there.
+            pass
+        yield root
+    finally:
+        os.close(descriptor)
+
+
+def _create_numbered(default: Path) -> Path:
+    """Create the directory `default`, with a number after its name if that is taken."""
+    default.parent.mkdir(parents=True, exist_ok=True)
+    for number in itertools.count(1):
+        root = default if number == 1 else default.with_name(f"{default.name}.{number}")
+        try:
+            root.mkdir()
+        except FileExistsError:
+            continue
+        return root
+    raise AssertionError("the numbers do not end")
