@@ -137,8 +137,7 @@ def run(
         Option(
             help="How the request rate changes: steady keeps it constant; varied adds bursts and quiet periods "
             "around faults; bursts sends requests only around faults. "
-            "Default: varied if the system declares its failover time or --fault-duration is "
-            "given."
+            "Default: varied with --faults, except with --planner 1 and no --fault-duration."
         ),
     ] = None,
     consistency: Annotated[

@@ -4,13 +4,14 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import asdict
 
 from seatrial.api import Address, Driver, Node
 from seatrial.cli import run_arguments
 from seatrial.harness import registry
 from seatrial.harness.systems import programs
 from seatrial.harness.systems.etcd import find_binary
-from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.resolver import resolve
 from seatrial.systems.java import java_lacks
 
@@ -68,7 +69,7 @@ def test_a_build_that_would_be_ignored_is_rejected(options, error):
 
 def test_a_new_trial_records_the_default_version_and_a_stored_one_keeps_its_own():
     assert resolve({"system": "kafka"}).version == registry.by_name("kafka", None, {}).default_version
-    stored = {"system": "kafka", "read_from": "leader", "checkers": (), "plan": ()}
+    stored = asdict(Trial(system="kafka"))
     assert resolve({}, stored).version == "4.3.0"
     assert resolve({}, stored | {"version": "4.1.2"}).version == "4.1.2"
     assert resolve({"system": "etcd"}, stored | {"version": "4.1.2"}).version is None
@@ -113,4 +114,4 @@ def test_a_stored_trial_of_patroni_keeps_its_version(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     assert resolve({"system": "patroni"}).version == "4.1.5"
     assert resolve({"system": "patroni", "options": {"ttl": "5"}}).version == "3.1.2"
-    assert resolve({}, {"system": "patroni", "read_from": "leader", "checkers": (), "plan": ()}).version == "3.1.2"
+    assert resolve({}, asdict(Trial(system="patroni"))).version == "3.1.2"

@@ -127,14 +127,14 @@ def test_options_override_the_file_and_the_rest_stays() -> None:
     changed = resolve(
         {"duration_s": 5.0, "seed": 8}, {"seed": 7, "faults": ("kill",), "workloads": ("kv",), "planner": 1}
     )
-    assert changed == Trial(seed=8, planner=1, faults=("kill",), workloads=("kv",), duration_s=5.0)
+    assert changed == Trial(format=2, seed=8, planner=1, faults=("kill",), workloads=("kv",), duration_s=5.0)
 
 
 @pytest.mark.parametrize("written", ['"none"', '["none"]', "[]"])
 def test_no_faults_may_be_called_none(written: str, tmp_path: Path) -> None:
     (tmp_path / "trial.toml").write_text(f"faults = {written}")
-    assert resolve({}, Trial.read_fields(tmp_path / "trial.toml")) == Trial()
-    assert resolve({"faults": ("none",)}, {"faults": ("kill",)}) == Trial()
+    assert resolve({}, Trial.read_fields(tmp_path / "trial.toml")) == Trial(format=2)
+    assert resolve({"faults": ("none",)}, {"faults": ("kill",)}) == Trial(format=2)
     with pytest.raises(BadTrial, match="none cannot be combined"):
         resolve({"faults": ("none", "kill")})
 

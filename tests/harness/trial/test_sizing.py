@@ -78,7 +78,7 @@ def test_the_default_duration_fits_every_obligation(system):
 
 def test_a_stored_trial_without_a_range_keeps_its_plan(slow_system):
     stored = Trial(system=slow_system, faults=("partition",), duration_s=600)
-    assert resolve({}, asdict(stored)) == stored
+    assert resolve({}, asdict(stored)) == replace(stored, format=2, planner=1)
     assert max(fault.duration_us for fault in faults_of(stored)) < 2 * SECOND
 
 

@@ -38,7 +38,7 @@ def has_recorded_settings(new: Path, stored: Path, recorded: Recording) -> bool:
 
 def _settings(path: Path) -> Trial:
     trial = Trial.load(path).renamed(lambda name: Path(name).name if file_of(name) else name)
-    return msgspec.structs.replace(trial, recording=None, bundle=None)
+    return msgspec.structs.replace(trial, format=None, planner=trial.planner or 1, recording=None, bundle=None)
 
 
 def read_trial(path: Path, changes: dict[str, Any], *, allow_code: bool) -> dict[str, Any]:

@@ -34,6 +34,7 @@ ENVIRONMENTS = {
     "netns": "processes in separate network namespaces, with packet-level faults (requires root or user namespaces)",
     "exact": "unmodified programs in virtual time, with exact replay (requires x86-64 and user namespaces)",
 }
+FORMAT = 2
 RECORDING = "exact.json"
 LOAD_SHAPES = ("steady", "varied", "bursts")
 CLIENTS_MAX = 256
@@ -61,8 +62,12 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     (user-defined, as `file.py:Name`) applies to `kv`, `set`, `txn`, `bank`, `queue`, `stream` and user-defined
     workloads. `checkers` run in addition to those of the workloads. `plan` schedules faults at fixed times, in addition
     to those generated for `faults`.
+
+    A setting means the same here and on the command line, which overrides it. `--option` replaces only the key that it
+    names. The default seed of a file is 0.
     """
 
+    format: int | None = None  # written by a run, which has filled in the defaults; omit it in a handwritten file
     system: str = "own"
     version: str | None = None
     nodes: int = 3
@@ -85,7 +90,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
-    planner: Literal[1, 2] | None = None  # 1 or None: one fault after another; 2: episodes (the default of new runs)
+    planner: Literal[1, 2] | None = None  # 1: one fault after another; 2: episodes (the default)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
     generated: Generated | None = None  # written by a run: its plan, which a replay uses
     recording: str | None = None  # the execution that a run with `--env exact` must repeat
@@ -164,6 +169,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
         Raises ValueError, whose message names the field.
         """
+        if table.get("format", FORMAT) != FORMAT:
+            raise BadTrial(f"format = {table['format']!r}: this release reads format {FORMAT}; upgrade Seatrial")
         trial = parse_struct(parse_fields(table), cls)
 
         def found(name: str) -> str:

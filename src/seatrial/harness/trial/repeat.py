@@ -30,7 +30,6 @@ from seatrial.harness.report.html import render
 from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
-from seatrial.harness.trial.earlier_releases import marked_as_current
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.process_pool import in_batches, init_worker
@@ -105,7 +104,7 @@ def repeat_command(
     if RunDirectory(root).trial.exists():
         raise BadTrial(f"{root} already holds a run; give another --out")
     root.mkdir(parents=True, exist_ok=True)
-    marked_as_current(trial).save(RunDirectory(root).trial)
+    trial.save(RunDirectory(root).trial)
     print(f"seeds from {trial.seed} on, in {root}", file=sys.stderr, flush=True)
     runs, problem = [], ""
     try:
@@ -155,7 +154,7 @@ def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tupl
 
 def _with_files(job: Job) -> tuple[Job, Files]:
     with tempfile.TemporaryDirectory() as directory:
-        marked_as_current(job.trial).keep(Path(directory))
+        job.trial.keep(Path(directory))
         return job, _packed(Path(directory))
 
 
@@ -169,7 +168,7 @@ def _unknown(reason: str) -> Verdict:
 
 def _run_here(root: Path, options: list[str], job: Job) -> Verdict:
     with tempfile.NamedTemporaryFile(dir=root, prefix=".trial-", suffix=".toml") as file:
-        marked_as_current(job.trial).save(Path(file.name))
+        job.trial.save(Path(file.name))
         return _run(Path(file.name), _directory(root, job.seed), options, job)
 
 

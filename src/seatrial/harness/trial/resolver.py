@@ -1,6 +1,7 @@
 """Turns a request, from options or a trial file, into a trial in which every default is filled in.
 
-Invariant: a stored trial keeps its plan, its tunables and the shape of its load.
+Invariant: a setting means the same in a file and as an option. A stored trial keeps its plan, its tunables and the
+shape of its load, as long as the settings that they came from are unchanged.
 """
 
 from __future__ import annotations
@@ -21,13 +22,11 @@ from seatrial.harness.faults.targets import qualified
 from seatrial.harness.systems import older_build
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.earlier_releases import upgraded
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.model import FORMAT, BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared, lacks
 from seatrial.harness.trial.sizing import setting_of, sized, tuned
 from seatrial.inputs import plugins
 
-# Every release has written these keys into each trial that it stored.
-STORED_KEYS = {"system", "nodes", "environment", "workloads", "faults", "duration_s", "seed", "read_from", "options"}
 EXACT_RATE = 20.0  # The default under the engine, where requests cost most of the CPU time.
 
 
@@ -39,15 +38,29 @@ def resolve(
 ) -> Trial:
     """Return the trial to run. Both arguments hold fields of `Trial`, and the options override the file.
 
-    The default seed of a file is 0 instead of a new one, and a stored trial without a planner has planner 1.
-    `binary` is the user's build of the system, and `upgrade_from` the older one. Raises BadTrial.
+    The default seed of a file is 0 instead of a new one. `binary` is the user's build of the system, and
+    `upgrade_from` the older one. Raises BadTrial.
     """
     try:
+        fields = {"seed": fresh_seed()} if file is None else upgraded(file, options)
+        request = _merged(fields, options)
         if upgrade_from is not None:
-            options = {**options, "options": _with_older_build({**(file or {}), **options}, upgrade_from)}
-        return _resolve(options, None if file is None else upgraded(file, options), binary)
+            request["options"] = _with_older_build(request, upgrade_from)
+        trial = _with_absolute_path(_with_program(Trial(**request), options, binary))
+        return _with_defaults(trial, request, _with_absolute_path(Trial(**fields)))
     except ValueError as error:
         raise BadTrial(str(error)) from error
+
+
+def _merged(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the file's fields with the options in their place. The system's options are merged key by key."""
+    kept = dict(file)
+    system_options = dict(file.get("options", {}))
+    if "system" in file and options.get("system", file["system"]) != file["system"]:
+        # A version and a build belong to the system that was replaced.
+        kept.pop("version", None)
+        system_options.pop(PROGRAM_OPTION, None)
+    return {**kept, **options, "options": system_options | options.get("options", {})}
 
 
 def _with_older_build(request: Mapping[str, Any], source: str) -> dict[str, str]:
@@ -55,24 +68,38 @@ def _with_older_build(request: Mapping[str, Any], source: str) -> dict[str, str]
     planned = [fault.get("kind") for fault in request.get("plan", ())]
     if planned and "upgrade" not in (*planned, *request.get("faults", ())):
         raise BadTrial("--upgrade-from: the plan has no fault of the kind upgrade; add one, or --faults upgrade")
-    return {**request.get("options", {}), older_build.OPTION: older_build.resolved(source)}
+    return {**request["options"], older_build.OPTION: older_build.resolved(source)}
 
 
-def _resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None, binary: Path | None) -> Trial:
-    request = {"seed": fresh_seed(), **options} if file is None else {**file, **options}
-    trial = _with_program(Trial(**request), options, file or {}, binary)
-    if plugins.suffix_of(trial.system) in plugins.SYSTEM_SUFFIXES:
-        # With an absolute path, the stored trial and its replay command work from any directory.
-        trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
+def _with_absolute_path(trial: Trial) -> Trial:
+    """Return the trial with the absolute path of its system's file, so that a replay works from any directory."""
+    if plugins.suffix_of(trial.system) not in plugins.SYSTEM_SUFFIXES:
+        return trial
+    return replace(trial, system=str(Path(trial.system).expanduser().absolute()))
+
+
+def _with_defaults(trial: Trial, request: Mapping[str, Any], file: Trial) -> Trial:
+    """Fill in what `request` leaves open. `file` is the trial before the options were applied."""
     driver = systems.by_name(trial.system, trial.version, trial.options)
     trial = _with_defaults_of(driver, trial, request)
-    if file is not None and trial.planner != 2 and file.keys() >= STORED_KEYS:
-        return trial
-    if file is not None and "tunables" in file:  # A run stored it. The tunables belong to its seed and system.
-        stored = Trial(**file)
-        is_same_run = (stored.seed, stored.system) == (trial.seed, trial.system)
-        return trial if is_same_run else tuned(trial, driver)
-    trial = tuned(sized(trial, driver, may_grow="duration_s" not in request), driver)
+    has_stored_rate = file.format is not None and file.environment == "exact"
+    if trial.environment == "exact" and trial.rate is None and not has_stored_rate:
+        trial = replace(trial, rate=EXACT_RATE)
+    if not _is_sized(trial, file):
+        trial = _with_load_shape(sized(trial, driver, may_grow="duration_s" not in request))
+    if trial.tunables is None or (file.seed, file.system) != (trial.seed, trial.system):
+        trial = tuned(trial, driver)
+    return replace(trial, format=FORMAT)
+
+
+def _is_sized(trial: Trial, file: Trial) -> bool:
+    """Return whether a run has already fitted the faults to these settings. The result also serves other seeds."""
+    if file.format is None or file.planner is None:
+        return False
+    return replace(file, seed=trial.seed).plan_inputs == trial.plan_inputs
+
+
+def _with_load_shape(trial: Trial) -> Trial:
     # The short faults of planner 1 leave the system no time to react while the clients are quiet.
     may_vary = trial.planner == 2 or trial.fault_duration_s is not None
     if trial.load_shape is None and trial.faults and may_vary:
@@ -94,22 +121,18 @@ def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) 
         trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
     if "workloads" not in request:
         trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
-    if trial.environment == "exact" and trial.rate is None and not request.keys() >= STORED_KEYS:
-        trial = replace(trial, rate=EXACT_RATE)
     faults = _expanded_faults(trial, driver)
     if driver.older_build and not trial.plan and not any(name.partition(":")[0] == "upgrade" for name in faults):
         faults = (*faults, "upgrade")
     return replace(trial, faults=faults)
 
 
-def _with_program(trial: Trial, options: Mapping[str, Any], file: Mapping[str, Any], binary: Path | None) -> Trial:
+def _with_program(trial: Trial, options: Mapping[str, Any], binary: Path | None) -> Trial:
     """Return the trial with the user's build, and without a version that belongs to another program."""
     if binary is not None:
         return replace(trial, version=options.get("version"), options=with_binary(trial.system, trial.options, binary))
     if "version" in options or PROGRAM_OPTION in trial.options:
         return replace(trial, version=options.get("version"))
-    if file.get("system", trial.system) != trial.system:
-        return replace(trial, version=None)
     return trial
 
 
