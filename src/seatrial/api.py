@@ -13,6 +13,7 @@ from seatrial.harness.node import Address, Node
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload
+from seatrial.inputs.fault_traits import Trait
 
 __all__ = [
     "Address",
@@ -33,6 +34,7 @@ __all__ = [
     "Service",
     "Status",
     "Target",
+    "Trait",
     "Validity",
     "Verdict",
     "Workload",

@@ -14,6 +14,8 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, ClassVar, Self, TypeAlias, TypeVar, cast, get_args
 
+from seatrial.inputs.fault_traits import Trait, hold_in_sentence, traits_by_name
+
 Json: TypeAlias = Any
 
 
@@ -70,6 +72,23 @@ class FaultEvent:
     evidence: Mapping[str, Json] | None = None
     reason: str | None = None
     majority: tuple[int, ...] | None = None  # the fully connected majority of live nodes after this event, if any
+    traits: tuple[Trait, ...] | None = None  # as the fault declares them; None takes them from its name
+    # If the fault's trigger held a thread: its node, the call, and the site of the call as "KIND:ID", if that is known.
+    held_node: int | None = None
+    held_call: str | None = None
+    held_site: str | None = None
+
+    def __post_init__(self) -> None:
+        if self.traits is not None:
+            return
+        object.__setattr__(self, "traits", traits_by_name(self.fault))
+        if isinstance(self.evidence, Mapping) and (hold := hold_in_sentence(str(self.evidence.get("trigger")))):
+            for name, value in zip(("held_node", "held_site", "held_call"), hold, strict=True):
+                object.__setattr__(self, name, value)
+
+    def has(self, trait: Trait) -> bool:
+        """Return whether the fault has a trait."""
+        return trait in (self.traits or ())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -301,4 +320,6 @@ def _from_json(raw: dict[str, Json], kind: type[Record], index: int | None) -> R
     for name in ("targets", "majority"):
         if isinstance(known.get(name), list):
             known[name] = tuple(known[name])
+    if known.get("traits") is not None:
+        known["traits"] = tuple(map(Trait, known["traits"]))
     return kind(**known)

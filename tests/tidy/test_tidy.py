@@ -23,6 +23,7 @@ SHARED = {"env", "marks", "inputs", "exit_status", "history", "former_names"}
 MAY_IMPORT = {
     **dict.fromkeys(SHARED, ""),
     "exit_status": "inputs.terminal",
+    "history": "inputs.fault_traits",
     "__main__": "launcher",
     "launcher": "cli server harness.proxy",
     "cli": "scenario info_commands record_commands search_command server_commands harness",

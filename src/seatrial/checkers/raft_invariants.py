@@ -13,16 +13,13 @@ separately, as etcd does, `atomic=False` checks only that values do not decrease
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.history import FaultEvent, StatusSample
-
-_HELD_NODE: Final = re.compile(r"node (\d+) was held at: ")  # in the evidence of a fault's trigger
+from seatrial.inputs.fault_traits import Trait
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,11 +113,9 @@ class _Hold:
 
 def _holds_of(faults: Iterable[FaultEvent]) -> Iterator[_Hold]:
     for fault in faults:
-        facts = fault.evidence or {}
-        found = _HELD_NODE.search(str(facts.get("trigger", "")))
-        if found and fault.type == "inject":
-            triggered_ns = facts.get("triggered_ns")
-            yield _Hold(triggered_ns if isinstance(triggered_ns, int) else fault.time_ns, fault.id, int(found[1]))
+        if fault.held_node is not None and fault.type == "inject":
+            triggered_ns = (fault.evidence or {}).get("triggered_ns")
+            yield _Hold(triggered_ns if isinstance(triggered_ns, int) else fault.time_ns, fault.id, fault.held_node)
 
 
 def _went_back(samples: Sequence[StatusSample], faults: Sequence[FaultEvent]) -> Iterator[Anomaly]:
@@ -152,12 +147,12 @@ def _went_back(samples: Sequence[StatusSample], faults: Sequence[FaultEvent]) ->
 
 
 def _touched(node: _Node, fault: FaultEvent, *, is_held: bool) -> None:
-    if "wipe" in fault.fault or fault.fault == "replace-node":
+    if fault.has(Trait.ERASES_DATA):
         node.highest.clear()
         node.before = None
     elif node.incarnation is None:
         _forget_volatile(node)
-    if is_held and fault.fault in ("kill", "power-failure"):
+    if is_held and fault.has(Trait.STOPS_PROCESS) and not fault.has(Trait.GRACEFUL):
         # While one thread is held, another can report a term that the node has neither stored nor used.
         node.highest.pop("term", None)
 

@@ -436,7 +436,7 @@ class ScenarioCluster(RecordedCluster):
 
         def record(event: FaultEvent) -> None:
             if event.type == "inject":
-                began[event.id] = self._faults.inject(event.fault, event.description, event.targets)
+                began[event.id] = self._faults.inject(event.fault, event.description, event.targets, event.traits)
             elif event.type == "heal":
                 self._faults.heal_as(began[event.id], event)
 

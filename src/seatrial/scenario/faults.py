@@ -9,7 +9,7 @@ timed by one clock.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Any
@@ -19,6 +19,7 @@ from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.links import LinkFault
 from seatrial.harness.faults.base import Injection
 from seatrial.history import FaultEvent
+from seatrial.inputs.fault_traits import Trait
 from seatrial.scenario.run_records import Records
 
 # The names that plans and reports use for the proxies' toxics.
@@ -43,10 +44,14 @@ class FaultLog:
         self._numbers = 0
         self._open: dict[tuple[str, int], FaultEvent] = {}  # by fault and node
 
-    def inject(self, fault: str, description: str, targets: tuple[int, ...]) -> FaultEvent:
-        """Record the injection of a fault, and return the event for `heal`."""
+    def inject(
+        self, fault: str, description: str, targets: tuple[int, ...], traits: Collection[Trait] | None = None
+    ) -> FaultEvent:
+        """Record the injection of a fault, and return the event for `heal`. A built-in fault needs no `traits`."""
         self._numbers += 1
         event = FaultEvent(time_ns=0, type="inject", id=self._numbers, fault=fault, description=description)
+        if traits is not None:
+            event = replace(event, traits=tuple(sorted(traits)))
         return self._note(event, targets=targets)
 
     def heal(self, began: FaultEvent, **changes: Any) -> None:
@@ -77,12 +82,14 @@ class FaultLog:
         return event
 
     @contextlib.asynccontextmanager
-    async def recorded(self, fault: str, context: AbstractAsyncContextManager[Injection]) -> AsyncIterator[Injection]:
+    async def recorded(
+        self, fault: str, context: AbstractAsyncContextManager[Injection], traits: Collection[Trait] | None = None
+    ) -> AsyncIterator[Injection]:
         """Wrap `context`, a context manager that keeps a fault active, and record when the fault begins and ends."""
         began = None
         try:
             async with context as injection:
-                began = self.inject(fault, injection.description, injection.targets)
+                began = self.inject(fault, injection.description, injection.targets, traits)
                 yield injection
         finally:
             if began:

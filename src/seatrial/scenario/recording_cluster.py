@@ -160,7 +160,7 @@ class RecordedCluster(Cluster):
         if (reason := fault.unavailable(self)) is not None:
             raise NotSupported(reason)
         self._injections += 1
-        return self._faults.recorded(fault.name, self._hitting(fault, target, self._injections))
+        return self._faults.recorded(fault.name, self._hitting(fault, target, self._injections), fault.traits)
 
     @contextlib.asynccontextmanager
     async def _hitting(

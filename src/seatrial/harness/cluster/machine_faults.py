@@ -35,8 +35,8 @@ FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "tr
 # A function that describes the syscall that is being held, or returns None if there is none yet.
 HeldCall: TypeAlias = Callable[[], Awaitable[str | None]]
 SITE_KINDS: Final = ("file", "send", "receive", "log", "clock")
-# A function that returns the node of the held thread and a description of its site, or None if none is held yet.
-HeldThread: TypeAlias = Callable[[], tuple[int, str] | None]
+# A function that returns the node, the site ("KIND:ID") and the call of the held thread, or None if none is held yet.
+HeldThread: TypeAlias = Callable[[], tuple[int, str, str] | None]
 
 # The default age at which an unsynced write counts as durable. A kernel writes data back within 30 s, and may do so
 # much earlier.

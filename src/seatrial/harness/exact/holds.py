@@ -44,11 +44,11 @@ async def held_thread(nodes: Sequence[int], site: str, linger_us: int) -> AsyncI
     mask = sum(1 << node for node in set(nodes))
     watch = control(Request.ARM_SITES, 0, mask, SITE_KINDS.index(kind), int(wanted or "0", 16))
 
-    def held() -> tuple[int, str] | None:
+    def held() -> tuple[int, str, str] | None:
         if not (description := _description(Request.HELD_SITE, watch)):
             return None
         node, key, call = description.split(" ", 2)
-        return int(node), f"site {kind}:{key}, {call.strip()}"
+        return int(node), f"{kind}:{key}", call.strip()
 
     try:
         yield held

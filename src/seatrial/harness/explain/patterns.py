@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from seatrial.harness.explain.affected import Affected, Group, Symptom
-from seatrial.harness.explain.timing import PARTITIONS, RECORDING_NS, Link, Relation, Span, link_of
+from seatrial.harness.explain.timing import RECORDING_NS, Link, Relation, Span, link_of
 
 LAST_LOSS_NS_MAX: Final = 1_000_000_000
 ENCLOSED_MIN: Final = 3  # Fewer operations often fall within a fault by chance.
@@ -65,7 +65,7 @@ def _series(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
     if writes[-1].response.time_ns - first_ns > len(writes) * LAST_LOSS_NS_MAX:
         return []  # Occasional losses are not a series.
     for span in spans:
-        if span.kind in PARTITIONS and -RECORDING_NS <= first_ns - span.begin_ns <= LAST_LOSS_NS_MAX:
+        if span.is_partition and -RECORDING_NS <= first_ns - span.begin_ns <= LAST_LOSS_NS_MAX:
             return [(write, Link("after", span)) for write in writes if write.response.time_ns >= span.begin_ns]
     link = link_of(writes[-1], group.symptom, spans)
     if link is None or link.relation != "before" or not _is_near(writes[-1], link):

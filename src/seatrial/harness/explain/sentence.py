@@ -15,7 +15,7 @@ from seatrial.harness.cluster.status import UP
 from seatrial.harness.explain.affected import LOST, Affected, Group, Symptom, affected_groups
 from seatrial.harness.explain.patterns import ENCLOSED_SHARE, pattern_of
 from seatrial.harness.explain.stale_reads import common_node
-from seatrial.harness.explain.timing import POWER, Link, Span, spans_of
+from seatrial.harness.explain.timing import Link, Span, spans_of
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.report.summary import Explanation
 from seatrial.history import StatusSample
@@ -124,7 +124,7 @@ def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes
     farthest_ns = max(abs(link.fault.begin_ns - one.response.time_ns) for one, link in linked)
     interval = f"in the {max(1, math.ceil(farthest_ns / 1e8)) / 10:g} s {relation}"
     first = faults[0]
-    if len(faults) > 1 or first.kind not in POWER:
+    if len(faults) > 1 or not first.is_power_failure:
         return f"{interval} {_name(faults)}"
     victims = node_names(first.injected.targets)
     if first.injected.targets == nodes:

@@ -10,10 +10,8 @@ from typing import Final, Literal, NamedTuple
 from seatrial.checkers.base import Anomaly, Evidence
 from seatrial.harness.explain.affected import LOST, Affected, Symptom
 from seatrial.history import FaultEvent, Json
+from seatrial.inputs.fault_traits import Trait
 
-POWER: Final = frozenset({"power-failure", "ext4-power-failure"})
-CRASHES: Final = POWER | {"kill", "kill-all", "terminate", "restart", "wipe", "replace-node", "upgrade"}
-PARTITIONS: Final = frozenset({"partition", "isolate", "cut"})
 NEAR_NS: Final = 5_000_000_000
 RECORDING_NS: Final = 100_000_000  # A fault is recorded once it is complete, so it can act this much earlier.
 AFTERMATH_NS: Final = 15_000_000_000  # A former leader may serve clients for this long after a fault.
@@ -31,6 +29,18 @@ class Span:
     @property
     def kind(self) -> str:
         return self.injected.fault
+
+    @property
+    def is_crash(self) -> bool:
+        return self.injected.has(Trait.STOPS_PROCESS)
+
+    @property
+    def is_partition(self) -> bool:
+        return self.injected.has(Trait.CUTS_LINKS)
+
+    @property
+    def is_power_failure(self) -> bool:
+        return self.injected.has(Trait.LOSES_UNSYNCED_DATA)
 
     @property
     def begin_ns(self) -> int:
@@ -72,7 +82,7 @@ def link_of(one: Affected, symptom: Symptom, spans: Sequence[Span]) -> Link | No
     if symptom is Symptom.DUPLICATED:
         return Link("during", active[0]) if len(active) == 1 else None
     if symptom is Symptom.STALE:
-        separating = [span for span in active if span.kind in PARTITIONS and one.newer_on in span.injected.targets]
+        separating = [span for span in active if span.is_partition and one.newer_on in span.injected.targets]
         return _link_of_read(one, [span for span in possible if span.hits(one.node)] + separating)
     return _link_of_write(one, active, possible)
 
@@ -84,14 +94,14 @@ def _link_of_read(read: Affected, spans: Sequence[Span]) -> Link | None:
     last = max(begun, key=lambda span: span.end_ns)
     if read.response.time_ns - last.end_ns > NEAR_NS:
         return None
-    is_active = last.end_ns >= read.response.time_ns and last.kind not in CRASHES
+    is_active = last.end_ns >= read.response.time_ns and not last.is_crash
     return Link("during" if is_active else "after", last)
 
 
 def _link_of_write(write: Affected, active: Sequence[Span], spans: Sequence[Span]) -> Link | None:
     for span in active:
         is_cut_off = span.hits(write.node) and write.node not in (span.injected.majority or ())
-        if is_cut_off and span.kind not in CRASHES:
+        if is_cut_off and not span.is_crash:
             return Link("during", span)
         was_down = span.begin_ns < write.request.time_ns < (span.observed("halted_until_ns") or 0)
         if was_down and write.node in span.injected.targets:  # Only a faulty client reports such a write.
@@ -100,7 +110,7 @@ def _link_of_write(write: Affected, active: Sequence[Span], spans: Sequence[Span
             return Link("during", span)
     involved = (write.node, *write.missing_on)
     later = [span for span in spans if 0 <= span.begin_ns - write.response.time_ns <= NEAR_NS]
-    crashes = [span for span in later if span.kind in CRASHES or span.observed("panics")]
+    crashes = [span for span in later if span.is_crash or span.observed("panics")]
     crashes = [span for span in crashes if any(map(span.hits, involved))]
     # A crash that is known to have discarded data is a better lead than an earlier one that is not.
     for span in sorted(crashes, key=lambda span: not span.observed("writes_lost")):
@@ -129,5 +139,5 @@ def kinds_at(anomaly: Anomaly, evidence: Evidence) -> set[str]:
     kinds = {span.kind for span in spans if span.overlaps(begin_ns, end_ns)}
     recent = [span for span in spans if span.overlaps(begin_ns - AFTERMATH_NS, begin_ns)]
     if recent:  # A power failure cannot discard later writes, so its aftermath is that of a kill.
-        kinds.add("kill" if recent[-1].kind in POWER else recent[-1].kind)
+        kinds.add("kill" if recent[-1].is_power_failure else recent[-1].kind)
     return kinds

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import EllipsisType
@@ -35,6 +35,7 @@ from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
 from seatrial.inputs import cancellation, plugins
 from seatrial.inputs.cancellation import run_shielded
+from seatrial.inputs.fault_traits import Trait
 
 LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn
@@ -112,6 +113,8 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
     nodes_min: ClassVar[int] = 1  # the minimum cluster size
     needs: ClassVar[str] = ""  # a required capability, as named in `Cluster.unsupported_reason`
+    # What the fault does. Generated plans, the load, checkers and explanations treat it accordingly.
+    traits: ClassVar[Collection[Trait]] = (Trait.NEEDS_LOAD,)
     takes_out: ClassVar[bool] = True  # whether its targets count as unavailable while it is active
     over_budget: ClassVar[bool] = False  # True if the fault always makes more than a minority of the nodes unavailable.
     # True if the fault only kills processes, so that many injections fit into a run.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import ClassVar
 
 from seatrial.env import Rng
@@ -11,6 +12,7 @@ from seatrial.harness.cluster.links import CLIENTS
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.network import Cut, Latency
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
 
 
 def _links(targets: tuple[int, ...]) -> list[Link]:
@@ -20,6 +22,7 @@ def _links(targets: tuple[int, ...]) -> list[Link]:
 class CutClients(Cut):
     """Cut clients off from the targets, which the other nodes still reach."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.NEEDS_LOAD,)
     nodes_min: ClassVar[int] = 1
     needs: ClassVar[str] = "clients"
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
@@ -33,6 +36,7 @@ class CutClients(Cut):
 class SlowClients(Latency):
     """Delay everything between clients and the targets, with jitter."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.NEEDS_LOAD,)
     nodes_min: ClassVar[int] = 1
     needs: ClassVar[str] = "clients"
 

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Collection
 from typing import ClassVar
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Effect, Fault, injected, node_names
 from seatrial.harness.faults.process import Kill, Pause
+from seatrial.inputs.fault_traits import Trait
 from seatrial.inputs.suggestions import unknown_name_message
 
 
 class OnCompanion(Fault):
     """The base class of faults that affect the companion processes beside the target nodes."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     needs: ClassVar[str] = "companions"
     applies: ClassVar[type[Fault]]
     service: str = ""  # the companion's name; by default, one is chosen at random

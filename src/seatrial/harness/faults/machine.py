@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Annotated, Any, ClassVar, Literal
@@ -22,6 +22,7 @@ from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, CallKind
 from seatrial.harness.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.durations import format_ms
+from seatrial.inputs.fault_traits import Trait
 
 
 class DiskFull(Fault):
@@ -194,6 +195,7 @@ class StallOutput(Fault):
 class ClockSkew(Fault):
     """Offset the targets' wall clocks, and make their clocks run too fast or too slow."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
     offset_ms: Annotated[float, msgspec.Meta(ge=-CENTURY_MS, le=CENTURY_MS)] = 0
@@ -216,6 +218,7 @@ class ClockSkew(Fault):
 class ClockJump(Fault):
     """Make the targets' wall clocks jump repeatedly to a random offset, forward or backward."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
     offset_ms: Period = 60_000  # the maximum
@@ -266,6 +269,7 @@ def _require_clock_reads(effect: Effect, reads: int) -> None:
 class PowerFailure(Fault):
     """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.STOPS_PROCESS, Trait.LOSES_UNSYNCED_DATA)
     needs: ClassVar[str] = "power"
     kills_only: ClassVar[bool] = True
     # Writes older than this count as written back to the disk. This applies only to real processes.
@@ -287,6 +291,7 @@ class PowerFailure(Fault):
 class Ext4PowerFailure(Fault):
     """Cut the targets' power on a real ext4, which also loses unsynced mapped memory and new file names."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS, Trait.LOSES_UNSYNCED_DATA)
     name: ClassVar[str] = "ext4-power-failure"
     needs: ClassVar[str] = "images"
     kills_only: ClassVar[bool] = True
@@ -304,6 +309,7 @@ class Ext4PowerFailure(Fault):
 class BitFlip(Fault):
     """Kill the targets, flip a bit in one of their matching files, and restart them."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
     needs: ClassVar[str] = "files"
     explicit_only: ClassVar[bool] = True

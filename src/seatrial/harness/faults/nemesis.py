@@ -26,13 +26,13 @@ from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
 from seatrial.harness.faults.outages import Never, Outages, Stopped
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.faults.process import Pause
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
-from seatrial.harness.faults.triggers import Trigger, armed
+from seatrial.harness.faults.triggers import Event, Trigger, armed
 from seatrial.history import FaultEvent
 from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
+from seatrial.inputs.fault_traits import Trait
 
 HEAL_TIMEOUT_S = 30.0
 # How long a fault waits for earlier ones to heal. On a slow host, a plan runs late instead of skipping faults.
@@ -140,6 +140,7 @@ class _Turn:
     late_ns: asyncio.Future[int]  # Resolves to the time by which the fault started late.
     target: Target | Role | tuple[int, ...]
     evidence: dict[str, Any] = field(default_factory=dict)  # The events that started and ended the fault.
+    hold: Event | None = None  # The event that started the fault, if it holds a thread.
     hits_nothing: bool = False  # Whether the fault crashes only nodes that were not serving anyway.
     # Closing this stack disarms the trigger and releases a blocked syscall.
     trigger: AsyncExitStack = field(default_factory=AsyncExitStack)
@@ -272,13 +273,14 @@ class _Nemesis:
         if event is None:
             await turn.trigger.aclose()
             if trigger.otherwise == "skip":
-                self._event("skip", turn.number, turn.fault.name, description=turn.fault.name, reason=reason)
+                self._event("skip", turn, description=turn.fault.name, reason=reason)
                 return False
             turn.evidence = {"trigger_missed": reason}
         else:
             triggered_ns = self._now_ns()
             await self._timetable.until_ns(triggered_ns + trigger.delay_us * 1000)
             turn.evidence = {"trigger": event.text, "triggered_ns": triggered_ns}
+            turn.hold = None if event.call is None else event
         if turn.target is Target.TRIGGER:
             turn.target = (event.node,) if event else nodes if len(nodes) == 1 else Target.ONE
         return True
@@ -326,7 +328,7 @@ class _Nemesis:
             self._timetable.reach(start_of(number, turn.planned))
             await asyncio.sleep(AGAIN_S)
         if skipped is not None:
-            self._event("skip", number, fault.name, **skipped)
+            self._event("skip", turn, **skipped)
 
     async def _aim(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
         """Choose the nodes to inject the fault into.
@@ -363,7 +365,7 @@ class _Nemesis:
                     stack.callback(begun.set)
                 async with injected(fault, self._cluster, targets, rng) as injection:
                     fields = {"description": injection.description, "targets": injection.targets}
-                    self._event("inject", number, fault.name, **fields, evidence=dict(turn.evidence) or None)
+                    self._event("inject", turn, **fields, evidence=dict(turn.evidence) or None)
                     begun.set()
                     turn.late_ns.set_result(self._now_ns() - planned.at_us * 1000)
                     self._timetable.reach(start_of(number, planned))
@@ -408,8 +410,7 @@ class _Nemesis:
         self._bit[name] = self._bit.get(name, False) or injection.bit is not False
         self._event(
             "heal",
-            turn.number,
-            name,
+            turn,
             description=injection.description,
             targets=injection.targets,
             bit=injection.bit,
@@ -425,7 +426,8 @@ class _Nemesis:
         """
         # A paused node counts only if it was paused throughout. An overlapping fault, or the fault `cpu`, resumes it at
         # times.
-        halts = {"down", "paused"} if isinstance(fault, Pause) and number not in self._outages.overlapped else {"down"}
+        is_frozen = Trait.FREEZES_PROCESS in fault.traits and number not in self._outages.overlapped
+        halts = {"down", "paused"} if is_frozen else {"down"}
         nodes = [was.node for was in before if was.state in halts and self._cluster.node_state(was.node) == was]
         if not nodes:
             return {}
@@ -434,13 +436,16 @@ class _Nemesis:
             evidence["still_serving"] = serving
         return evidence
 
-    def _event(self, type: str, number: int, kind: str, **fields: Any) -> None:
+    def _event(self, type: str, turn: _Turn, **fields: Any) -> None:
+        if turn.hold is not None:
+            fields |= {"held_node": turn.hold.node, "held_call": turn.hold.call, "held_site": turn.hold.site}
         self._emit(
             FaultEvent(
                 time_ns=self._now_ns(),
                 type=type,
-                id=number,
-                fault=kind,
+                id=turn.number,
+                fault=turn.fault.name,
+                traits=tuple(sorted(turn.fault.traits)),
                 majority=self._cluster.connected_majority(),
                 **fields,
             )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 from itertools import permutations
 from typing import Annotated, Any, ClassVar, Literal
@@ -22,6 +22,7 @@ from seatrial.harness.cluster.links import LinkFault
 from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, node_names
 from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
 
 SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
 
@@ -32,6 +33,7 @@ _Percent = Annotated[float, msgspec.Meta(ge=0, le=100)]
 class NetworkFault(Fault):
     """The base class of link faults. A subclass defines what it does to which links."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     nodes_min: ClassVar[int] = 2
     needs: ClassVar[str] = "links"
 
@@ -67,6 +69,7 @@ class Partition(Cut):
     If `peer` names a service of a Compose project, the targets are cut off from that service only.
     """
 
+    traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.CUTS_LINKS, Trait.WORKS_WHEN_IDLE)
     targets: ClassVar[tuple[Target, ...]] = SIDES
     peer: str = ""
 
@@ -86,6 +89,8 @@ class Partition(Cut):
 class Isolate(Cut):
     """Cut each target off from every other node in both directions."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.CUTS_LINKS, Trait.WORKS_WHEN_IDLE)
+
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         links = cluster.links_between(*([node] for node in targets))
         return f"isolate {node_names(targets)} ({self.mode})", cluster.cut_links(links, mode=self.mode)
@@ -94,6 +99,7 @@ class Isolate(Cut):
 class OneWayCut(Cut):
     """Cut one direction: the targets' outgoing traffic (`out`) or their incoming traffic (`in`)."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.CUTS_LINKS,)
     name: ClassVar[str] = "cut"
     direction: Literal["out", "in"] = "out"
 
@@ -176,6 +182,7 @@ class PacketDuplication(NetworkFault):
 class BlackHole(NetworkFault):
     """Drop all traffic between the targets and the other nodes; connections look alive and close at the end."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE,)
     name: ClassVar[str] = "timeout"
     targets: ClassVar[tuple[Target, ...]] = SIDES
 

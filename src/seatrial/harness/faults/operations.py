@@ -7,7 +7,7 @@ a transfer the number of leader changes that were observed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
 from typing import Any, ClassVar
 
@@ -18,6 +18,7 @@ from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, choose_group, node_names, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.inputs.fault_traits import Trait
 from seatrial.inputs.suggestions import unknown_name_message
 
 OPERATION_S = 10.0
@@ -60,6 +61,7 @@ async def _repeated(operation: Callable[[], Awaitable[None]], every_ms: float, e
 class Maintenance(Fault):
     """Repeatedly run one of the driver's maintenance operations on the targets, such as a snapshot or a compaction."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     needs: ClassVar[str] = "maintenance"
     takes_out: ClassVar[bool] = False
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
@@ -111,6 +113,7 @@ class InvalidRequests(Fault):
 class TransferLeadership(Fault):
     """Repeatedly make the current leader transfer its leadership to another node."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     needs: ClassVar[str] = "transfers"
     nodes_min: ClassVar[int] = 2
     takes_out: ClassVar[bool] = False
@@ -139,6 +142,7 @@ class TransferLeadership(Fault):
 class Wipe(Fault):
     """Kill the targets, delete all their data, and restart them; this breaks the assumptions of most protocols."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS, Trait.ERASES_DATA)
     targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
     needs: ClassVar[str] = "files"
     nodes_min: ClassVar[int] = 2
@@ -167,6 +171,7 @@ class Wipe(Fault):
 class ReplaceNode(Wipe):
     """Remove the targets from the cluster's members, delete their data, and add them again as new members."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS, Trait.ERASES_DATA, Trait.NEEDS_LOAD)
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
     needs: ClassVar[str] = "membership"
     nodes_min: ClassVar[int] = 3

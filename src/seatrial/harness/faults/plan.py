@@ -21,6 +21,7 @@ from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
+from seatrial.inputs.fault_traits import Trait
 from seatrial.inputs.suggestions import unknown_name_message
 
 MILLISECOND_US = 1_000
@@ -63,6 +64,9 @@ class PlannedFault:
     def build(self) -> Fault:
         """Return the fault object. Raises ValueError."""
         return build_fault(self.kind, self.settings)
+
+    def has(self, trait: Trait) -> bool:
+        return trait in by_name(self.kind).traits
 
     @property
     def triggers(self) -> tuple[Trigger, ...]:
@@ -195,6 +199,9 @@ class Choice:
 
     kind: str
     target: Target | Role | None = None
+
+    def has(self, trait: Trait) -> bool:
+        return trait in by_name(self.kind).traits
 
 
 ALL_KINDS, NO_KINDS = "all", "none"  # accepted in place of a list of kinds

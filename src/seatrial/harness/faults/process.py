@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Collection, Sequence
 from dataclasses import replace
 from typing import Annotated, Any, ClassVar
 
@@ -23,6 +23,7 @@ from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.faults.base import Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
 
 FIRST_LEADER_S = 10.0
 ALONE_MS = (1_000, 3_000)
@@ -31,6 +32,7 @@ ALONE_MS = (1_000, 3_000)
 class Kill(Fault):
     """Kill nodes with SIGKILL, and restart them afterwards."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.STOPS_PROCESS, Trait.WORKS_WHEN_IDLE)
     kills_only: ClassVar[bool] = True
 
     async def end(self, cluster: Cluster, node: int) -> ExitReport:
@@ -74,6 +76,7 @@ class KillAll(Kill):
     of the running nodes never received them.
     """
 
+    traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS,)
     in_turns: bool = False
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
     over_budget: ClassVar[bool] = True
@@ -102,6 +105,7 @@ class Terminate(Kill):
     A node that has not exited after `grace_ms` is killed, as a service manager would do.
     """
 
+    traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.STOPS_PROCESS, Trait.GRACEFUL, Trait.WORKS_WHEN_IDLE)
     grace_ms: Period = 30_000
     kills_only: ClassVar[bool] = False
 
@@ -119,11 +123,14 @@ class Terminate(Kill):
 class Restart(Terminate):
     """Stop nodes gracefully and restart them immediately, as in a rolling upgrade."""
 
+    traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS, Trait.GRACEFUL, Trait.WORKS_WHEN_IDLE)
     duration_range_us: ClassVar[tuple[int, int] | None] = (0, 0)
 
 
 class Pause(Fault):
     """Freeze nodes with SIGSTOP while their connections stay open and their clocks advance, then resume them."""
+
+    traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.FREEZES_PROCESS, Trait.WORKS_WHEN_IDLE)
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
@@ -144,6 +151,7 @@ class Pause(Fault):
 class Cpu(Fault):
     """Limit the targets to a share of the CPU time by stopping and continuing them in each period."""
 
+    traits: ClassVar[Collection[Trait]] = ()
     share: Annotated[float, msgspec.Meta(gt=0, lt=1)] = 0.2
     period_ms: Period = 100
 

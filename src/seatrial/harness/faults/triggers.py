@@ -118,10 +118,15 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An observed event: the node on which it occurred, and a description."""
+    """An observed event: the node on which it occurred, and a description.
+
+    If a thread is held, `call` describes its call. `site` identifies the call as "KIND:ID", if it is known.
+    """
 
     node: int
     text: str
+    call: str | None = None
+    site: str | None = None
 
 
 Wait: TypeAlias = Callable[[], Awaitable[Event]]
@@ -153,21 +158,31 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
                 polls[node] = await stack.enter_async_context(held)
             else:
                 polls[node] = _Lines(cluster, node, trigger).poll
-        yield partial(_first, polls, *(("was held at", CALL_POLL_S) if trigger.syscall else ("logged", LOG_POLL_S)))
+        yield partial(_held_call if trigger.syscall else _logged, polls)
 
 
 async def _held(thread: HeldThread) -> Event:
     while (held := thread()) is None:
         await asyncio.sleep(CALL_POLL_S)
-    node, site = held
-    return Event(node, f"a thread of {node_names([node])} was held at: {site}")
+    node, site, call = held
+    return Event(node, f"a thread of {node_names([node])} was held at: site {site}, {call}", call, site)
 
 
-async def _first(polls: Mapping[int, _Poll], verb: str, poll_s: float) -> Event:
+async def _held_call(polls: Mapping[int, _Poll]) -> Event:
+    node, call = await _first(polls, CALL_POLL_S)
+    return Event(node, f"{node_names([node])} was held at: {call}", call)
+
+
+async def _logged(polls: Mapping[int, _Poll]) -> Event:
+    node, line = await _first(polls, LOG_POLL_S)
+    return Event(node, f"{node_names([node])} logged: {line}")
+
+
+async def _first(polls: Mapping[int, _Poll], poll_s: float) -> tuple[int, str]:
     while True:
         for node, poll in polls.items():
             if (text := await poll()) is not None:
-                return Event(node, f"{node_names([node])} {verb}: {text[:SHOWN_CHARACTERS]}")
+                return node, text[:SHOWN_CHARACTERS]
         await asyncio.sleep(poll_s)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Collection
 from typing import ClassVar
 
 from seatrial.env import Rng
@@ -10,6 +10,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Effect, Fault, node_names, start_again
 from seatrial.harness.faults.process import Terminate
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
 
 
 class Upgrade(Fault):
@@ -18,6 +19,7 @@ class Upgrade(Fault):
     With `downgrade`, they return to the older build instead. A target that already runs the build is left alone.
     """
 
+    traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS, Trait.GRACEFUL, Trait.NEEDS_LOAD)
     needs: ClassVar[str] = "upgrades"
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
     over_budget: ClassVar[bool] = True  # Only one of the targets is down at a time.

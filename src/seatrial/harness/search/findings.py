@@ -22,7 +22,6 @@ from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import DOCUMENTED_FAILED, claims_of
 from seatrial.history import FaultEvent, History, Op, OpType
 
-HELD_SITE: Final = re.compile(r"held at: site (\w+:[0-9a-f]{8})")
 PLAIN_FAULTS: Final = frozenset(STEP_WEIGHTS.keys() - TRIAL_SHARES.keys())
 LOG_LINES_MAX: Final = 50_000  # of one file
 TEMPLATE_WORDS: Final = 10
@@ -149,12 +148,6 @@ def _doubt(trial: Trial, verdict: Mapping[str, Any], evidence: Evidence) -> str:
     return rest.strip("; ")
 
 
-def site_of(event: FaultEvent) -> str:
-    """Return the site at which a thread was held when the fault began, as "KIND:ID", or ""."""
-    found = HELD_SITE.search(str((event.evidence or {}).get("trigger", "")))
-    return found[1] if found else ""
-
-
 def fault_situations(events: Sequence[FaultEvent]) -> Iterator[str]:
     """Yield the site of each fault that took effect, and its kind together with the kinds that were already active."""
     effective = {event.id for event in events if event.bit}
@@ -164,8 +157,8 @@ def fault_situations(events: Sequence[FaultEvent]) -> Iterator[str]:
             active.pop(event.id, None)
             continue
         yield " ".join(["overlap", event.fault, *sorted(active.values())])
-        if site := site_of(event):
-            yield f"site {site}"
+        if event.held_site:
+            yield f"site {event.held_site}"
         active[event.id] = event.fault
 
 

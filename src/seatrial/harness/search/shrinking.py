@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.search.findings import Symptom, faults_until, site_of
+from seatrial.harness.search.findings import Symptom, faults_until
 from seatrial.harness.search.shapes import Round
 from seatrial.history import FaultEvent
 
@@ -29,9 +29,9 @@ def rounds_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Symptom
 
 
 def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
-    if fault.when is None or not (site := site_of(event)):
+    if fault.when is None or not event.held_site:
         return fault
-    return replace(fault, when=structs.replace(fault.when, site=site))
+    return replace(fault, when=structs.replace(fault.when, site=event.held_site))
 
 
 def candidates(rounds: Sequence[Round]) -> Iterator[Sequence[Round]]:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from seatrial.history import FaultEvent
-
-OUTAGES: Final = frozenset({"kill", "terminate", "pause"})  # These have taken effect as soon as they begin.
+from seatrial.inputs.fault_traits import Trait
 
 
 def missing_effect(
@@ -23,7 +21,7 @@ def missing_effect(
     Args:
         if_absent: The end of the sentence "no KIND was injected".
         if_ineffective: The advice for a fault that had no effect, if its evidence has no note.
-        counts_active_outages: Whether one of the `OUTAGES` counts before it is healed.
+        counts_active_outages: Whether a fault that halts a process counts before it is healed.
     """
     events = [event for event in faults if event.fault == kind]
     injected = {event.id for event in events if event.type == "inject"}
@@ -33,9 +31,15 @@ def missing_effect(
     if any(heal.bit for heal in heals):
         return ""
     if counts_active_outages and len(heals) < len(injected):
-        if kind in OUTAGES:
+        if _halts_at_once(events[0]):
             return ""
         return f"{kind} is still active, so its effect is unknown; heal it before the check"
     notes = ((event.evidence or {}).get("note") for event in events)
     explanation = next(filter(None, notes), if_ineffective)
     return f"no {kind} had an observable effect" + (f": {explanation}" if explanation else "")
+
+
+def _halts_at_once(event: FaultEvent) -> bool:
+    """Return whether the fault has taken effect as soon as it begins."""
+    halts = event.has(Trait.STOPS_PROCESS) or event.has(Trait.FREEZES_PROCESS)
+    return halts and event.has(Trait.WORKS_WHEN_IDLE)

@@ -19,7 +19,6 @@ from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.links import NO_TRAFFIC
-from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
@@ -35,12 +34,13 @@ from seatrial.harness.trial.quiet_check import QuietCheck, convergence_timeout
 from seatrial.harness.trial.sizing import omitted_obligations
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
-from seatrial.harness.workloads.bursts import LOADED_NEEDS, Bursts
+from seatrial.harness.workloads.bursts import Bursts
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.inputs.fault_traits import Trait
 from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:
@@ -220,14 +220,14 @@ def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
 
 
 def _bursts(plan: FaultPlan, failover_s: float, rng: Rng) -> Bursts:
-    outages = {number: fault.duration_us for number, fault in enumerate(plan.faults) if fault.kind in OUTAGES}
+    outages = {number: fault.duration_us for number, fault in enumerate(plan.faults) if fault.has(Trait.OUTAGE)}
     long = {number for number, duration_us in outages.items() if duration_us >= failover_s * 1e6}
-    loaded = {number for number, fault in enumerate(plan.faults) if by_name(fault.kind).needs in LOADED_NEEDS}
+    loaded = {number for number, fault in enumerate(plan.faults) if fault.has(Trait.NEEDS_LOAD)}
     return Bursts(rng, failover_s, loaded=loaded, backlogged=long)
 
 
 def _leaves_a_node_behind(fault: PlannedFault) -> bool:
-    return fault.kind in OUTAGES and fault.target not in (Target.LEADER, Target.ALL)
+    return fault.has(Trait.OUTAGE) and fault.target not in (Target.LEADER, Target.ALL)
 
 
 def _nemesis(trial: Trial, plan: FaultPlan, quiet: QuietCheck, sinks: Sinks) -> Coroutine[Any, Any, None]:

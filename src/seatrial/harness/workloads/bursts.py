@@ -13,8 +13,9 @@ from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Request
-from seatrial.harness.workloads.load import QUIET_UNDER, LoadShape
+from seatrial.harness.workloads.load import LoadShape
 from seatrial.history import FaultEvent
+from seatrial.inputs.fault_traits import Trait
 
 LARGEST: Final = (2, 2, 2, 4, 4, 4, 8, 16)  # Each burst has up to one of these numbers of requests.
 SOON_S: Final = 0.002
@@ -24,11 +25,6 @@ SILENCE_CHANCE: Final = 0.5  # No request follows an episode's first fault, unle
 BACKLOG: Final = 48  # requests, which exceed the small limits that a search sets
 BACKLOG_CHANCE: Final = 0.4
 BURST_CHANCE: Final = 0.5
-# The faults with these capabilities act on requests, or on the work that requests cause.
-LOADED_NEEDS: Final = (
-    *("calls", "clients", "disks", "failpoints", "invalid-requests", "limits", "membership", "messages", "output"),
-    "upgrades",
-)
 
 
 class Bursts(LoadShape):
@@ -73,7 +69,7 @@ class Bursts(LoadShape):
         if self._is_silent:
             return
         # After a heal, the next fault may be waiting for a call that only a request causes.
-        needs_load = event.type == "heal" or event.fault not in QUIET_UNDER
+        needs_load = event.type == "heal" or not event.has(Trait.WORKS_WHEN_IDLE)
         self._burst_after(SOON_S, 1 if needs_load else BURST_CHANCE)
         self._burst_after(rng.uniform(0, self._failover_s / 2), BURST_CHANCE)
         self._burst_after(rng.uniform(self._failover_s / 2, self._failover_s * 3 / 2))  # for a new leader

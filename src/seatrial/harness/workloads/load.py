@@ -18,11 +18,12 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.history import FaultEvent, Json
+from seatrial.inputs.fault_traits import Trait
 
 BURST_CHANCE: Final = 1 / 3  # The probability of a burst after each injection and each heal.
 BURST_FACTOR: Final = 5
 BURST_S: Final = (0.3, 1.5)
-QUIET_CHANCE: Final = 1 / 3  # The probability of a quiet period during each fault in QUIET_UNDER.
+QUIET_CHANCE: Final = 1 / 3  # The probability of a quiet period during each fault that works when idle.
 # The range of delays from the injection to the quiet period, so that the affected node misses some writes first.
 QUIET_AFTER_S: Final = (0.3, 2.0)
 # The range of times for which the quiet period outlasts the fault, so that the node recovers without new writes.
@@ -30,8 +31,6 @@ QUIET_BEYOND_S: Final = (1.5, 4.0)
 QUIET_S_MAX: Final = 20.0
 REST_S_MAX: Final = 10.0
 WAIT_S_MIN: Final = 0.01
-# These faults take effect without client traffic.
-QUIET_UNDER: Final = frozenset({"kill", "restart", "terminate", "pause", "partition", "isolate"})
 TURNS_S: Final = 8.0  # While the load is eased, each client has one turn in this time.
 _WRITES: Final = frozenset({"write", "append", "enqueue"})
 
@@ -82,7 +81,7 @@ class LoadShape:
         if event.type == "heal":
             self._need_load.discard(event.id)
             self._tested.update([event.fault] if event.bit else [])
-        elif event.id in self._loaded or event.fault not in QUIET_UNDER & self._tested:
+        elif event.id in self._loaded or not self._allows_silence(event):
             self._need_load.add(event.id)
             self.resume()
         elif self._last is not None and event.id == self._last[0] and not self._need_load:
@@ -90,6 +89,9 @@ class LoadShape:
             self._quiet_until, self._quiet_under = math.inf, None
         if self._rng is not None:
             self._vary(event, now, self._rng.child(f"{event.type} {event.id}"))
+
+    def _allows_silence(self, event: FaultEvent) -> bool:
+        return event.has(Trait.WORKS_WHEN_IDLE) and event.fault in self._tested
 
     def _vary(self, event: FaultEvent, now: float, rng: Rng) -> None:
         if event.type == "heal" and event.id == self._quiet_under:

@@ -1,0 +1,66 @@
+"""The traits by which a fault describes itself. Plans, checkers and explanations never ask for a fault's name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Final
+
+
+class Trait(StrEnum):
+    """A fact about what a fault does.
+
+    Attributes:
+        OUTAGE: Its targets are completely unreachable for as long as the plan says. Plans use it to cause failovers.
+        STOPS_PROCESS: The processes of its targets end, and are started again.
+        GRACEFUL: They are asked to stop, and can finish their work.
+        LOSES_UNSYNCED_DATA: Its targets lose the writes that they have not synced.
+        ERASES_DATA: Its targets lose all their data.
+        FREEZES_PROCESS: The processes of its targets keep their memory and connections, but do not run.
+        CUTS_LINKS: Its targets are cut off from other nodes, but clients still reach them.
+        NEEDS_LOAD: It acts on requests, or on the work that they cause, so the clients send throughout.
+        WORKS_WHEN_IDLE: It takes effect without any request, so the clients may be silent.
+    """
+
+    OUTAGE = "outage"
+    STOPS_PROCESS = "stops-process"
+    GRACEFUL = "graceful"
+    LOSES_UNSYNCED_DATA = "loses-unsynced-data"
+    ERASES_DATA = "erases-data"
+    FREEZES_PROCESS = "freezes-process"
+    CUTS_LINKS = "cuts-links"
+    NEEDS_LOAD = "needs-load"
+    WORKS_WHEN_IDLE = "works-when-idle"
+
+
+# The rest of this module reads the records that have no traits: those of releases up to 0.4, and of other tools.
+
+_NAMES_WITH: Final[Mapping[Trait, tuple[str, ...]]] = {
+    Trait.OUTAGE: ("kill", "power-failure", "terminate", "pause", "partition", "isolate", "timeout"),
+    Trait.STOPS_PROCESS: (
+        *("kill", "kill-all", "terminate", "restart", "upgrade"),
+        *("power-failure", "ext4-power-failure", "wipe", "replace-node"),
+    ),
+    Trait.GRACEFUL: ("terminate", "restart", "upgrade"),
+    Trait.LOSES_UNSYNCED_DATA: ("power-failure", "ext4-power-failure"),
+    Trait.ERASES_DATA: ("replace-node",),
+    Trait.FREEZES_PROCESS: ("pause",),
+    Trait.CUTS_LINKS: ("partition", "isolate", "cut"),
+    Trait.WORKS_WHEN_IDLE: ("kill", "restart", "terminate", "pause", "partition", "isolate"),
+}
+_HOLD: Final = re.compile(r"node (\d+) was held at: (?:site (\w+:[0-9a-f]{8}), )?(.*)")
+
+
+def traits_by_name(name: str) -> tuple[Trait, ...]:
+    """Return the traits that the fault with this name had in release 0.4."""
+    traits = {trait for trait, names in _NAMES_WITH.items() if name in names}
+    if "wipe" in name:
+        traits.add(Trait.ERASES_DATA)
+    return tuple(sorted(traits))
+
+
+def hold_in_sentence(trigger: str) -> tuple[int, str | None, str] | None:
+    """Return the node, the site and the call that release 0.4 described in the evidence of a trigger."""
+    found = _HOLD.search(trigger)
+    return (int(found[1]), found[2], found[3]) if found else None
