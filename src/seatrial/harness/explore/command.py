@@ -117,7 +117,9 @@ def _explore(
         return _explore_in(root, subject, limits, resumed, quiet=quiet)
 
 
-def _explore_in(root: Path, subject: Subject, limits: Limits, resumed: Checkpoint | None, *, quiet: bool) -> Any:
+def _explore_in(
+    root: Path, subject: Subject, limits: Limits, resumed: Checkpoint | None, *, quiet: bool
+) -> dict[str, Any]:
     def save(checkpoint: Checkpoint) -> None:
         write_whole(root / CHECKPOINT, msgspec.json.encode(checkpoint).decode())
         provenance.remember(msgspec.json.encode(checkpoint.subject), root, checkpoint.subject)
