@@ -30,6 +30,7 @@ NEW_MODE, CPP_SDK_MODE = 0o664, 0o644  # The C++ SDK sets the mode of the file w
 CPP_SDK: Final = '{"antithesis_sdk":{"language":{"name":"C++"'
 UNFLUSHED: Final = "the C++ SDK had not written its buffered records; call fflush(nullptr) after assertions"
 DECODER: Final = json.JSONDecoder(strict=False)
+CUT_TOKEN: Final = re.compile(r"[\w.+\\-]*[\s\0]*")
 NOT_SPACE: Final = re.compile(r"\S")
 # The C++ SDK prints these numbers as words, which JSON lacks. The first alternative skips strings.
 NOT_FINITE: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|(-?\b(?:nan|inf)\b)')
@@ -142,15 +143,24 @@ def _records(file: Path) -> Iterator[_Record | str]:
             is_buffered |= line.startswith(CPP_SDK)
             try:
                 for value in _values(line):
-                    if (fields := value.get("antithesis_assert")) is not None:
-                        yield msgspec.convert(fields, _Record)
+                    if "antithesis_assert" in value.keys():  # noqa: SIM118 (Only an object has keys.)
+                        yield msgspec.convert(value["antithesis_assert"], _Record)
+                    elif "assert_type" in value:
+                        raise ValueError("an assertion must be the value of the key `antithesis_assert`")
             except (ValueError, AttributeError, RecursionError) as error:
                 # An incomplete last record is still being written, or was cut by a kill.
                 is_last = not line.endswith("\n") and len(line) < LINE_BYTES_MAX
-                if not (is_last and isinstance(error, json.JSONDecodeError)):
+                if not (is_last and _is_cut(error)):
                     yield f"{file}:{number}: {error}"
                 elif is_buffered:
                     yield f"{file}: {UNFLUSHED}"
+
+
+def _is_cut(error: Exception) -> bool:
+    """Return whether the text is the beginning of a JSON object, so that only its end is missing."""
+    if not isinstance(error, json.JSONDecodeError) or not error.doc.lstrip().startswith("{"):
+        return False
+    return error.msg.startswith("Unterminated string") or CUT_TOKEN.fullmatch(error.doc, error.pos) is not None
 
 
 def _values(line: str) -> Iterator[Any]:

@@ -8,6 +8,7 @@ messages.jsonl   the times and sizes of the messages between nodes
 harness.jsonl    the intervals in which the harness itself was stalled (real processes only)
 log-sizes.jsonl  the size of each node's log files over time, which puts log lines on the history's clock
 crashes.json     the processes that crashed, with the end of their logs; only if any did
+observations.json  the other facts that the verdict depends on, such as the results of probes and of the audit
 exact.json       the digests and inputs of an execution with `--env exact`, which a replay is compared with
 bundle/          the programs and files that such an execution used, unless it was VALID
 network-excerpt.log  its messages around the first anomaly
@@ -76,6 +77,10 @@ class RunDirectory:
         return self.root / "crashes.json"
 
     @property
+    def observations(self) -> Path:
+        return self.root / "observations.json"
+
+    @property
     def verdict(self) -> Path:
         return self.root / "verdict.json"
 
@@ -107,7 +112,7 @@ class RunDirectory:
         The directory may come from another user, who must not be able to make the harness read arbitrary files.
         """
         records = (self.history, self.faults, self.status, self.messages, self.standstills, self.log_sizes)
-        for path in (self.trial, self.verdict, self.crashes, *records):
+        for path in (self.trial, self.verdict, self.crashes, self.observations, *records):
             if path.is_symlink() and not self.holds(path):
                 raise PermissionError(
                     errno.EACCES, f"{path.name} is a link to a file outside the run directory", str(path)

@@ -7,7 +7,6 @@ INVALID only if an assertion about the system failed. Any other error, in the te
 from __future__ import annotations
 
 import errno
-import json
 import platform
 import shutil
 from collections.abc import Iterable
@@ -18,8 +17,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.harness.rundir import RecordWriter, RunDirectory, write_whole
-from seatrial.harness.trial.verdict import fault_counts, results
+from seatrial.harness.rundir import RecordWriter, RunDirectory
+from seatrial.harness.trial.verdict import fault_counts, results, write_with_report
 from seatrial.history import AnyRecord, Json
 from seatrial.inputs.screen import COLUMNS, ROWS, clipped, rows_of
 from seatrial.pytest_plugin.unawaited import NeverAwaited
@@ -49,7 +48,10 @@ def leave_behind(
     system = " ".join(filter(None, (wanted.system, version)))
     lines = [f"seed {wanted.seed}, {wanted.environment}, system {system}", f"replay with: {replay}"]
     judged = _verdict_of_test(failure, error, directory)
-    if judged.validity is Validity.UNKNOWN:
+    causes = executor.cluster.node_checks.add_to_failed_test() if executor and failure else []
+    if crashed := [anomaly.message for verdict in causes for anomaly in verdict.anomalies]:
+        lines.append(f"verdict: INVALID: {crashed[0]}")
+    elif judged.validity is Validity.UNKNOWN:
         lines.append(f"verdict: UNKNOWN: {judged.reason}")
     if executor is None:  # the cluster did not start, so only the nodes' own files exist
         if directory.exists():
@@ -66,17 +68,21 @@ def leave_behind(
         lines.append(f"could not get the nodes' final status: {type(error).__name__}: {error}")
     try:
         run = RunDirectory(directory)
-        _write(run, executor, _verdict(cluster, wanted, judged, replay))
-        from seatrial.harness.report.html import render  # imported late because few tests fail
-
-        page = render(run)
-        lines += [f"run directory: {run.root}", f"report: {page}"]
+        verdict = _write(run, executor, _verdict(cluster, wanted, judged, replay))
+        lines += [f"run directory: {run.root}", *verdict.get("report_errors", ())]
+        if run.report.exists():
+            page = run.report
+            lines.append(f"report: {page}")
         if executor.directory not in (None, run.root):
             lines.append(f"node files, shared by several tests: {executor.directory}")
     except Exception as error:
         lines.append(f"the run directory {directory} could not be written: {type(error).__name__}: {error}")
     rows = None if item.config.option.verbose > 0 else ROWS - rows_of(lines)
-    return "\n".join([*lines, *_nodes(cluster, rows)]), page
+    try:
+        lines += _nodes(cluster, rows)
+    except OSError as error:
+        lines.append(f"the nodes' logs could not be read: {error}")
+    return "\n".join(lines), page
 
 
 def _nodes(cluster: ScenarioCluster, rows: int | None) -> list[str]:
@@ -93,7 +99,7 @@ def _nodes(cluster: ScenarioCluster, rows: int | None) -> list[str]:
     return lines
 
 
-def _write(run: RunDirectory, executor: Executor, verdict: dict[str, Json]) -> None:
+def _write(run: RunDirectory, executor: Executor, verdict: dict[str, Json]) -> dict[str, Json]:
     cluster = executor.cluster
     run.root.mkdir(parents=True, exist_ok=True)
     records = cluster.records
@@ -106,7 +112,7 @@ def _write(run: RunDirectory, executor: Executor, verdict: dict[str, Json]) -> N
             logs = run.node(node)
             logs.mkdir(parents=True, exist_ok=True)
             (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), encoding="utf-8")
-    write_whole(run.verdict, json.dumps(verdict, indent=1) + "\n")
+    return write_with_report(run, verdict)
 
 
 def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:

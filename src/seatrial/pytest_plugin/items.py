@@ -31,7 +31,6 @@ from seatrial.pytest_plugin.settings import SCOPES, ClusterRequest
 from seatrial.pytest_plugin.shared_cluster import SHARED, Shared
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
-from seatrial.scenario.checking import demand_assertions
 from seatrial.sim.sandbox import SimEscape
 
 FIXTURE_TIMEOUT_S: Final = 60.0
@@ -128,7 +127,7 @@ def _run_test(item: pytest.Function, running: Running) -> None:
     finally:
         item.obj = function
     if not is_given(item):  # Each example's cluster was checked when it stopped.
-        demand_assertions(executor.cluster.records, executor.cluster.assertions())
+        executor.cluster.node_checks.demand_at_end()
 
 
 def _run_unittest(item: pytest.Function) -> None:

@@ -16,11 +16,8 @@ from typing import Any, Final
 import pytest
 from _pytest.scope import Scope
 
-from seatrial.checkers.assertions import Assertions
-from seatrial.checkers.base import Validity
 from seatrial.pytest_plugin.executors import Executor
 from seatrial.pytest_plugin.settings import ClusterRequest
-from seatrial.scenario.checking import demand_assertions
 
 SETTLE_TIMEOUT_S: Final = 60.0
 COLLECTORS: Final[dict[str, type[pytest.Item | pytest.Collector]]] = {
@@ -57,6 +54,7 @@ class Shared:
         if self.executor is not None:
             self.executor.cluster.records.verdicts.clear()  # They belong to the previous test.
             self.executor.cluster.applications.requests.is_checked = True  # So do its requests.
+            self.executor.cluster.node_checks.expected.clear()
         item.addfinalizer(self._settle)
 
     def _settle(self) -> None:
@@ -64,11 +62,12 @@ class Shared:
         if self.executor is None:
             return
         cluster, self.is_over = self.executor.cluster, True
-        # The nodes' files keep a failed assertion, which would also fail every later test.
-        if all(one.validity is Validity.VALID for one in cluster.records.verdicts if one.checker == Assertions.name):
-            self.executor.run(cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
-            demand_assertions(cluster.records, cluster.assertions())
-            self.is_over = False
+        if cluster.node_checks.have_failed:
+            return
+        has_failed, self.has_failed = self.has_failed, True  # After an error, the nodes' files must be kept.
+        self.executor.run(cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
+        cluster.node_checks.demand_at_end()
+        self.is_over, self.has_failed = False, has_failed
 
 
 SHARED: Final = pytest.StashKey[Shared]()

@@ -14,7 +14,6 @@ from dataclasses import replace
 from typing import Any
 
 from seatrial.checkers import registry
-from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict
 from seatrial.checkers.custom import as_checker
@@ -24,12 +23,12 @@ from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.trial.checking import Checks, raft_invariants
-from seatrial.history import Assertion, History, OpType
+from seatrial.harness.trial.run_record import StatusTraits
+from seatrial.history import History, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.scenario.errors import CheckFailed
 from seatrial.scenario.key_value import STALE_READ
-from seatrial.scenario.run_records import Records
 
 CONFIGURATIONS_MAX = 300_000  # The size limit of one linearizability search, which is about 100 MB.
 
@@ -52,7 +51,7 @@ def by_name(name: Any, driver: Driver) -> Checker:
         return as_checker(plugins.find(name))
     if name not in CHECKERS:
         raise ValueError(unknown_name_message("checker", name, CHECKERS))
-    checker = raft_invariants(driver) if name == "raft-invariants" else CHECKERS[name]()
+    checker = raft_invariants(StatusTraits.of(driver)) if name == "raft-invariants" else CHECKERS[name]()
     if isinstance(checker, Linearizability):  # Disable NumPy, because a simulated process cannot import it.
         return replace(checker, configurations_max=CONFIGURATIONS_MAX, numpy_from=None)
     return checker
@@ -91,16 +90,6 @@ def demand_valid(verdicts: Sequence[Verdict]) -> None:
     bad = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
     if bad:
         raise CheckFailed(bad)
-
-
-def demand_assertions(records: Records, assertions: Sequence[Assertion]) -> None:
-    """Raise CheckFailed if an assertion in the system has failed, and no check has reported that."""
-    __tracebackhide__ = True
-    if assertions:
-        verdict = Assertions().check(Evidence(history=History(), faults=records.faults, assertions=assertions))
-        if not any(one.checker == verdict.checker and one.validity is verdict.validity for one in records.verdicts):
-            records.verdicts.append(verdict)
-            demand_valid([verdict])
 
 
 def _shown_to(name: str, evidence: Evidence, hosts: Collection[tuple[int, str]]) -> Evidence:

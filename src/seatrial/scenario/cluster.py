@@ -17,7 +17,7 @@ from typing import Any
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
 from seatrial.harness.faults.base import Fault, Injection
 from seatrial.harness.faults.nemesis import run_plan
@@ -25,6 +25,7 @@ from seatrial.harness.faults.plan import FaultPlan, PlannedFault, build_fault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.phases import endpoints_of
+from seatrial.harness.trial.status_poller import INTERVAL_S
 from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
@@ -44,6 +45,7 @@ from seatrial.scenario.feed import EXPLORING_RETRIES, Feed, Part
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
+from seatrial.scenario.node_checks import DIGEST_TIMEOUT_S, NodeChecks
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.request_findings import ways_named
 from seatrial.scenario.run_records import HistoryHandle
@@ -52,7 +54,6 @@ from seatrial.scenario.traffic import Traffic
 from seatrial.scenario.waiting import TIMEOUT_S, eventually, retry
 
 LOG_LINES = 20
-DIGEST_TIMEOUT_S = 5.0  # computing a digest reads all of a node's data
 
 
 def _is_led(statuses: StatusByNode) -> bool:
@@ -86,6 +87,7 @@ class ScenarioCluster(RecordedCluster):
         self.applications = Applications(inner, self.records, journal, self._faults)
         self.commits = self.applications.watch
         self.variables: Mapping[str, str] = {}
+        self.node_checks = NodeChecks(self, inner)
         self._logs: dict[str, Log] = {}
         self._traffics = 0  # counter that gives each traffic its own random stream
         self._fixed_keys: list[str] = []  # the workloads that cannot run again
@@ -144,13 +146,17 @@ class ScenarioCluster(RecordedCluster):
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
         registry.check_at_level(workloads, consistency)
         is_real = self.env != "sim"  # A seed of the simulator must keep its history.
-        traffic = Traffic(workloads, self.endpoints, self.records, rng, self.assertions, retires_keys=is_real)
-        return self._watched(traffic) if own else traffic.running()
+        traffic = Traffic(
+            workloads, self.endpoints, self.records, rng, self.assertions, self.node_checks if is_real else None
+        )
+        if own:
+            return self._watched(traffic)
+        return self._watched(traffic, INTERVAL_S) if is_real else traffic.running()
 
     @contextlib.asynccontextmanager
-    async def _watched(self, traffic: Traffic) -> AsyncIterator[Traffic]:
-        """Run the background workloads during the block, and sample node statuses for user-defined checkers."""
-        async with self.watch(), traffic.running():
+    async def _watched(self, traffic: Traffic, every: float = 0.05) -> AsyncIterator[Traffic]:
+        """Run the background workloads during the block, and sample the nodes' statuses for the checkers."""
+        async with self.watch(every), traffic.running():
             yield traffic
 
     def _workload(self, name: str | UserWorkload, scope: str, rate: float) -> Workload:
@@ -192,6 +198,24 @@ class ScenarioCluster(RecordedCluster):
 
     # -- checking
 
+    def expect_crash(self, *nodes: int) -> None:
+        """Declare that nodes may exit by themselves in this test. Otherwise, a crash fails it.
+
+        Args:
+            nodes: The nodes' ids. The default is all nodes.
+        """
+        self.node_checks.expected.update(nodes or self.nodes)
+
+    def crashes(self) -> list[NodeExited]:
+        """Return the unexpected exits that no fault excuses. They then fail the test only if it makes a check."""
+        self.node_checks.note_exits_seen()
+        return self._inner.crashes()
+
+    @property
+    def unexpected_exits(self) -> list[NodeExited]:  # type: ignore[override]
+        self.node_checks.note_exits_seen()
+        return self._inner.unexpected_exits
+
     def check(self, *names: str | Callable[[Evidence], Any]) -> None:
         """Check everything that was recorded.
 
@@ -200,9 +224,11 @@ class ScenarioCluster(RecordedCluster):
                 anomalies. By default, every checker that applies runs.
 
         Raises:
-            CheckFailed: A checker found anomalies or could not decide. An undecided check never passes.
+            CheckFailed: A checker found anomalies or could not decide, or a node has crashed and no names are given.
         """
         __tracebackhide__ = True
+        if not names:
+            self.node_checks.demand_no_crash()
         verdicts = self._judged(*names)
         self.records.verdicts += verdicts
         demand_valid(verdicts)
@@ -495,6 +521,7 @@ class ScenarioCluster(RecordedCluster):
         """
 
         def decide(statuses: StatusByNode) -> bool | None:
+            self.node_checks.excuse_expected()
             for exited in self.crashes():
                 raise exited
             return not self.driver.tells_leader or _is_led(statuses) or None

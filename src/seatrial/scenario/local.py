@@ -21,7 +21,6 @@ from seatrial.harness.exact.cluster import spawn_exact
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.workloads.http_outcomes import open_client
-from seatrial.scenario.checking import demand_assertions
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
 from seatrial.scenario.environment import OWN_OPTIONS, Environment
@@ -56,7 +55,7 @@ async def local(
     Raises:
         ValueError: An argument is invalid.
         CannotRunHere: The system or environment is not available.
-        CheckFailed: At the end of the block, an assertion in the system's own code has failed.
+        CheckFailed: At the end of the block, a node has crashed unnoticed, or an assertion in the system has failed.
         NodeExited: A node exited during startup.
         DeadlineExceeded: A node did not become ready in time.
     """
@@ -84,7 +83,7 @@ async def local(
         stack.push_async_callback(cluster.close)
         cluster.variables = await stack.enter_async_context(connection_strings(inner))
         yield cluster
-        demand_assertions(cluster.records, cluster.assertions())
+        cluster.node_checks.demand_at_end()
 
 
 class LocalOps:

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import functools
 import inspect
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import fields
@@ -73,6 +74,9 @@ class RecordedCluster(Cluster):
         self.records = Records(surroundings.clock)
         self._faults = FaultLog(self.records, self.connected_majority)
         self._last_status: dict[int, tuple[NodeStatus, ...]] = {}
+        self._status_changes: Counter[int] = Counter()
+        self._digest_queries: Counter[int] = Counter()  # those in flight, by node
+        self._damaged: set[int] = set()  # These nodes may refuse to run.
 
     def draw_from(self, seed: int) -> None:
         """Reseed all random choices from now on."""
@@ -277,6 +281,7 @@ class RecordedCluster(Cluster):
         if self.node_state(node).state != "down":
             raise ClusterError(f"node {node} is {self.node_state(node).describe()}; kill it before damaging its data")
         self._damages += 1
+        self._damaged.add(node)
         what = await self._surroundings.damage(node, kind, self.rng.child(f"damage {self._damages}"))
         began = self._faults.inject("damage", f"{kind} of node {node}: {what}", (node,))
         self._faults.heal(began, description=f"{kind} of node {node}", bit=True)
@@ -384,12 +389,20 @@ class RecordedCluster(Cluster):
     async def status(
         self, node: int, *, digest: bool = False, timeout: float = STATUS_TIMEOUT_S
     ) -> tuple[NodeStatus, ...]:
-        said = await super().status(node, digest=digest, timeout=timeout)
-        if self._last_status.get(node) != said:
-            self._last_status[node] = said
-            now_ns = self.records.now_ns()
-            self.records.statuses += [
-                StatusSample(time_ns=now_ns, **{name: getattr(status, name) for name in STATUS_FIELDS})
-                for status in said
-            ]
+        changes = self._status_changes[node]
+        self._digest_queries[node] += digest
+        try:
+            said = await super().status(node, digest=digest, timeout=timeout)
+        finally:
+            self._digest_queries[node] -= digest
+        # The responses to concurrent queries could be recorded in the wrong order, as if an index had decreased.
+        is_overtaken = changes != self._status_changes[node] or (self._digest_queries[node] and not digest)
+        if is_overtaken or (self._last_status.get(node) == said and not digest):
+            return said
+        self._status_changes[node] += 1
+        self._last_status[node] = said
+        now_ns = self.records.now_ns()
+        self.records.statuses += [
+            StatusSample(time_ns=now_ns, **{name: getattr(status, name) for name in STATUS_FIELDS}) for status in said
+        ]
         return said

@@ -21,19 +21,23 @@ from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
 from seatrial.harness.trial.audit import audit_recovery, auditable
-from seatrial.harness.trial.checking import Checks
-from seatrial.harness.trial.convergence import with_wait_named
+from seatrial.harness.trial.checking import Checks, judge
+from seatrial.harness.trial.retries import RetryCheck
+from seatrial.harness.trial.run_record import Observations, RunRecord, Wait
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Assertion, History, Json, OpType
+from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.wording import plural
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.errors import NotSupported, Unavailable
+from seatrial.scenario.node_checks import NodeChecks
 from seatrial.scenario.run_records import Records
 from seatrial.scenario.waiting import TIMEOUT_S
 
 FINAL_TIMEOUT_S = 30.0
+RECOVERED_OPERATIONS = 5
 LONGER_WAIT = "raise the timeout of assert_valid if the system is only slow"
 
 
@@ -60,11 +64,14 @@ class Traffic:
         records: Records,
         rng: Rng,
         assertions: Callable[[], Sequence[Assertion]],
-        *,
-        retires_keys: bool = False,
+        nodes: NodeChecks | None = None,
     ) -> None:
-        if retires_keys:
-            records.on_heal.append(self._retire_keys)
+        """`nodes` is None in the simulator, which checks the nodes itself, and whose seeds must keep their history."""
+        if nodes is not None:
+            records.on_heal.append(self._after_heal)
+        self._nodes = nodes
+        self._healed = asyncio.Event()
+        self._retries: RetryCheck | None = None
         self._assertions = assertions
         self._workloads = workloads
         self._prefixes = tuple(map(prefix_of, workloads))
@@ -149,7 +156,8 @@ class Traffic:
     async def assert_valid(self, timeout: float = FINAL_TIMEOUT_S) -> None:
         """Stop the workloads, make their final reads on every node, and run their checkers. Heal the cluster first.
 
-        If all faults are healed, each node must then accept and show fresh values for the keys of `kv` and `set`.
+        No node may have crashed, and the nodes' terms, indexes and digests must be consistent. If all faults are
+        healed, each node must then accept and show fresh values for the keys of `kv` and `set`.
 
         Args:
             timeout: The seconds for which failing requests are repeated, and replicas may take to converge.
@@ -158,20 +166,36 @@ class Traffic:
             CheckFailed: A verdict is not VALID.
             Unavailable: A final read did not complete.
         """
+        __tracebackhide__ = True
         await self.stop()
+        wait = Wait(timeout, LONGER_WAIT)
+        if self._nodes is not None:
+            self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
         if self._audit is None:  # An audit overwrites keys, and its writes are not in the history.
             await self._read_finally(timeout)
         evidence = self._records.evidence(tuple(one.node for one in self._endpoints), self._assertions())
-        verdicts = Checks(Checks.of(None, self._workloads).history).judge(evidence)
-        self._demand_valid([with_wait_named(verdict, timeout, LONGER_WAIT) for verdict in verdicts])
+        checks = Checks(Checks.of(None, self._workloads).history)
+        self._demand_valid(judge(RunRecord(evidence, observed=Observations(wait=wait)), checks).verdicts)
         if self._audit is None and self._has_healed():
-            shards = len({sample.group for sample in self._records.statuses})
-            rng = self._rng.child("audit")
-            self._audit = await audit_recovery(
-                self._workloads, self._endpoints, rng=rng, timeout=timeout, advice=LONGER_WAIT, shards=shards
-            )
+            self._audit = await self._audit_recovery(timeout)
         if self._audit is not None:
             self._demand_valid([self._audit])
+        if self._nodes is not None:
+            idle_since_ns = self._records.now_ns() if self._has_healed() else None
+            await self._nodes.demand_consistent_statuses(wait, idle_since_ns=idle_since_ns)
+
+    async def _audit_recovery(self, timeout: float) -> Verdict | None:
+        if self._retries is not None and self._records.faults:
+            await self._retries.retry(self._last_fault())
+        return await audit_recovery(
+            self._workloads,
+            self._endpoints,
+            rng=self._rng.child("audit"),
+            timeout=timeout,
+            advice=LONGER_WAIT,
+            shards=len({sample.group for sample in self._records.statuses}),
+            retries=self._retries,
+        )
 
     def _demand_valid(self, verdicts: Sequence[Verdict]) -> None:
         __tracebackhide__ = True
@@ -218,15 +242,43 @@ class Traffic:
             rng = self._rng.child(f"workload {workload.name}")
             load = run_workload(workload, self._endpoints, record=self._records.recorder, rng=rng, stop=self._stop)
             self._load.append(asyncio.ensure_future(load))
+        probes = self._start_retries()
         try:
             yield self
         finally:
+            await cancel_and_wait(probes)
             await self.stop()
+        for probe in probes:
+            if not probe.cancelled():
+                probe.result()
 
-    def _retire_keys(self) -> None:
+    def _after_heal(self) -> None:
         """Move on to new keys, so that no later write repairs what a fault has damaged."""
         for workload in auditable(self._workloads):
             workload.retire_written_keys()
+        self._healed.set()
+
+    async def _probe_retries(self, retries: RetryCheck) -> None:
+        """Send a session's write again whenever the cluster has recovered from its faults."""
+        await retries.prepare()
+        while True:
+            await self._healed.wait()
+            self._healed.clear()
+            with contextlib.suppress(Unavailable):
+                await self.progress(RECOVERED_OPERATIONS)
+            if self._has_healed():
+                await retries.retry(self._last_fault())
+                await retries.prepare()
+
+    def _last_fault(self) -> str:
+        return f"the fault '{self._records.faults[-1].description}'"
+
+    def _start_retries(self) -> list[asyncio.Future[None]]:
+        retrying = [one for one in auditable(self._workloads) if one.retries_across_failovers(self._endpoints)]
+        if self._nodes is None or not retrying:
+            return []
+        self._retries = RetryCheck(retrying[0], self._endpoints, self._rng.child("retries"))
+        return [asyncio.ensure_future(self._probe_retries(self._retries))]
 
     async def stop(self) -> None:
         """Stop starting operations and wait for those in flight. Raises any exception from a client."""

@@ -9,8 +9,9 @@ from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.trial.checking import Checks, verdict_of_exits
+from seatrial.harness.trial.checking import Checks, judge, verdict_of_exits
 from seatrial.harness.trial.earned import Claims
+from seatrial.harness.trial.run_record import Observations, RunRecord
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Assertion, FaultEvent, History, Op, OpType, StatusSample
 
@@ -48,7 +49,8 @@ def history_of(*operations):
 
 def judged(evidence, **arguments):
     checker = ScopedChecker(Linearizability(), "kv", "kv.", has_final_reads=False)
-    return {verdict.checker: verdict.validity for verdict in Checks([checker]).judge(evidence, **arguments)}
+    result = judge(RunRecord(evidence, observed=Observations(**arguments)), Checks([checker]))
+    return {verdict.checker: verdict.validity for verdict in result.verdicts}
 
 
 SOUND = Evidence(history=history_of(("write", 1), ("read", 1)), nodes=(1,))
@@ -59,7 +61,8 @@ def test_the_conditions_have_a_verdict_if_they_are_claimed_or_not_met():
     assert judged(SOUND, claims=Claims())["assumptions"] is Validity.VALID
     assert judged(SOUND, claims=Claims(kinds={"kill": ""}))["assumptions"] is Validity.UNKNOWN
     assert judged(SOUND, unfinished=["cut short"])["assumptions"] is Validity.UNKNOWN
-    assert [verdict.checker for verdict in Checks().judge(SOUND, claims=Claims())] == ["assumptions"]
+    claimed = RunRecord(SOUND, observed=Observations(claims=Claims()))
+    assert [verdict.checker for verdict in judge(claimed, Checks()).verdicts] == ["assumptions"]
 
 
 def test_a_store_that_never_returned_a_written_value_does_not_pass():
@@ -88,7 +91,7 @@ def test_the_systems_own_assertions_count():
         (1, "panic", None, Validity.INVALID, ""),
         (-signal.SIGSEGV, "", None, Validity.INVALID, ""),
         (-signal.SIGKILL, "", None, Validity.UNKNOWN, "SIGKILL"),
-        (1, "No space left on device", None, Validity.UNKNOWN, "disk was full"),
+        (1, "No space left on device", None, Validity.INVALID, ""),
         (1, "panic", "the harness refused a call", Validity.UNKNOWN, "refused a call"),
     ],
 )

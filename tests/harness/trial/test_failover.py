@@ -3,8 +3,9 @@
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.harness.trial.checking import Checks
+from seatrial.harness.trial.checking import Checks, judge
 from seatrial.harness.trial.earned import Claims
+from seatrial.harness.trial.run_record import Observations, RunRecord
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 
@@ -20,6 +21,6 @@ def test_the_remark_needs_a_fault_on_a_leader_that_never_changed(leaders, target
         statuses=[StatusSample(time_ns=n, node=node, group="g", role="leader") for n, node in enumerate(leaders)],
         nodes=tuple(range(1, nodes + 1)),
     )
-    (verdict,) = Checks().judge(evidence, claims=Claims())
+    (verdict,) = judge(RunRecord(evidence, observed=Observations(claims=Claims())), Checks()).verdicts
     assert verdict.validity is Validity.VALID
     assert ("failover was not tested" in verdict.reason) is is_reported

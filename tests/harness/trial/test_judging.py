@@ -30,8 +30,7 @@ from seatrial.history import FaultEvent, Op, OpType, to_json
         (-11, "", Validity.INVALID, ""),
         (-9, "", Validity.UNKNOWN, "SIGKILL"),
         (-15, "", Validity.UNKNOWN, "SIGTERM"),
-        (1, "panic: write /data/wal: no space left on device\ngoroutine 1", Validity.UNKNOWN, "disk was full"),
-        (3, "OSError: [Errno 122] Disk quota exceeded: 'log'", Validity.UNKNOWN, "disk was full"),
+        (1, "panic: write /data/wal: no space left on device\ngoroutine 1", Validity.INVALID, ""),
     ],
 )
 def test_a_node_that_the_machine_ended_is_not_accused(status: int, log: str, validity: Validity, says: str) -> None:

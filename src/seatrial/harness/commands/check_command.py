@@ -144,6 +144,7 @@ def _check_run(
     from seatrial.harness.report.console import Console
     from seatrial.harness.report.html import render
     from seatrial.harness.trial.stored_run import as_check_result, check_run
+    from seatrial.harness.trial.verdict import amended
 
     if consistency is not None:
         _require_level(consistency, [one.checker for one in _scoped_checkers(run, allow_code)])
@@ -155,7 +156,9 @@ def _check_run(
         if json:
             print(json_library.dumps({**error_object(reason), "history": str(run.history)}))
         return print_error(reason)
-    verdict["report"] = None if report is None else str(render(run, verdict, to=report))
+    verdict["report"] = None
+    if report is not None:
+        verdict = amended(verdict, "the report", lambda: {"report": str(render(run, verdict, to=report))})
     if json:
         print(json_library.dumps(as_check_result(verdict, run)))
     else:

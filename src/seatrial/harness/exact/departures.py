@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, replace
 
 from seatrial.checkers.base import Validity, Verdict, merge
 
+ENGINE = "engine"
+
 
 @dataclass(frozen=True, slots=True)
 class Departures:
@@ -33,11 +35,12 @@ class Departures:
         if merge(verdicts) is Validity.VALID or not self.describe():
             return list(verdicts)
         if not self.refused:
-            return [*verdicts, Verdict(checker="engine", validity=Validity.VALID, reason=self.describe())]
-        return [*map(_excuse, verdicts), Verdict(checker="engine", validity=Validity.UNKNOWN, reason=self.describe())]
+            return [*verdicts, Verdict(checker=ENGINE, validity=Validity.VALID, reason=self.describe())]
+        return [*map(excuse, verdicts), Verdict(checker=ENGINE, validity=Validity.UNKNOWN, reason=self.describe())]
 
 
-def _excuse(verdict: Verdict) -> Verdict:
+def excuse(verdict: Verdict) -> Verdict:
+    """Turn INVALID into UNKNOWN, because the engine has refused a call."""
     if verdict.validity is not Validity.INVALID:
         return verdict
     kinds = ", ".join(sorted({anomaly.name for anomaly in verdict.anomalies}))

@@ -97,8 +97,14 @@ def _count(verdict: Verdict, name: str) -> int:
     return int(counts.get(name, 0)) if isinstance(counts, dict) else 0
 
 
+def _acknowledgements(anomaly: Anomaly) -> Sequence[int]:
+    """Return the events of all lost writes, if the anomaly lists them. A user's details may hold anything."""
+    listed = anomaly.detail.get("acknowledgements")
+    return [index for index in listed if isinstance(index, int)] if isinstance(listed, list | tuple) else ()
+
+
 def _events(anomaly: Anomaly) -> Sequence[int]:
-    return anomaly.detail.get("acknowledgements") or anomaly.ops
+    return _acknowledgements(anomaly) or anomaly.ops
 
 
 def _cited_operations(anomalies: Sequence[Anomaly], history: History) -> dict[int, Affected]:
@@ -119,7 +125,7 @@ def _behind(anomaly: Anomaly, operations: Mapping[int, Affected]) -> Iterator[tu
     writes = [one for one in cited if one.is_acknowledged_write]
     names = {anomaly.name, anomaly.detail.get("kind")}
     if anomaly.name in LOST:
-        for write in writes if "acknowledgements" in anomaly.detail else writes[:1]:
+        for write in writes if _acknowledgements(anomaly) else writes[:1]:
             yield Symptom.LOST, write
     elif anomaly.name in DUPLICATED and access_of(cited[0].request) == "write":
         yield Symptom.DUPLICATED, cited[0]

@@ -38,6 +38,7 @@ from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.containers.container import create_command, stop_signal
+from seatrial.harness.local.free_space import lack_of_space
 from seatrial.harness.local.machine_faults import LocalMachines
 from seatrial.harness.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.local.process import NodeProcess, Processes
@@ -203,6 +204,8 @@ class Nodes(NodeGroup):
 
     def _harness_cause(self, node: int, exited: NodeExited, process: NodeProcess) -> str | None:
         """Explain how the harness caused the exit of a node, or return None if it did not."""
+        if lack := lack_of_space(self.run.root):
+            return f"{exited.summary}, but {lack}"
         return self._local.explain_exit(node, exited, process.quiet_s())
 
     @abstractmethod

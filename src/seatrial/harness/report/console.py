@@ -15,7 +15,7 @@ from rich.live import Live
 from rich.text import Text
 
 from seatrial.harness.report.summary import RunSummary, plural
-from seatrial.harness.report.synopsis import synopsis
+from seatrial.harness.report.synopsis import bare_synopsis, synopsis
 from seatrial.history import Json
 from seatrial.inputs.screen import ROWS, lay_out
 from seatrial.inputs.terminal import printable_block, printable_line
@@ -120,8 +120,11 @@ class Console:
     def verdict(self, verdict: Mapping[str, Json], *, verbose: bool = False) -> None:
         """Print the summary of the object of verdict.json. It fits one screen, unless `verbose` is set."""
         self.close()
-        summary = msgspec.convert(verdict, RunSummary, strict=False)
-        paragraphs = synopsis(summary, report=verdict.get("report"), verbose=verbose)
+        try:
+            summary = msgspec.convert(verdict, RunSummary, strict=False)
+            paragraphs = synopsis(summary, report=verdict.get("report"), verbose=verbose)
+        except Exception as error:  # The details of a user's anomaly must not change the exit status.
+            paragraphs = bare_synopsis(verdict, error)
         for label, text, style in lay_out(paragraphs, None if verbose else ROWS):
             self._rich.print(Text.assemble((label, "dim"), (text, style)), soft_wrap=True)
 

@@ -188,6 +188,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     tunables: dict[str, str] = {}
     explanations: tuple[Explanation, ...] = ()
     documented: tuple[Documented, ...] = ()
+    report_errors: tuple[str, ...] = ()  # the explanations and reports that could not be produced
     inevitable_ns: tuple[int, int] | None = None  # the interval in which the failure became inevitable
 
     @property

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections import Counter
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +23,7 @@ from seatrial.harness.report.summary import (
     ordered_checkers,
     plural,
 )
+from seatrial.history import Json
 from seatrial.inputs.screen import COLUMNS, LABEL_COLUMNS, Paragraph, without_middle
 
 STYLES: Final = {"VALID": "green", "INVALID": "red", "UNKNOWN": "yellow", "UNFINISHED": "blue", NOT_CHECKED: "dim"}
@@ -39,9 +41,20 @@ def synopsis(summary: RunSummary, *, report: str | None = None, verbose: bool = 
     parts += [Paragraph("program", summary.program, keep=1, rank=6)] if summary.program else []
     parts += _each_checker(summary) if verbose else _checkers(summary)
     parts += [*_faults(summary, verbose), *_client_errors(summary, verbose)]
+    parts += [Paragraph("note", text, "yellow", keep=2) for text in summary.report_errors]
     if summary.replay:
         parts.append(Paragraph("replay", summary.replay if verbose else _replay(summary), verbatim=True))
     return parts + ([] if report is None else [Paragraph("report", report, verbatim=True)])
+
+
+def bare_synopsis(verdict: Mapping[str, Json], error: Exception) -> list[Paragraph]:
+    """Return the validity and the first anomaly of each checker, for a verdict on which `synopsis` has failed."""
+    firsts = [checker["anomalies"][0] for checker in verdict["checkers"] if checker["anomalies"]]
+    return [
+        Paragraph("", f"{GLYPHS[verdict['validity']]} {verdict['validity']}", "bold"),
+        *(Paragraph("", f"{anomaly['name']}: {anomaly['message']}", "red") for anomaly in firsts),
+        Paragraph("note", f"the summary could not be produced: {type(error).__name__}: {error}"),
+    ]
 
 
 def _subject(summary: RunSummary) -> str:

@@ -10,16 +10,15 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.checkers.access import access_of
-from seatrial.checkers.base import Evidence
 from seatrial.harness.cluster.logs import LINE_MAX, complaint_in, message_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.rounds import TRIAL_SHARES
 from seatrial.harness.search.shapes import STEP_WEIGHTS
-from seatrial.harness.trial.earned import faults_took_effect
+from seatrial.harness.trial.earned import reasons_apart_from_faults
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.verdict import DOCUMENTED_FAILED, claims_of
+from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
 from seatrial.history import FaultEvent, History, Op, OpType
 
 PLAIN_FAULTS: Final = frozenset(STEP_WEIGHTS.keys() - TRIAL_SHARES.keys())
@@ -76,11 +75,10 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     plan = FaultPlan.from_data(trial.plan)
     events = run.load_faults()
     history = FileHistory(RecordFile(run.history, Op))
-    evidence = Evidence(history=history, faults=events)
     injected = {event.id for event in events if event.type == "inject"}
     return Examination(
         symptoms=[attributed(symptom, plan, events) for symptom in symptoms_of(verdict, history)],
-        doubt=_doubt(trial, verdict, evidence) if verdict["validity"] == "UNKNOWN" else "",
+        doubt=_doubt(verdict) if verdict["validity"] == "UNKNOWN" else "",
         rounds=len({fault.episode for number, fault in enumerate(plan.faults) if number in injected}),
         situations=sorted({*fault_situations(events), *_log_templates(run)}),
         exceptions=logged_exceptions(run),
@@ -139,13 +137,11 @@ def attributed(symptom: Symptom, plan: FaultPlan, events: Sequence[FaultEvent]) 
     return msgspec.structs.replace(symptom, key=" ".join([symptom.key, *after]), after=after)
 
 
-def _doubt(trial: Trial, verdict: Mapping[str, Any], evidence: Evidence) -> str:
+def _doubt(verdict: Mapping[str, Any]) -> str:
     """Return why the run is UNKNOWN, apart from faults without an effect. A search counts those over all its runs."""
-    reason = "; ".join(checker["reason"] for checker in verdict["checkers"] if checker["validity"] == "UNKNOWN")
-    rest = reason or "no checker examined anything"
-    for sentence in faults_took_effect(claims_of(trial), evidence):
-        rest = rest.replace(f"{sentence}; ", "").replace(sentence, "")
-    return rest.strip("; ")
+    if not any(checker["validity"] == "UNKNOWN" for checker in verdict["checkers"]):
+        return "no checker examined anything"
+    return "; ".join(reason for checker in verdict["checkers"] for reason in reasons_apart_from_faults(checker))
 
 
 def fault_situations(events: Sequence[FaultEvent]) -> Iterator[str]:

@@ -22,6 +22,7 @@ from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
 from seatrial.inputs.wording import plural
 
 ASSUMPTIONS: Final = "assumptions"
+OTHER_REASONS: Final = "other_reasons"  # a key of its statistics, if a fault had no effect
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
 IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
@@ -184,12 +185,23 @@ def check_assumptions(
     excused = [f"{kind} does not apply: {why}" for kind, why in excused_kinds(claims, evidence.faults).items()]
     if claims.omitted:
         excused.append(f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)")
+    stats: dict[str, Json] = {"acknowledged": acknowledged, "unfinished": len(unfinished)}
+    if missing[faults_took_effect]:
+        stats[OTHER_REASONS] = [text for text in problems if text not in missing[faults_took_effect]]
     return Verdict(
         checker=ASSUMPTIONS,
         validity=Validity.UNKNOWN if problems else Validity.VALID,
         reason="; ".join(problems or [*excused, *remarks]),
-        stats={"acknowledged": acknowledged, "unfinished": len(unfinished)},
+        stats=stats,
     )
+
+
+def reasons_apart_from_faults(checker: Mapping[str, Json]) -> Sequence[str]:
+    """Return why an entry of `checkers` in verdict.json is UNKNOWN, apart from the faults that had no effect."""
+    if checker["validity"] != Validity.UNKNOWN.name:
+        return ()
+    reasons = [checker["reason"]]
+    return checker.get("stats", {}).get(OTHER_REASONS, reasons) if checker["checker"] == ASSUMPTIONS else reasons
 
 
 def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str]:

@@ -37,6 +37,8 @@ from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.phases import Collected, CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
+from seatrial.harness.trial.run_record import Environment
+from seatrial.harness.trial.verdict import amended
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
 from seatrial.inputs.plugins import file_of, local_imports
@@ -166,8 +168,8 @@ class ExactRun:
             faults_ns=outcome.faults_ns,
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
-        review = execution.departures.review
-        return conclude(self._prepared, self.run, collected, tested, self._started, more=more, review=review)
+        environment = Environment(verdicts=more, departures=execution.departures)
+        return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
     def pack(self, execution: Execution) -> None:
         """Store the bundle. If that fails, the verdict stands."""
@@ -188,7 +190,7 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
     with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as capture:
         execution = exact.execute(capture=Path(capture.name), capture_bytes=messages.EXCERPT_BYTES)
         verdict = exact.conclude(execution)
-        _report_messages(run, Path(capture.name))
+        verdict = amended(verdict, "the network excerpt", lambda: _report_messages(run, Path(capture.name)))
     if verdict["validity"] != "VALID" and prepared.trial.bundle is not False:
         exact.pack(execution)
     return verdict

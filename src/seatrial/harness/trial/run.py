@@ -10,9 +10,10 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Protocol
 
-from seatrial.checkers.base import Evidence, Validity, Verdict, merge
+from seatrial.checkers.base import Evidence
 from seatrial.checkers.registry import by_model
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
@@ -25,13 +26,11 @@ from seatrial.harness.local.diagnosis import with_diagnosis
 from seatrial.harness.local.machine_faults import needed_at_start
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.report.console import Console
-from seatrial.harness.report.html import render
 from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial import loop_watchdog
-from seatrial.harness.trial.checking import Checks, verdict_of_exits
-from seatrial.harness.trial.convergence import with_wait_named
-from seatrial.harness.trial.crash_watch import CrashWatch
+from seatrial.harness.trial.checking import Checks, judge
+from seatrial.harness.trial.crash_watch import CrashWatch, store_crashes
 from seatrial.harness.trial.log_sizes import sampling_logs
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import checked_online
@@ -40,8 +39,18 @@ from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.probes import Probes
 from seatrial.harness.trial.quiet_check import convergence_timeout
 from seatrial.harness.trial.recovery import LONGER_WAIT
+from seatrial.harness.trial.run_record import Environment, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.sizing import omitted_obligations, with_generated
-from seatrial.harness.trial.verdict import claims_of, document, nearly_full, with_system, write
+from seatrial.harness.trial.verdict import (
+    amended,
+    claims_of,
+    described,
+    document,
+    nearly_full,
+    with_system,
+    write,
+    write_with_report,
+)
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.history import Assertion, FaultEvent, History, Json, Op, StatusSample
 from seatrial.inputs import cancellation
@@ -152,16 +161,43 @@ def conclude(
     collected: Collected,
     cluster: Tested,
     started: str,
-    *,
-    more: Sequence[Verdict] = (),
-    review: Callable[[list[Verdict]], list[Verdict]] = list,
+    environment: Environment | None = None,
 ) -> dict[str, Json]:
-    """Check a finished run, write verdict.json and the report, and return the content of verdict.json.
+    """Store and judge the record of a finished run, and return the content of verdict.json.
 
-    `started` is the run's start time. `more` holds additional verdicts, such as that of the simulator's own checks.
-    With `review`, the environment accounts for its own limits.
+    The verdict is written first, and then its explanations and the report. `started` is the run's start time.
     """
-    trial = prepared.trial
+    trial, driver = prepared.trial, cluster.driver
+    evidence = _evidence(run, collected, cluster)
+    ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
+    claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
+    observed = Observations(
+        nodes=tuple(cluster.nodes),
+        events=collected.recorder.events,
+        faults_ns=collected.faults_ns,
+        statuses=StatusTraits.of(driver),
+        claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
+        unfinished=collected.unfinished,
+        wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
+        environment=environment or Environment(),
+        host_warning=nearly_full(run) or "",
+    )
+    if collected.crashes or run.crashes.exists():
+        store_crashes(run, collected.crashes)
+    observed.store(run)
+    extra = map(by_model, trial.checkers)
+    gap_max_s = trial.unavailability_max_s
+    checks = Checks.of(observed.statuses, prepared.workloads, extra, statuses=evidence.statuses, gap_max_s=gap_max_s)
+    verdicts = judge(RunRecord(evidence, collected.crashes, observed), checks).verdicts
+    verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
+    with writing(run.root):
+        write(run, verdict)
+        verdict = described(verdict, verdicts, evidence)
+        of_system = partial(with_system, verdict, driver, run, verdicts, evidence)
+        return write_with_report(run, amended(verdict, "the description of the system", of_system))
+
+
+def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evidence:
     history: History = collected.recorder.history
     statuses: Sequence[StatusSample] = collected.statuses
     if collected.in_files:
@@ -170,7 +206,7 @@ def conclude(
             collected.unfinished.append(
                 f"{run.history} has {stored:,} of {collected.recorder.events:,} recorded events"
             )
-    evidence = Evidence(
+    return Evidence(
         history=history,
         faults=collected.faults,
         statuses=statuses,
@@ -179,29 +215,6 @@ def conclude(
         duration_ns=collected.faults_ns,
         assertions=cluster.assertions(),
     )
-    extra = map(by_model, trial.checkers)
-    checks = Checks.of(
-        cluster.driver, prepared.workloads, extra, statuses=statuses, gap_max_s=trial.unavailability_max_s
-    )
-    ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
-    claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
-    verdicts = checks.judge(
-        evidence,
-        claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
-        more=[verdict_of_exits(collected.crashes), *more],
-        unfinished=collected.unfinished,
-    )
-    verdicts = [with_wait_named(one, convergence_timeout(trial, cluster.driver), LONGER_WAIT) for one in verdicts]
-    if merge(verdicts) is Validity.UNKNOWN and (full := nearly_full(run)):
-        reason = "; ".join(filter(None, [verdicts[-1].reason, full]))
-        verdicts[-1] = replace(verdicts[-1], validity=Validity.UNKNOWN, reason=reason)
-    verdicts = review(verdicts)
-    verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
-    verdict = with_system(verdict, cluster.driver, run, verdicts, evidence)
-    with writing(run.root):
-        write(run, verdict)
-        render(run)
-    return verdict
 
 
 def _omitted(prepared: Prepared, events: Sequence[FaultEvent]) -> list[str]:

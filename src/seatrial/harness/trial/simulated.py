@@ -30,6 +30,7 @@ from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import Audience, Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
+from seatrial.harness.trial.run_record import Environment
 from seatrial.history import Json
 from seatrial.sim.net.network import run as run_world
 from seatrial.sim.sandbox import SimEscape
@@ -96,8 +97,7 @@ def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Js
         collected.unfinished.append(_unfinished(task))
     collected.unfinished.extend(failures)
     console.phase("checking")
-    more = [_verdict_of(hosts)]
-    return conclude(prepared, run, collected, cluster, started, more=more)
+    return conclude(prepared, run, collected, cluster, started, Environment(verdicts=[_verdict_of(hosts)]))
 
 
 class ProgressLog:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 import msgspec
@@ -19,14 +19,16 @@ from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness import assertion_files
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.exact import departures
 from seatrial.harness.report.loading import read_records
 from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.checking import Checks, verdict_of_exits
+from seatrial.harness.trial.checking import Checks, judge
 from seatrial.harness.trial.crash_watch import load_crashes
 from seatrial.harness.trial.earned import ASSUMPTIONS, Claims
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.verdict import claims_of, document
+from seatrial.harness.trial.run_record import Observations, RunRecord
+from seatrial.harness.trial.verdict import claims_of, described, document
 from seatrial.harness.workloads import registry as workloads
 from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
 from seatrial.inputs import plugins
@@ -35,42 +37,70 @@ ALLOW_CODE: Final = "pass --allow-code if you trust this run directory"
 RECORDED: Final = "copied from the stored verdict"
 
 
+@dataclass(frozen=True, slots=True)
+class _Unloaded:
+    """A checker that could not be loaded."""
+
+    name: str
+    reason: str
+
+    def check(self, evidence: Evidence) -> Verdict:
+        return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=self.reason)
+
+
 def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str | None = None) -> dict[str, Json]:
     """Return the object of verdict.json for a stored run, whether or not the run finished.
 
-    Results that depend on the live cluster, such as process exits, are copied from the stored verdict.
     `consistency` replaces the level at which the run checked its transactions.
 
     Raises:
         BadTrial, MalformedRecord, MalformedVerdict, OSError: The directory cannot be read.
     """
     run.reject_outside_links()
-    trial, recorded = Trial.load(run.trial), load_summary(run.verdict)
-    evidence, problems = _read_evidence(run, trial, recorded)
+    trial, recorded, observed = Trial.load(run.trial), load_summary(run.verdict), Observations.load(run)
+    evidence, problems = _read_evidence(run, trial, recorded, observed)
     if consistency is not None:
         trial = msgspec.structs.replace(trial, consistency=consistency)
     driver = _driver(trial, allow_code)
     with _code(allow_code):
-        checkers, more = _history_checkers(trial, driver)
-        checks = Checks.of(driver, (), checkers, statuses=evidence.statuses, gap_max_s=trial.unavailability_max_s)
-        if not run.verdict.exists() and (crashes := load_crashes(run)):
-            more.append(verdict_of_exits(crashes))
-        claims = _claims(trial, is_complete=not problems)
-        *verdicts, assumptions = checks.judge(evidence, claims=claims, more=more, unfinished=problems)
-    repeated = {verdict.checker for verdict in verdicts}
-    verdicts += [_copied(one) for one in recorded.checkers if one.checker not in repeated and _is_of_the_cluster(one)]
-    # The stored verdict also has the reasons that only the live cluster could show.
-    if problems or not any(one.checker == ASSUMPTIONS and one.validity is not Validity.VALID for one in verdicts):
-        verdicts = [*(verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS), assumptions]
+        checkers = _history_checkers(trial, driver)
+        system = driver if observed is None else observed.statuses
+        checks = Checks.of(system, (), checkers, statuses=evidence.statuses, gap_max_s=trial.unavailability_max_s)
+        if observed is None:
+            verdicts = _judge_without_observations(run, trial, evidence, checks, problems)
+        else:
+            observed = replace(observed, unfinished=[*observed.unfinished, *problems])
+            verdicts = list(judge(RunRecord(evidence, load_crashes(run), observed), checks).verdicts)
     if merge(verdicts) is Validity.VALID and recorded.validity == "INVALID" and consistency is None:
         reason = "the run itself was INVALID: the history or the checkers have changed since then"
         verdicts.append(Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason))
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=recorded.started)
+    verdict = described(verdict, verdicts, evidence)
     verdict["reached"]["snapshots_installed"] = recorded.reached.snapshots_installed
     verdict["replay"] = recorded.replay or verdict["replay"]
     documented = msgspec.to_builtins(recorded.documented)
     verdict |= {"program": recorded.program} if recorded.program else {}
     return verdict | {"versions": recorded.versions, "documented": documented}
+
+
+def _judge_without_observations(
+    run: RunDirectory, trial: Trial, evidence: Evidence, checks: Checks, problems: Sequence[str]
+) -> list[Verdict]:
+    """Judge a run that was cut short or is older than release 0.5.0.
+
+    The results that depend on the live cluster are copied from the stored verdict, if there is one.
+    """
+    exits = None if run.verdict.exists() else load_crashes(run) or None
+    observed = Observations(claims=_claims(trial, is_complete=not problems), unfinished=problems)
+    *verdicts, assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
+    repeated = {verdict.checker for verdict in verdicts}
+    # A workload's checker is named "checker (workload)".
+    of_cluster = [one for one in load_summary(run.verdict).checkers if not one.checker.endswith(")")]
+    verdicts += [_copied(one) for one in of_cluster if one.checker not in repeated]
+    failed = {one.checker for one in verdicts if one.validity is not Validity.VALID}
+    if problems or ASSUMPTIONS not in failed:
+        verdicts = [*(verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS), assumptions]
+    return [*map(departures.excuse, verdicts)] if departures.ENGINE in failed else verdicts
 
 
 def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Checker]:
@@ -82,7 +112,7 @@ def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Chec
     trial = Trial.load(run.trial)
     driver = _driver(trial, allow_code)
     with _code(allow_code):
-        return _history_checkers(trial, driver)[0]
+        return [one for one in _history_checkers(trial, driver) if not isinstance(one, _Unloaded)]
 
 
 def _claims(trial: Trial, *, is_complete: bool) -> Claims:
@@ -96,10 +126,12 @@ def _code(allowed: bool) -> AbstractContextManager[None]:
     return nullcontext() if allowed else plugins.restricted((), ALLOW_CODE)
 
 
-def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tuple[Evidence, list[str]]:
+def _read_evidence(
+    run: RunDirectory, trial: Trial, recorded: RunSummary, observed: Observations | None
+) -> tuple[Evidence, list[str]]:
     """Read a stored run's records. Return them with a list of the reasons why they are incomplete, if any."""
     history = read_records(run.history, Op)
-    problems = [] if run.verdict.exists() else ["the run was interrupted or is still in progress"]
+    problems = [] if observed or run.verdict.exists() else ["the run was interrupted or is still in progress"]
     gap = next((place for place, op in enumerate(history) if op.index != place), None)
     if gap is not None:
         del history[gap:]
@@ -107,6 +139,8 @@ def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tup
     completed, expected = sum(op.type != "invoke" for op in history), recorded.stats.get("operations")
     if isinstance(expected, int) and completed < expected:
         problems.append(f"the history has only {completed:,} of the {expected:,} operations that the run recorded")
+    elif observed and len(history) < observed.events:
+        problems.append(f"the history has only {len(history):,} of the {observed.events:,} recorded events")
     faults = read_records(run.faults, FaultEvent)
     last_ns = max((records[-1].time_ns for records in (history, faults) if records), default=0)
     faults_s = recorded.stats.get("faults_s")
@@ -119,6 +153,8 @@ def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tup
         nodes=recorded.node_ids or tuple(range(1, trial.nodes + 1)),
         duration_ns=int(faults_s * 1e9 if isinstance(faults_s, float) else min(last_ns, trial.duration_s * 1e9)),
     )
+    if observed is not None:
+        evidence = replace(evidence, nodes=observed.nodes, duration_ns=observed.faults_ns)
     return evidence, problems
 
 
@@ -136,25 +172,21 @@ def _driver(trial: Trial, allow_code: bool) -> Driver | None:
         return None
 
 
-def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker], list[Verdict]]:
-    """Create the checkers of the trial's workloads, and the additional checkers that the trial names.
-
-    Returns them together with an UNKNOWN verdict for each workload or checker that could not be loaded.
-    """
+def _history_checkers(trial: Trial, driver: Driver | None) -> list[Checker]:
+    """Create the checkers of the trial's workloads, and the additional checkers that the trial names."""
     checkers: list[Checker] = []
-    unavailable: list[Verdict] = []
     for name in trial.workloads:
         try:
             checkers += _workload_checkers(name, trial, driver)
         except ValueError as error:
             no_driver = f"the driver {trial.system} is not loaded ({ALLOW_CODE}), and " if driver is None else ""
-            unavailable.append(Verdict(checker=name, validity=Validity.UNKNOWN, reason=f"{no_driver}{error}"))
+            checkers.append(_Unloaded(name, f"{no_driver}{error}"))
     for name in trial.checkers:
         try:
             checkers.append(by_model(name))
         except ValueError as error:
-            unavailable.append(Verdict(checker=name, validity=Validity.UNKNOWN, reason=str(error)))
-    return checkers, unavailable
+            checkers.append(_Unloaded(name, str(error)))
+    return checkers
 
 
 def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
@@ -165,14 +197,6 @@ def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequen
     return workloads.checkers_of(
         name, read_from=trial.read_from, consistency=level, client=trial.client, clients=clients
     )
-
-
-def _is_of_the_cluster(checker: CheckerSummary) -> bool:
-    """Return whether a checker examines the whole cluster rather than one workload.
-
-    The name shows this: a workload's checker is named "checker (workload)".
-    """
-    return not checker.checker.endswith(")")
 
 
 def _copied(checker: CheckerSummary) -> Verdict:

@@ -1,38 +1,43 @@
 """Builds the verdict of a run: the content of verdict.json and the output of `--json`.
 
-The overall verdict is the worst of the checkers' verdicts.
+Invariant: the result is complete before any explanation or report is attempted, and their errors are only noted.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import platform
 import shutil
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, replace
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import fields, is_dataclass, replace
+from functools import partial
+from numbers import Integral
+from typing import Any
 
 import msgspec
 
 from seatrial import __version__
-from seatrial.checkers.base import Evidence, Validity, Verdict, merge
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.explain.sentence import explanations
 from seatrial.harness.explain.timing import kinds_at
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.local.free_space import ROOM_MIN
 from seatrial.harness.local.projects import unreached_services
 from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.earned import ASSUMPTIONS, Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.reached import count_log_lines, reached
-from seatrial.history import FaultEvent, Json, OpType
+from seatrial.history import FaultEvent, Json, Op, OpType
 from seatrial.inputs import plugins
 
 DOCUMENTED_FAILED = "the driver's method `documented` failed"
-ROOM_MIN = 64 << 20  # With less free space than this, the built-in server rejects records.
 
 
 def claims_of(trial: Trial, *, ended_early: bool = False, observed: Claims | None = None) -> Claims:
@@ -78,26 +83,91 @@ def stats_of(evidence: Evidence) -> dict[str, Json]:
     }
 
 
-def results(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
-    """Return the fields of verdict.json that come from the records and the verdicts, for a trial or a pytest test."""
+def decided(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
+    """Return the fields of verdict.json that state the result. Those that `described` fills in are empty."""
     injected, bit = fault_counts(evidence.faults)
     return {
         "validity": merge(verdicts).name,
         "node_ids": list(evidence.nodes),
         "stats": stats_of(evidence),
-        "explanations": msgspec.to_builtins(explanations(verdicts, evidence)),
-        "client_errors": msgspec.to_builtins(most_common_errors(evidence.history)),
+        "explanations": [],
+        "client_errors": [],
         "faults": {"injected": injected, "bit": bit},
-        "reached": reached(evidence, verdicts),
+        "reached": {},
         "assumptions": [v.reason for v in verdicts if v.checker == ASSUMPTIONS and v.reason],
-        "checkers": [asdict(v) | {"validity": v.validity.name} for v in verdicts],
+        "checkers": [_as_json(verdict) for verdict in verdicts],
     }
+
+
+def _as_json(verdict: Verdict) -> dict[str, Json]:
+    """Convert a verdict, in which a user's checker may have put values of any type."""
+    named = {field.name: getattr(verdict, field.name) for field in fields(verdict)}
+    anomalies = tuple(map(_anomaly_as_json, verdict.anomalies))
+    return named | {"validity": verdict.validity.name, "anomalies": anomalies, "stats": _plain(verdict.stats)}
+
+
+def _anomaly_as_json(anomaly: Anomaly) -> dict[str, Json]:
+    cited: Iterable[Any] = anomaly.ops if isinstance(anomaly.ops, Iterable) else [anomaly.ops]
+    indexes = [op.index if isinstance(op, Op) else op for op in cited]
+    detail = anomaly.detail if isinstance(anomaly.detail, Mapping) else {"detail": anomaly.detail}
+    return {
+        "name": str(anomaly.name),
+        "message": str(anomaly.message),
+        "ops": tuple(int(index) for index in indexes if isinstance(index, Integral)),
+        "key": None if anomaly.key is None else str(anomaly.key),
+        "node": anomaly.node if isinstance(anomaly.node, int | None) else str(anomaly.node),
+        "time_ns": int(anomaly.time_ns) if isinstance(anomaly.time_ns, int | float) else None,
+        "detail": _plain(detail),
+    }
+
+
+def _plain(value: object) -> Json:
+    """Return the value with everything that JSON lacks replaced by text."""
+    if isinstance(value, Mapping):
+        return {str(key): _plain(item) for key, item in value.items()}
+    if isinstance(value, list | tuple | set | frozenset):
+        return [*map(_plain, value)]
+    if is_dataclass(value):
+        return {field.name: _plain(getattr(value, field.name)) for field in fields(value)}
+    if isinstance(value, float) and not math.isfinite(value):
+        return repr(value)
+    return value if isinstance(value, str | int | float | None) else repr(value)
+
+
+def amended(verdict: dict[str, Json], what: str, step: Callable[[], Mapping[str, Json] | None]) -> dict[str, Json]:
+    """Return the verdict with the fields that `step` returns, or else with its error under `report_errors`."""
+    try:
+        return verdict | dict(step() or {})
+    except Exception as error:  # No description may prevent or change a verdict.
+        problem = f"{what} could not be produced: {type(error).__name__}: {error}"
+        return verdict | {"report_errors": [*verdict.get("report_errors", ()), problem]}
+
+
+def described(verdict: dict[str, Json], verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
+    """Add the explanations, the clients' errors and what the run reached to the fields of `decided`."""
+    steps: dict[str, Callable[[], object]] = {
+        "explanations": lambda: explanations(verdicts, evidence),
+        "client_errors": lambda: most_common_errors(evidence.history),
+        "reached": lambda: reached(evidence, verdicts),
+    }
+    for key, step in steps.items():
+        verdict = amended(verdict, f"the field `{key}`", partial(_field, key, step))
+    return verdict
+
+
+def _field(key: str, step: Callable[[], object]) -> dict[str, Json]:
+    return {key: msgspec.to_builtins(step())}
+
+
+def results(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
+    """Return the fields of verdict.json that come from the records and the verdicts."""
+    return described(decided(verdicts, evidence), verdicts, evidence)
 
 
 def document(
     *, trial: Trial, run: RunDirectory, verdicts: Sequence[Verdict], evidence: Evidence, started: str
 ) -> dict[str, Json]:
-    """Return the JSON object of a trial's verdict.json, without the fields that require its driver."""
+    """Return the JSON object of a trial's verdict.json, without the fields of `described` and `with_system`."""
     return {
         "validity": None,  # This places it first.
         "seed": trial.seed,
@@ -109,7 +179,7 @@ def document(
         "duration_s": trial.duration_s,
         "workloads": list(trial.workloads),
         "tunables": trial.tunables or {},
-        **results(verdicts, evidence),
+        **decided(verdicts, evidence),
         "run_directory": str(run.root),
         "report": str(run.report),
     }
@@ -157,3 +227,17 @@ def _documented(driver: Driver, verdicts: Sequence[Verdict], evidence: Evidence)
 
 def write(run: RunDirectory, verdict: Mapping[str, Json]) -> None:
     write_whole(run.verdict, json.dumps(verdict, indent=1) + "\n")
+
+
+def write_with_report(run: RunDirectory, verdict: dict[str, Json]) -> dict[str, Json]:
+    """Write verdict.json and then the report. Return the verdict, which notes a report that failed."""
+    from seatrial.harness.report.html import render  # It is imported late, because few pytest tests need it.
+
+    write(run, verdict)
+    noted = amended(verdict, "the report", lambda: {"report": str(render(run))})
+    if noted.get("report_errors") == verdict.get("report_errors"):
+        return verdict
+    noted["report"] = None
+    with suppress(OSError):  # The stored verdict stands.
+        write(run, noted)
+    return noted

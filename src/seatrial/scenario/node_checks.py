@@ -1,0 +1,151 @@
+"""Fills the record of a scenario with what its nodes did, and lets the judge decide: exits, assertions and statuses.
+
+Invariant: an exit that the test has caused or announced is no crash, and neither is one that the host has caused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from seatrial.checkers.assertions import Assertions
+from seatrial.checkers.base import Validity, Verdict
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.status import StatusByNode
+from seatrial.harness.trial.checking import Checks, cause_outside, judge, node_checkers
+from seatrial.harness.trial.convergence import converged
+from seatrial.harness.trial.run_record import Observations, RunRecord, StatusTraits, Wait
+from seatrial.scenario.checking import demand_valid
+from seatrial.scenario.recording_cluster import RecordedCluster
+
+DIGEST_TIMEOUT_S: Final = 5.0  # computing a digest reads all of a node's data
+BUSY_WAIT_S: Final = 3.0  # Replicas that other clients keep writing to may never be comparable.
+
+
+class NodeChecks:
+    """The checks of one cluster's nodes.
+
+    Attributes:
+        expected: The nodes whose exits the test has announced.
+        have_failed: Whether a check has failed in a way that would also fail every later test on this cluster.
+    """
+
+    def __init__(self, cluster: RecordedCluster, inner: Cluster) -> None:
+        self.expected: set[int] = set()
+        self.have_failed = False
+        self._cluster = cluster
+        self._inner = inner
+        self._seen = 0  # the number of exits that the test has been shown
+
+    def note_exits_seen(self) -> None:
+        self._seen = len(self._inner.unexpected_exits)
+
+    def excuse_expected(self) -> None:
+        """Forget the exits that the test has announced, so that they do not fail the next test."""
+        for exited in self._inner.crashes():
+            if exited.node in self.expected:
+                self._inner.excuse_exit(exited)
+
+    def _crashes(self) -> list[NodeExited]:
+        """Return the crashes, except for failed starts, which are raised to the test."""
+        return [exited for exited in self._unexcused_exits() if not exited.starting]
+
+    def _unexcused_exits(self) -> list[NodeExited]:
+        if self._cluster.env == "sim":  # The simulator itself reports a server that fails.
+            return []
+        return [exited for exited in self._inner.crashes() if not self._is_excused(exited)]
+
+    def _is_excused(self, exited: NodeExited) -> bool:
+        # The test itself may have requested an orderly exit, or sent a signal.
+        if exited.exit_status == 0 or cause_outside(exited) is not None:
+            return True
+        if exited.node is None:
+            return False
+        if exited.node in self.expected or self._inner.may_exit[exited.node]:
+            return True
+        return exited.node not in self._cluster.nodes or exited.node in self._cluster._damaged
+
+    def demand_no_crash(self) -> None:
+        """Raise CheckFailed if a node has crashed, or an assertion in the system has failed."""
+        __tracebackhide__ = True
+        self._demand(self._failures(self._crashes()))
+
+    def demand_at_end(self) -> None:
+        """Like `demand_no_crash`, but without what a check has reported or the test has examined by itself."""
+        __tracebackhide__ = True
+        seen = self._inner.unexpected_exits[: self._seen]
+        self._demand(self._unreported([exited for exited in self._crashes() if exited not in seen]))
+
+    def add_to_failed_test(self) -> list[Verdict]:
+        """Record and return the crashes and failed assertions that may be the cause of a test's failure."""
+        failures = self._unreported(self._unexcused_exits())
+        self._cluster.records.verdicts += failures
+        self.have_failed |= bool(failures)
+        return failures
+
+    async def demand_consistent_statuses(self, wait: Wait, *, idle_since_ns: int | None) -> None:
+        """Raise CheckFailed if the terms, indexes or digests of the nodes show a violation, or a node has crashed.
+
+        `idle_since_ns` is the time since which the cluster is healed and the load has stopped. With it, the replicas
+        get the time of `wait` to converge, and are compared.
+        """
+        __tracebackhide__ = True
+        cluster = self._cluster
+        if idle_since_ns is not None and set(cluster.running()) >= set(cluster.nodes):
+            await self._await_convergence(wait.seconds)
+        evidence = cluster.records.evidence(cluster.nodes, ())
+        statuses = [sample for sample in evidence.statuses if sample.node in cluster.nodes]
+        evidence = replace(evidence, statuses=statuses, duration_ns=idle_since_ns or evidence.duration_ns)
+        checks = Checks(cluster=node_checkers(StatusTraits.of(cluster.driver), statuses))
+        verdicts = judge(RunRecord(evidence, observed=Observations(wait=wait)), checks).verdicts
+        cluster.records.verdicts += [_as_note(one) for one in verdicts if one.validity is not Validity.INVALID]
+        invalid = [one for one in verdicts if one.validity is Validity.INVALID]
+        self._demand([*self._failures(self._crashes()), *invalid])
+
+    async def _await_convergence(self, timeout: float) -> None:
+        ask = partial(self._cluster.statuses, digest=True, timeout=DIGEST_TIMEOUT_S)
+        before = _positions(await self._cluster.statuses())
+        difference = await converged(ask, min(BUSY_WAIT_S, timeout))
+        if difference is None or difference.in_state:
+            return
+        after = _positions(await self._cluster.statuses())
+        if after == before and any(len(indexes) > 1 for indexes in after.values()):
+            await converged(ask, timeout - BUSY_WAIT_S)  # Only a long standstill shows that a replica is stuck.
+
+    def _failures(self, exits: Sequence[NodeExited]) -> list[Verdict]:
+        cluster = self._cluster
+        assertions = cluster.assertions()
+        if not exits and not assertions:
+            return []
+        record = RunRecord(cluster.records.evidence(cluster.nodes, assertions), exits or None)
+        verdicts = judge(record, Checks()).verdicts
+        return [one for one in verdicts if one.validity is Validity.INVALID or one.checker == Assertions.name]
+
+    def _unreported(self, exits: Sequence[NodeExited]) -> list[Verdict]:
+        reported = {(one.checker, one.validity) for one in self._cluster.records.verdicts}
+        return [one for one in self._failures(exits) if (one.checker, one.validity) not in reported]
+
+    def _demand(self, verdicts: Sequence[Verdict]) -> None:
+        __tracebackhide__ = True
+        recorded = self._cluster.records.verdicts
+        recorded += [one for one in verdicts if one not in recorded]
+        self.have_failed |= any(one.validity is not Validity.VALID for one in verdicts)
+        demand_valid(verdicts)
+
+
+def _positions(statuses: StatusByNode) -> dict[str, set[int]]:
+    """Return the applied indexes of each group's replicas."""
+    positions: dict[str, set[int]] = {}
+    for status in chain.from_iterable(statuses.values()):
+        if status.last_applied is not None:
+            positions.setdefault(status.group, set()).add(status.last_applied)
+    return positions
+
+
+def _as_note(verdict: Verdict) -> Verdict:
+    """Turn UNKNOWN into "not checked". A test may leave a node down or busy, so that it cannot be compared."""
+    return Verdict.skipped(verdict.checker, verdict.reason) if verdict.validity is Validity.UNKNOWN else verdict
