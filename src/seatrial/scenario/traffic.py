@@ -274,7 +274,7 @@ class Traffic:
         return f"the fault '{self._records.faults[-1].description}'"
 
     def _start_retries(self) -> list[asyncio.Future[None]]:
-        retrying = [one for one in auditable(self._workloads) if one.retries_across_failovers(self._endpoints)]
+        retrying = [one for one in auditable(self._workloads) if one.has_sessions(self._endpoints)]
         if self._nodes is None or not retrying:
             return []
         self._retries = RetryCheck(retrying[0], self._endpoints, self._rng.child("retries"))

@@ -69,6 +69,21 @@ def test_unreadable_output_is_unknown_and_hides_no_failure(damaged, tmp_path):
     assert verdict_of(tmp_path / "b", damaged + line("always", condition=False)).validity is Validity.INVALID
 
 
+@pytest.mark.parametrize(
+    "last", ['{"antithesis_assert": null}\n', '{"assert_type": "always", "condition": false}\n', "oops", '{"a" 1}']
+)
+def test_a_malformed_last_record_is_reported(last, tmp_path):
+    assert verdict_of(tmp_path, line("always") + last).validity is Validity.UNKNOWN
+
+
+def test_a_record_may_be_cut_anywhere(tmp_path):
+    record = line("always", message='a "b" \\ \u00e9').replace('"hit"', '"n": [-1.5e-3, null], "hit"').strip()
+    file = assertion_files.new_file(tmp_path, {})
+    for length in range(len(record)):
+        file.write_text(record[:length])
+        assert assertion_files.read([file]) == [], record[:length]
+
+
 def test_records_without_line_breaks_are_not_mistaken_for_a_cut_one(tmp_path):
     assert verdict_of(tmp_path, 2 * line("always", condition=False).strip()).validity is Validity.INVALID
 

@@ -5,7 +5,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from seatrial.checkers.base import Validity
+from seatrial.checkers.base import Validity, Verdict
+from io import StringIO
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.exact.departures import Departures
+from seatrial.harness.trial.earned import Claims
+from seatrial.harness.trial.run_record import Environment
+from seatrial.harness.report.console import Console
+from seatrial.harness.report.summary import load_summary
 from seatrial.env import RealClock
 from seatrial.harness import registry
 from seatrial.harness.cluster.cluster import Cluster
@@ -127,3 +134,50 @@ def test_a_stored_transaction_run_is_checked_at_its_level_without_its_client(tmp
     begin(Prepared.of(trial), run)
     (scoped,) = checkers_of(run)
     assert scoped.checker.consistency == "read-committed"
+
+
+def conclude_with(trial, directory, environment=None, **collected):
+    run, prepared = RunDirectory(directory / "run"), Prepared.of(trial)
+    started, recorder = begin(prepared, run), Recorder(RealClock())
+    with files_of(run) as sinks:
+        for op in STALE:
+            sinks.history(op)
+    recorder.events = len(STALE)
+    collected = Collected(recorder=recorder, in_files=True, faults_ns=100, **collected)
+    return run, conclude(prepared, run, collected, Idle(trial.system), started, environment)
+
+
+@pytest.mark.parametrize(("refused", "validity"), [([], "INVALID"), (["splice"], "UNKNOWN")])
+def test_check_knows_what_only_the_live_cluster_showed(refused, validity, tmp_path):
+    (tmp_path / "mine.py").write_text(DRIVER)
+    trial = Trial(system=f"{tmp_path}/mine.py:Strict", nodes=1, workloads=("kv",))
+    audit = Verdict(checker="recovery-audit", validity=Validity.UNKNOWN, reason="refused")
+    live = {"crashes": [NodeExited("node 1", 3, "panic")], "observed": Claims(audit=audit), "unfinished": ["late"]}
+    run, verdict = conclude_with(trial, tmp_path, Environment(departures=Departures(refused)), **live)
+    assert verdict["validity"] == validity
+    assert check_run(run, allow_code=True)["checkers"] == verdict["checkers"]
+    run.observations.unlink()  # as in a run of release 0.4.0
+    assert check_run(run, allow_code=True)["validity"] == validity
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fields",
+    [
+        "ops=(1,), detail={'acknowledgements': 3}",
+        "ops=[run.history[0]], key=7, time_ns=1.5, detail={(1, 2): {object()}}",
+        "ops=(10**9,), detail={'because': 5, 'core': 1, 'edges': [1]}",
+    ],
+    ids=["count", "types", "reserved-keys"],
+)
+def test_no_description_prevents_the_verdict_of_a_users_checker(fields, tmp_path):
+    anomaly = f"Anomaly(name='lost', message='gone', {fields})"
+    source = f"from seatrial.api import Anomaly\ndef objects(run):\n    yield {anomaly}"
+    (tmp_path / "mine.py").write_text(source + DRIVER)
+    checkers = (f"{tmp_path}/mine.py:objects",)
+    trial = Trial(system=f"{tmp_path}/mine.py:Strict", nodes=1, workloads=("set",), checkers=checkers)
+    run, verdict = conclude_with(trial, tmp_path)
+    Console(printed := StringIO()).verdict(verdict)
+    assert verdict["validity"] == load_summary(run.verdict).validity == "INVALID"
+    assert "INVALID" in printed.getvalue() and "gone" in printed.getvalue()
+    assert run.report.exists() or verdict["report_errors"]

@@ -1,0 +1,106 @@
+"""Registers whose nodes replay one shared, locked log. Usage: shared_log.py NODE DATA_DIR HTTP_ADDRESS BUG
+
+Node 1 is called the leader, and each of its starts begins a term. The store is sound unless BUG names a mistake.
+"""
+
+import fcntl
+import json
+import os
+import sys
+import threading
+import zlib
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from socketserver import ThreadingTCPServer
+
+node, data, address, bug = sys.argv[1:]
+log = Path(data).parents[1].joinpath("log").open("a+")  # noqa: SIM115
+lock = threading.Lock()
+registers, sessions = {}, {}
+state = {"leader": 1, "term": 0, "applied": 0}
+read_until = 0
+
+
+def catch_up():
+    global read_until
+    log.seek(read_until)
+    for entry in map(json.loads, log.readlines()):
+        state["applied"] += 1
+        if entry is None:
+            state["term"] += 1
+        elif entry["client"] is None or sessions.get(entry["client"], 0) < entry["sequence"]:
+            sessions[entry["client"]] = entry["sequence"]
+            if not (bug == "drops-writes" and state["applied"] % 5 == 0):
+                registers[entry["key"]] = entry["value"]
+        elif bug == "repeats-retries":
+            registers[entry["key"]] = entry["value"]
+    read_until = log.tell()
+
+
+def append(entry):
+    log.write(json.dumps(entry) + "\n")
+    log.flush()
+    catch_up()
+
+
+def status():
+    content = sorted(registers.items())
+    if bug == "diverges" and node == "2":
+        content = content[1:]
+    term = state["term"] + (10 if bug == "forgets-term" and is_first_start else 0)
+    return json.dumps({**state, "term": term, "digest": str(zlib.crc32(repr(content).encode()))})
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def perform(self, key, body):
+        catch_up()
+        if key == "/status":
+            return 200, status()
+        if key == "/abort":
+            os.abort()
+        if not key.startswith("/api/v1/kv/"):
+            return 404, ""
+        if self.command == "GET":
+            return (200, registers[key]) if key in registers else (404, "")
+        if bug == "panics" and is_first_start and state["applied"] > 10:
+            print("panic: the index is full", file=sys.stderr, flush=True)
+            os._exit(70)
+        client, sequence = self.headers["Seatrial-Client-Id"], int(self.headers.get("Seatrial-Sequence", 0))
+        append({"key": key, "value": body, "client": client, "sequence": sequence})
+        return 200, ""
+
+    def respond(self):
+        length = int(self.headers.get("Content-Length", 0))
+        body = self.rfile.read(length)
+        if len(body) < length:
+            return
+        with lock:
+            fcntl.flock(log, fcntl.LOCK_EX)
+            try:
+                code, text = self.perform(self.path.partition("?")[0], body.decode())
+            finally:
+                fcntl.flock(log, fcntl.LOCK_UN)
+        self.wfile.write(f"HTTP/1.1 {code} -\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+
+    do_GET = do_PUT = do_POST = respond  # noqa: N815
+
+
+class Server(ThreadingTCPServer):
+    allow_reuse_address = True
+    request_queue_size = 128
+
+    def handle_error(self, *arguments):
+        pass
+
+
+is_first_start = not Path(data, "started").exists()
+Path(data, "started").write_text("yes")
+if node == "1":
+    fcntl.flock(log, fcntl.LOCK_EX)
+    append(None)
+    fcntl.flock(log, fcntl.LOCK_UN)
+host, port = address.rsplit(":", 1)
+Server((host, int(port)), Handler).serve_forever()
