@@ -25,7 +25,9 @@ from seatrial.harness.trial.checking import Checks, judge
 from seatrial.harness.trial.retries import RetryCheck
 from seatrial.harness.trial.run_record import Observations, RunRecord, Wait
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
+from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.key_scope import prefix_of
+from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Assertion, History, Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
@@ -52,6 +54,12 @@ class Performance:
     latency_ms_median: float | None
     latency_ms_p99: float | None
     latency_ms_max: float | None
+
+
+def _has_sessions(workload: KvWorkload, endpoints: Sequence[Endpoint]) -> bool:
+    """Return whether the workload's first client sends a session and a sequence number with each write."""
+    is_default_client = workload.kind is None and workload.dialect is Dialect.SEATRIAL
+    return is_default_client and not workload.needs_quiet and all(endpoint.sessions for endpoint in endpoints)
 
 
 class Traffic:
@@ -274,7 +282,7 @@ class Traffic:
         return f"the fault '{self._records.faults[-1].description}'"
 
     def _start_retries(self) -> list[asyncio.Future[None]]:
-        retrying = [one for one in auditable(self._workloads) if one.has_sessions(self._endpoints)]
+        retrying = [one for one in auditable(self._workloads) if _has_sessions(one, self._endpoints)]
         if self._nodes is None or not retrying:
             return []
         self._retries = RetryCheck(retrying[0], self._endpoints, self._rng.child("retries"))

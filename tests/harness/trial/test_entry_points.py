@@ -1,27 +1,27 @@
 """The same records get the same result from `run`, `check`, the checks during a run, and pytest."""
 
 from dataclasses import replace
+from io import StringIO
 from types import SimpleNamespace
 
 import pytest
 
 from seatrial.checkers.base import Validity, Verdict
-from io import StringIO
-from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.exact.departures import Departures
-from seatrial.harness.trial.earned import Claims
-from seatrial.harness.trial.run_record import Environment
-from seatrial.harness.report.console import Console
-from seatrial.harness.report.summary import load_summary
 from seatrial.env import RealClock
 from seatrial.harness import registry
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.exact.departures import Departures
+from seatrial.harness.report.console import Console
+from seatrial.harness.report.summary import load_summary
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import Watch
 from seatrial.harness.trial.phases import Collected, files_of
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
+from seatrial.harness.trial.run_record import Environment
 from seatrial.harness.trial.stored_run import check_run, checkers_of
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, Op, OpType, StatusSample

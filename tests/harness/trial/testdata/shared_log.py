@@ -14,7 +14,7 @@ from pathlib import Path
 from socketserver import ThreadingTCPServer
 
 node, data, address, bug = sys.argv[1:]
-log = Path(data).parents[1].joinpath("log").open("a+")  # noqa: SIM115
+log = Path(data).parents[1].joinpath("log").open("a+")
 lock = threading.Lock()
 registers, sessions = {}, {}
 state = {"leader": 1, "term": 0, "applied": 0}
