@@ -65,7 +65,7 @@ class Handler(BaseHTTPRequestHandler):
             return 404, ""
         if self.command == "GET":
             return (200, registers[key]) if key in registers else (404, "")
-        if bug == "panics" and is_first_start and state["applied"] > 10:
+        if (bug, node, is_first_start) == ("panics", "2", True) and state["applied"] > 10:
             print("panic: the index is full", file=sys.stderr, flush=True)
             os._exit(70)
         client, sequence = self.headers["Seatrial-Client-Id"], int(self.headers.get("Seatrial-Sequence", 0))
