@@ -1,7 +1,10 @@
 """LeanHttp reads each response as httpx does."""
 
 import asyncio
+import gzip
 import itertools
+import random
+import zlib
 
 import httpx
 import pytest
@@ -48,3 +51,77 @@ def test_it_agrees_with_httpx(headers, body):
         response = newline.join([status, *headers, "", body])
         expected = asyncio.run(exchange(open_client(60), response))
         assert asyncio.run(exchange(LeanHttp(answer_s=60, reuse=False), response)) == expected, response
+
+
+INTERIM = [b"HTTP/1.1 100 Continue", b"HTTP/1.1 102 Processing", b"HTTP/1.1 103 Early Hints\r\nETag: early"]
+HEADERS = [
+    *(b'ETag: "3"', b"ETag: 4", b"etag:\t5\t", b"ETag: a\r\n  b", b"ETag:\r\n\t6", b"ETag:", "ETag: é".encode()),
+    *(b"ETag: \xff", b"X.y!: 1", b"Bad Name: 1", b"No-Colon", b"Connection: keep-alive", b"Connection: Close"),
+    *(b"Content-Length: 2, 2", b"Content-Length: -1", b"Connection: upgrade\r\nUpgrade: h2c"),
+]
+ENCODINGS = [
+    *[(b"", bytes)] * 3,
+    (b"gzip", gzip.compress),
+    (b"GZip", gzip.compress),
+    (b"deflate", zlib.compress),
+    (b"gzip, deflate", lambda body: zlib.compress(gzip.compress(body))),
+    (b"identity", bytes),
+    (b"gzip", bytes),
+]
+
+
+def generated_response(rng):
+    """Return the pieces in which a server sends a random response, which may be malformed."""
+    encoding, encode = rng.choice(ENCODINGS)
+    body = encode(rng.choice([b"", b"17", b"17\r\n", b"x" * 70_000]))
+    lines = rng.sample(HEADERS, rng.randrange(3)) + [b"Content-Encoding: " + encoding] * bool(encoding)
+    framing = rng.choice(["length", "length", "chunked", "both", "close"])
+    if framing in ("length", "both"):
+        lines.append(b"Content-Length: %d" % len(body))
+    if framing in ("chunked", "both"):
+        lines.append(b"Transfer-Encoding: Chunked")
+        body = (
+            b"%x;a=b\r\n%b\r\n" % (len(body), body) * bool(body)
+            + b"0\r\n"
+            + rng.choice([b"", b"ETag: 9\r\n"])
+            + b"\r\n"
+        )
+    status = rng.choice([*STATUSES, "HTTP/1.1 304 Same", "HTTP/1.1 101 Switch", "HTTP/1.1 799 X"]).encode()
+    heads = [*rng.sample(INTERIM, rng.choice([0, 0, 1, 2])), b"\r\n".join([status, *lines])]
+    whole = b"".join(head + b"\r\n\r\n" for head in heads) + body
+    whole = whole[: rng.randrange(len(whole))] if rng.random() < 0.1 else whole
+    cuts = sorted(rng.randrange(len(whole) + 1) for _ in range(rng.randrange(3)))
+    return [whole[begin:end] for begin, end in itertools.pairwise([0, *cuts, len(whole)])]
+
+
+@pytest.mark.slow
+def test_it_agrees_with_httpx_on_generated_responses():
+    rng, pieces = random.Random(1), []
+
+    async def respond(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        for piece in pieces:
+            writer.write(piece)
+            for _ in range(5):  # Let the client read each piece alone.
+                await asyncio.sleep(0)
+        writer.close()
+
+    async def outcome(client, method, url):
+        try:
+            answer = await client.request(method, url)
+        except httpx.HTTPError as error:
+            return type(error)
+        return answer.status_code, answer.content, answer.headers.get("etag")
+
+    async def compare():
+        kinds = set()
+        async with await asyncio.start_server(respond, "127.0.0.1", 0) as server, open_client(60) as original:
+            url, lean = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/", LeanHttp(answer_s=60, reuse=False)
+            for _ in range(400):
+                pieces[:], method = generated_response(rng), rng.choice(["GET"] * 5 + ["HEAD"])
+                expected = await outcome(original, method, url)
+                assert await outcome(lean, method, url) == expected, [piece[:300] for piece in pieces]
+                kinds.add(expected if isinstance(expected, type) else expected[1][:2])
+        return kinds
+
+    assert asyncio.run(compare()) >= {b"17", b"xx", httpx.RemoteProtocolError, httpx.DecodingError}

@@ -25,7 +25,8 @@ class LeanTransport(httpx.AsyncBaseTransport):
         url = origin + request.url.raw_path.decode()
         response = await http.request(request.method, url, content=content, headers=headers)
         idle.append(http)  # After an error, it has closed its connection.
-        received = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in response.headers.items()]
+        response.headers.pop("content-encoding", None)  # The content is already decoded.
+        received = [(name.encode(), value.encode()) for name, value in response.headers.items()]
         return httpx.Response(response.status_code, headers=received, stream=httpx.ByteStream(response.content))
 
     async def aclose(self) -> None:

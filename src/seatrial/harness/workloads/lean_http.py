@@ -1,4 +1,4 @@
-"""A minimal HTTP/1.1 client on asyncio streams and httptools, with httpx's responses and exceptions.
+"""A minimal HTTP/1.1 client on asyncio streams, with httpx's responses and exceptions.
 
 It costs a tenth as much as httpx, which determines the speed of simulations and the highest rate of real runs.
 Connections are reused. One that fails during a request is dropped, and the request is not retried.
@@ -10,57 +10,18 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 from collections.abc import Mapping
-from json import dumps, loads
+from json import dumps
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
 
-import httptools
 import httpx
 
 from seatrial.harness.workloads.http_outcomes import ANSWER_S, CONNECT_S
+from seatrial.harness.workloads.http_responses import Response, read_response
 from seatrial.inputs.addresses import parse_address
 
-READ_BYTES: Final = 64 << 10
-_END_OF_HEADERS: Final = re.compile(rb"(?<=\n)\r?\n")
 _JSON: Final = {"content-type": "application/json"}
-
-
-class Response:
-    """The part of `httpx.Response` that the clients use."""
-
-    parser: httptools.HttpResponseParser
-
-    def __init__(self) -> None:
-        self.status_code = 0
-        self.headers: dict[str, str] = {}
-        self.content = b""
-        self.has_all_headers = False
-        self.complete = False
-        self.reusable = True  # whether the connection can carry another request
-
-    def json(self) -> Any:
-        return loads(self.content)
-
-    # httptools calls these.
-
-    def on_message_begin(self) -> None:
-        if self.complete:
-            raise httpx.RemoteProtocolError("the server sent two responses to one request")
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        self.headers[name.decode("latin-1").lower()] = value.decode("latin-1").strip()
-
-    def on_headers_complete(self) -> None:
-        self.has_all_headers = True
-        self.status_code = self.parser.get_status_code()
-
-    def on_body(self, body: bytes) -> None:
-        self.content += body
-
-    def on_message_complete(self) -> None:
-        self.complete = True
 
 
 class LeanHttp:
@@ -88,7 +49,7 @@ class LeanHttp:
     ) -> Response:
         """Send one request.
 
-        Raises httpx's ConnectError, ConnectTimeout, ReadTimeout, ReadError or RemoteProtocolError.
+        Raises httpx's ConnectError, ConnectTimeout, ReadTimeout, ReadError, RemoteProtocolError or DecodingError.
         """
         parts = urlsplit(url)
         query = urlencode(params) if params else parts.query
@@ -96,15 +57,19 @@ class LeanHttp:
         body = content or b""
         lines = [f"{method} {path} HTTP/1.1", f"host: {parts.netloc}", f"content-length: {len(body)}"]
         lines += [f"{name}: {value}" for name, value in (headers or {}).items()]
-        reader, writer = await self._connection(parts.netloc)
+        known = self._open.get(parts.netloc)
+        reader, writer = connection = await self._connection(parts.netloc)
         try:
             writer.write("\r\n".join([*lines, "", ""]).encode() + body)
             async with asyncio.timeout(self._answer_s):
-                response = await _read(reader, may_be_reused=self._reuse)
+                response = await read_response(reader, method, is_reused=connection is known)
+            # On a connection that is used only once, the first response is the right one.
+            if self._reuse and b"HTTP/" in response.surplus:
+                raise httpx.RemoteProtocolError("the server sent two responses to one request")
         except BaseException as error:
             self._drop(parts.netloc)
             raise _as_httpx(error, self._answer_s) from error
-        if not (self._reuse and response.reusable):
+        if not (self._reuse and response.keeps_connection) or response.surplus:
             self._drop(parts.netloc)
         return response
 
@@ -137,42 +102,9 @@ class LeanHttp:
             self._drop(netloc)
 
 
-async def _read(reader: asyncio.StreamReader, *, may_be_reused: bool) -> Response:
-    response = Response()
-    parser = response.parser = httptools.HttpResponseParser(response)
-    parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)  # Hand-written servers end lines with LF.
-    while not response.complete:
-        data = await reader.read(READ_BYTES)
-        if not data:
-            if not response.has_all_headers or response.headers.keys() & {"content-length", "transfer-encoding"}:
-                raise httpx.RemoteProtocolError("the server closed the connection without a complete response")
-            response.reusable = False  # the end of the connection is the end of the body
-            break
-        try:
-            parser.feed_data(data if response.has_all_headers else _without_repeated_headers(data))
-        except httptools.HttpParserError:
-            if may_be_reused or not response.complete:  # On a new connection, the first response is the right one.
-                raise
-    if response.headers.get("connection", "").lower() == "close" or parser.get_http_version() == "1.0":
-        response.reusable = False
-    del response.parser  # It refers to the response.
-    return response
-
-
-def _without_repeated_headers(data: bytes) -> bytes:
-    """Remove header lines that occur twice. Unlike httpx, httptools rejects a repeated Content-Length."""
-    end = _END_OF_HEADERS.search(data)
-    if end is None:
-        return data
-    lines = data[: end.start()].splitlines(keepends=True)
-    return b"".join(dict.fromkeys(lines)) + data[end.start() :]
-
-
 def _as_httpx(error: BaseException, answer_s: float) -> BaseException:
     if isinstance(error, TimeoutError):
         return httpx.ReadTimeout(f"no answer within {answer_s} s")
     if isinstance(error, OSError):
         return httpx.ReadError(str(error))
-    if isinstance(error, httptools.HttpParserError):
-        return httpx.RemoteProtocolError(str(error))
     return error

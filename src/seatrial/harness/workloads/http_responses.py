@@ -1,0 +1,104 @@
+"""Reads one HTTP/1.1 response from a stream, as httpx would.
+
+The commonest form of response has a fast path. Any other goes through httpx's own parser, h11, and its decoders.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from dataclasses import dataclass
+from typing import Any, Final
+
+import h11
+import httpx
+
+READ_BYTES: Final = 64 << 10
+HEAD_BYTES_MAX: Final = 100 << 10  # as in httpx
+_PLAIN_HEAD: Final = re.compile(rb"HTTP/(1\.[01]) ([2-5]\d\d) [ -~]*\r\n((?:[\w-]+:[ -~]*\r\n)*)\r\n")
+_WITHOUT_BODY: Final = (204, 304)
+
+
+@dataclass(slots=True)
+class Response:
+    """The part of `httpx.Response` that the clients use. The content is decoded, and header names are in lower case.
+
+    `surplus` holds the bytes that arrived after the response.
+    """
+
+    status_code: int
+    headers: dict[str, str]
+    content: bytes
+    keeps_connection: bool
+    surplus: bytes
+
+    def json(self) -> Any:
+        return json.loads(self.content)
+
+
+async def read_response(reader: asyncio.StreamReader, method: str, *, is_reused: bool) -> Response:
+    """Read the final response to a request. Raises OSError, httpx.RemoteProtocolError or httpx.DecodingError."""
+    data = await reader.read(READ_BYTES)
+    while is_reused and data.isspace():  # Some servers send a line end after a body.
+        data = await reader.read(READ_BYTES)
+    if is_reused:
+        data = data.lstrip(b"\r\n")
+    if method != "HEAD" and (response := await _read_plain(reader, data)):
+        return response
+    try:
+        response = await _read_any(reader, method, data)
+    except h11.RemoteProtocolError as error:
+        raise httpx.RemoteProtocolError(str(error)) from error
+    if "content-encoding" in response.headers:
+        encoding = [(b"content-encoding", response.headers["content-encoding"].encode())]
+        response.content = httpx.Response(200, headers=encoding, content=response.content).content
+    return response
+
+
+async def _read_plain(reader: asyncio.StreamReader, data: bytes) -> Response | None:
+    """Read a response that begins with `data`. Return None, having read nothing, unless it has the commonest form."""
+    head = _PLAIN_HEAD.match(data)
+    if head is None:
+        return None
+    fields = [line.partition(":") for line in head[3].decode().splitlines()]
+    headers = {name.lower(): value.strip() for name, _, value in fields}
+    if len(headers) < len(fields) or headers.keys() & {"transfer-encoding", "content-encoding"}:
+        return None
+    status = int(head[2])
+    declared = headers.get("content-length", "0" if status in _WITHOUT_BODY else "")
+    if not declared.isdigit() or len(declared) > 10:
+        return None
+    length = 0 if status in _WITHOUT_BODY else int(declared)
+    body = bytearray(data[head.end() :])
+    while len(body) < length:
+        body += await _more(reader)
+    keeps_connection = head[1] == b"1.1" and "close" not in headers.get("connection", "").lower()
+    return Response(status, headers, bytes(body[:length]), keeps_connection, bytes(body[length:]))
+
+
+async def _read_any(reader: asyncio.StreamReader, method: str, data: bytes) -> Response:
+    parser = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
+    parser.send(h11.Request(method=method, target="/", headers=[("host", "node")]))
+    parser.send(h11.EndOfMessage())
+    head: h11.Response | None = None
+    body = bytearray()
+    parser.receive_data(data or await _more(reader))
+    while not isinstance(event := parser.next_event(), h11.EndOfMessage):
+        if event is h11.NEED_DATA:  # After the headers, the end of the connection may be the end of the body.
+            parser.receive_data(await (_more(reader) if head is None else reader.read(READ_BYTES)))
+        elif isinstance(event, h11.Response):
+            head = event
+        elif isinstance(event, h11.Data):
+            body += event.data
+    assert head is not None
+    headers = dict(httpx.Headers(list(head.headers)).items())
+    surplus, is_closed = parser.trailing_data
+    return Response(head.status_code, headers, bytes(body), parser.their_state is h11.DONE and not is_closed, surplus)
+
+
+async def _more(reader: asyncio.StreamReader) -> bytes:
+    data = await reader.read(READ_BYTES)
+    if not data:
+        raise httpx.RemoteProtocolError("the server closed the connection without a complete response")
+    return data
