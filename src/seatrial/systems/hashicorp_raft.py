@@ -23,6 +23,7 @@ class HashicorpRaft(Driver):
     ports = {"peer": 7000, "forward": 7100, "http": 8000}
     service = Service("http", {"SERVER_URL": "http://{primary}"})
     failover_time = 2
+    serves = "all"
     client_ports = ("http",)
     maintenance = ("snapshot",)
     explore_options = {"trailing-logs": 0}

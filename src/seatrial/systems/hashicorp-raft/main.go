@@ -59,6 +59,8 @@ type register struct {
 type registers struct {
 	sync.Mutex
 	values map[string]register
+	// The index of the last entry that changed a value. Raft.AppliedIndex also counts entries that are only queued.
+	applied uint64
 }
 
 // Apply returns whether the value was written.
@@ -73,7 +75,14 @@ func (r *registers) Apply(entry *raft.Log) any {
 		return false
 	}
 	r.values[asked.Key] = register{asked.Value, entry.Index}
+	r.applied = entry.Index
 	return true
+}
+
+func (r *registers) appliedIndex() uint64 {
+	r.Lock()
+	defer r.Unlock()
+	return r.applied
 }
 
 func (r *registers) get(key string) (register, bool) {
@@ -108,7 +117,10 @@ func (r *registers) Restore(snapshot io.ReadCloser) error {
 	}
 	r.Lock()
 	defer r.Unlock()
-	r.values = values
+	r.values, r.applied = values, 0
+	for _, one := range values {
+		r.applied = max(r.applied, one.Version)
+	}
 	return nil
 }
 
@@ -120,7 +132,7 @@ type server struct {
 
 func (s *server) status(w http.ResponseWriter, _ *http.Request) {
 	_, leader := s.node.LeaderWithID()
-	json.NewEncoder(w).Encode(map[string]any{"leader": leader, "term": s.node.CurrentTerm(), "applied": s.node.AppliedIndex()})
+	json.NewEncoder(w).Encode(map[string]any{"leader": leader, "term": s.node.CurrentTerm(), "applied": s.registers.appliedIndex()})
 }
 
 // digest returns a hash of this replica's registers.
