@@ -60,8 +60,7 @@ MAY_IMPORT = {
     "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
     "harness.systems harness.packages harness.proxy harness.rundir harness.workloads",
     "harness.containers": "harness.cluster harness.node harness.packages",
-    "harness.systems": "harness.cluster harness.containers harness.packages "
-    "harness.node harness.workloads.program_client",
+    "harness.systems": "harness.cluster harness.containers harness.packages harness.node harness.workloads",
     "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
     "harness.containers harness.subreaper harness.systems",
     "harness.registry": "harness.cluster harness.compose harness.containers harness.maelstrom harness.packages "

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, NamedTuple, Self, TypeVar, cast
+from typing import Any, Literal, NamedTuple, Self, TypeVar, cast
 
 from seatrial.inputs.addresses import parse_address
 
@@ -87,6 +87,7 @@ class Node:
         ready: A URL that returns 2xx when the node is ready, if the system has one.
         sessions: Whether the system applies a write once if it is repeated with the same Seatrial-Client-Id and
             Seatrial-Sequence headers. Clients retry writes only if this is set.
+        serves, sessions_span_nodes: The driver's attributes of these names.
         rack, kafka_login, http_headers: The node's rack, and the credentials for `kafka` and `http`.
     """
 
@@ -102,6 +103,8 @@ class Node:
     advertised: str = ""
     ready: str | None = None
     sessions: bool = False
+    serves: Literal["all", "leader"] | None = "all"
+    sessions_span_nodes: bool = False
     rack: str | None = None
     kafka_login: KafkaLogin = field(default_factory=KafkaLogin)
     http_headers: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)

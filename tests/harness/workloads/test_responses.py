@@ -82,6 +82,12 @@ def test_a_redirect_is_followed_only_to_another_node(kind, status, location, val
     assert read(kind, response(status, location=location), response(200, "7"), response(200, "8")).value == value
 
 
+@pytest.mark.parametrize("kind", [KvClient, OverHttp])
+def test_the_node_that_answered_is_the_one_after_the_redirects(kind):
+    assert read(kind, response(200, "7"), response(200, "8")).node == 1
+    assert read(kind, response(307, location=1), response(307, location=2), response(200, "8"), nodes=3).node == 3
+
+
 @pytest.mark.parametrize(
     ("kind", "text", "is_unparsable"),
     [

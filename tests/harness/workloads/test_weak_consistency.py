@@ -79,6 +79,8 @@ def replicated(delay_s):
         replicas[node][key] = max(value, replicas[node].get(key, 0))
 
     class Replica(Client):
+        sessions_span_nodes = True
+
         async def read(self, key):
             return replicas[self.node.id].get(key)
 
@@ -121,6 +123,27 @@ def test_the_final_reads_wait_for_slow_replicas(level, delay_s, validity):
 
     workload, history = scenario.simulated(body, seed=1, nodes=1)
     assert merge(run_checkers(workload.checkers(), Evidence(history=history))) is validity
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("declared", [False, True])
+def test_a_session_spans_nodes_only_if_the_system_says_so(declared):
+    sticky = replicated(0.5).configured(sessions_span_nodes=False)
+
+    async def body(cluster):
+        await cluster.kill_all()  # Only the virtual time is needed.
+        (workload,) = by_names("kv", clients={"kv": sticky}, simulated=True)
+        check_at_level([workload], "sessions")
+        nodes = [Node(id=node, sessions_span_nodes=declared) for node in (1, 2)]
+        stop, record = asyncio.Event(), cluster.records.recorder
+        asyncio.get_running_loop().call_later(3, stop.set)
+        await workload.setup(nodes, timeout=5)
+        await run_workload(workload, nodes, record=record, rng=Rng(1), stop=stop)
+        return workload.checkers()[-1].check(Evidence(history=record.history, nodes=(1, 2)))
+
+    verdict = scenario.simulated(body, seed=1, nodes=1)
+    assert verdict.validity is (Validity.INVALID if declared else Validity.VALID)
+    assert ("sessions_span_nodes" in str(verdict.stats.get("notes"))) is not declared
 
 
 def test_a_level_applies_to_registers_or_to_transactions():

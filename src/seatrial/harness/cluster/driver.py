@@ -183,6 +183,11 @@ class Driver:
     restart_needs_all_nodes: bool = False
     # True if the system has no leader. `status` then reports only the state of each replica.
     leaderless: bool = False
+    # The nodes that serve clients. With "leader", reads that a follower refuses go to the leader. With "all", every
+    # node must answer the final reads. With None, the workloads kv and set observe this before the first fault.
+    serves: Literal["all", "leader"] | None = None
+    # True if the guarantees of --consistency sessions or sequential hold for a client that changes nodes.
+    sessions_span_nodes: bool = False
     # True if `status` returns one Status for each shard of the node, with the shard's name as its `group`.
     sharded: bool = False
     companions: Mapping[str, Companion] = {}  # name -> a service that runs beside each node; its ports are NAME_PORT

@@ -15,7 +15,7 @@ import ssl
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Literal, NamedTuple, TypeVar
@@ -233,7 +233,8 @@ class Nodes(NodeGroup):
         return process.state() if process is not None else "gone"
 
     def addresses(self, node: int) -> Node:
-        return self.driver.client_view(self._node(node).place)
+        view = self.driver.client_view(self._node(node).place)
+        return replace(view, serves=self.driver.serves, sessions_span_nodes=self.driver.sessions_span_nodes)
 
     def command(self, node: int) -> Command:
         """Return the node's command. Configure the node first if it is new or was wiped. Raises CannotRunHere."""

@@ -193,6 +193,7 @@ class MaelstromDriver(RoutedDriver):
     """A Maelstrom node program; options: latency, latency_dist, topology."""
 
     failover_time = 3.0
+    serves = "all"
     clients = {  # noqa: RUF012
         **dict.fromkeys(("kv", "txn", "txn-list-append", "txn-rw-register", "echo", "unique-ids"), _Node),
         **dict.fromkeys(("g-counter", "pn-counter"), _Counter),

@@ -60,6 +60,7 @@ class EtcdDriver(Driver):
 
     name = program = "etcd"
     links = "per_destination"
+    serves = "all"
     ports: Mapping[str, int] = {"peer": 2380, "client": 2379}
     client_ports = ("client",)
     service = Service("client", {"ETCDCTL_ENDPOINTS": "{nodes}"})

@@ -67,6 +67,7 @@ class OwnDriver(Driver):
     """Seatrial's own Kafka-compatible server (the default)."""
 
     name = "own"
+    serves = "all"
     ports: Mapping[str, int] = {"peer": 7400, "kafka": 9092, "http": 8080}
     group = "metadata"
     status_is_atomic = True

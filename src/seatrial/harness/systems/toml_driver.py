@@ -16,6 +16,7 @@ env = "netns"                           # the system needs network namespaces, b
 start_timeout = "60s"                   # the time for a node to become ready (20s)
 failover_time = "8s"                    # until a silent leader is replaced; generated faults scale with it
 node_count = 6                          # only if the system needs exactly this many nodes
+serves = "leader"                       # followers refuse requests; or "all"; by default, a run observes which
 survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
@@ -55,8 +56,11 @@ kafka = "{kafka_address}"
 nats = "nats://{peer_address}"
 sessions = true                         # only if a write repeated with the same Seatrial-Client-Id is applied once
 
-[client]                                # a client program; optional: timeout, consistency, any_node, workloads
-command = ["./client", "{http_address}"]
+[client]                                # optional: timeout, consistency, any_node, workloads
+command = ["./client", "{http_address}"]    # a program; or python = "client.py:NAME"; or these HTTP requests:
+# read = { path = "/keys/{key}" }       # optional: method, and json or body
+# write = { path = "/set", json = { key = "{key}", value = "{value}" } }     # or {number}, for a JSON number
+# value = "result.value"                # the path of the value in the response; also error, missing, refused, headers
 
 [service]                               # how applications connect; optional: protocol = "postgres", "mysql", "redis"
 port = "http"
@@ -108,10 +112,10 @@ from seatrial.harness.cluster.driver_calls import fetch, request
 from seatrial.harness.containers.container import join_command
 from seatrial.harness.containers.images import source_of
 from seatrial.harness.node import Address, Node
+from seatrial.harness.systems.toml_client import clients_of
 from seatrial.harness.systems.toml_placeholders import Placeholders, fill, problems_in
 from seatrial.harness.systems.toml_schema import IMAGE_KEYS, Operations, StatusQuery, load
 from seatrial.harness.systems.toml_status import StatusReader
-from seatrial.harness.workloads.program_client import program_client
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import text_of
 from seatrial.inputs.plugins import file_of
@@ -134,6 +138,7 @@ class TomlDriver(Driver):
         self._words = Placeholders(self._here, defaults | self.options, self._system.peers, per_link=per_link)
         self._reader = StatusReader(self._system.status or StatusQuery())
         self._joined: set[int] = set()
+        self.clients = clients_of(self._system, self._here, problems)
         # A companion can also use the ports of the other services, which are not known here.
         if not is_companion and (unknown := list(dict.fromkeys(self._unknown_placeholders()))):
             problems += [*unknown[:-1], f"{unknown[-1]} ({PLACEHOLDERS_PAGE})"]
@@ -156,12 +161,6 @@ class TomlDriver(Driver):
             used += [p for p in self.ports if f"{{{p}_" in system.peers.format]
             between_nodes = {"peer"} | set(used).difference(self.client_ports)
             self.client_ports = [port for port in self.ports if port not in between_nodes]
-        if client := system.client:
-            timeout = {"timeout": seconds(str(client.timeout))} if client.timeout else {}
-            level = {"consistency": client.consistency} if client.consistency else {}
-            argv = [word.replace("{here}", str(self._here)) for word in client.command]
-            kind = program_client(argv, directory=self._here, any_node=client.any_node, **timeout, **level)
-            self.clients = dict.fromkeys(client.workloads, kind)
 
     def _container(self) -> Container:
         system, here = self._system, str(self._here)

@@ -53,12 +53,27 @@ class Health(Table, frozen=True):
     command: Command = ()
 
 
-class ClientProgram(Table, frozen=True):
-    command: Command
+class HttpRequest(Table, frozen=True):
+    path: Annotated[str, Meta(pattern=r"^/[!-~]*$", description='a path without spaces, such as "/keys/{key}"')]
+    method: Annotated[str, Meta(pattern=r"^[A-Za-z]*$", description='an HTTP method, such as "PUT"')] = ""
+    json: Any = None
+    body: Annotated[str | None, Meta(description="text in quotes")] = None
+
+
+class ClientTable(Table, frozen=True):
+    command: Command = ()
+    python: Name = ""
+    read: HttpRequest | None = None
+    write: HttpRequest | None = None
+    headers: dict[str, Text] = {}
+    value: Text = ""
+    error: Text = ""
+    missing: Text = ""
+    refused: Text = ""
     timeout: Duration = 0
     consistency: Text = ""
     any_node: Flag = False
-    workloads: Names = ("kv", "txn", "bank", "queue", "stream")
+    workloads: Names = ()
 
 
 class StatusQuery(Table, frozen=True):
@@ -123,6 +138,8 @@ class SystemFile(Table, frozen=True):
     critical_processes: Names = ()
     unprivileged: Flag = False
     leaderless: Flag = False
+    serves: Annotated[Literal["all", "leader"] | None, Meta(description='"all" or "leader"')] = None
+    sessions_span_nodes: Flag = False
     rolls_back: Flag = False
     allows_downgrade: Flag = False
     connects_to_itself: Flag = False
@@ -137,7 +154,7 @@ class SystemFile(Table, frozen=True):
     health: Health | None = None
     status: StatusQuery | None = None
     endpoints: dict[str, Annotated[str | bool, Meta(description="text in quotes")]] = {}
-    client: ClientProgram | None = None
+    client: ClientTable | None = None
     service: ServiceTable | None = None
     maintenance: dict[str, Action] = {}
     operations: Operations = Operations()

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from seatrial.harness.cluster.driver import NoAnswer, Status
 from seatrial.harness.cluster.status import REPLICA, majority_of
 from seatrial.harness.systems.toml_schema import StatusQuery
+from seatrial.inputs.json_paths import value_at
 
 # The numbers with which systems say that there is no leader: zero, -1 and the largest unsigned integers.
 NO_LEADER: Final = frozenset({"0", "-1", *(str((1 << bits) - 1) for bits in (16, 32, 64))})
@@ -51,14 +52,14 @@ class StatusReader:
         paths = (query.term, query.commit_index, query.last_index, query.last_applied)
         term, committed, last, applied = (_integer(answer, path) if path else None for path in paths)
         return Status(
-            group=str(find(answer, query.shard)) if query.shard else shard,
+            group=_text(answer, query.shard) if query.shard else shard,
             leader=leader,
             role=role,
             term=term,
             commit_index=committed,
             last_index=last,
             applied=applied,
-            digest=str(find(answer, query.digest)) if query.digest else None,
+            digest=_text(answer, query.digest) if query.digest else None,
         )
 
     def _node_named(self, name: str, node: int, names: Mapping[str, int]) -> int | None:
@@ -79,22 +80,22 @@ class StatusReader:
 
 
 def find(answer: object, path: str) -> object:
-    """Return the value at a path such as "a.b.0" in a JSON value. Raises NoAnswer if it is missing."""
-    if isinstance(answer, Mapping) and path in answer:
-        return answer[path]
-    here = answer
-    for step in filter(None, path.split(".")):
-        if isinstance(here, Mapping) and step in here:
-            here = here[step]
-        elif isinstance(here, Sequence) and not isinstance(here, str) and step.isdigit() and int(step) < len(here):
-            here = here[int(step)]
-        else:
-            raise NoAnswer(f"the response has no field {path!r}: {answer!r:.200}")
-    return here
+    """Return the value at a path in a JSON value. Raises NoAnswer if it is missing."""
+    try:
+        return value_at(answer, path)
+    except LookupError as error:
+        raise NoAnswer(str(error)) from error
 
 
-def _integer(answer: object, path: str) -> int:
+def _text(answer: object, path: str) -> str | None:
     value = find(answer, path)
+    return None if value is None else str(value)
+
+
+def _integer(answer: object, path: str) -> int | None:
+    value = find(answer, path)
+    if value is None:
+        return None
     try:
         return int(str(value))
     except ValueError as error:

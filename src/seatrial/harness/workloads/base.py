@@ -40,6 +40,7 @@ class Completion:
     Attributes:
         http_status: The status of an HTTP error response. It is not recorded in the history.
         disconnected: Whether the server closed the connection without a valid response. It is not recorded either.
+        is_refusal: Whether the node responded with an error, as a follower may. It is not recorded either.
     """
 
     type: OpType
@@ -48,6 +49,7 @@ class Completion:
     node: int | None = None
     http_status: int | None = None
     disconnected: bool = False
+    is_refusal: bool = False
 
 
 class Client(Protocol):

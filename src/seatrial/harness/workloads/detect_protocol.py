@@ -59,6 +59,7 @@ async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout:
     deadline = asyncio.get_running_loop().time() + timeout
     async with open_client() as http:
         while asyncio.get_running_loop().time() < deadline:
+            rejections = 0  # A follower may reject any request, so one rejection decides nothing.
             for endpoint in endpoints:
                 try:
                     url = f"{endpoint.http}/api/v1/kv/{key}"
@@ -66,8 +67,11 @@ async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout:
                     answer = await http.put(url, content=b"0", headers=headers)
                 except httpx.HTTPError:
                     continue
-                if answer.status_code < 500 and not answer.is_redirect:
-                    return answer.status_code >= 400
+                if answer.is_success or answer.status_code == 412:
+                    return not answer.is_success
+                rejections += answer.is_client_error
+            if rejections:
+                return True
             await asyncio.sleep(RETRY_S)
     return False
 

@@ -6,6 +6,7 @@ The selected operations keep the indexes that they have in the whole history.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict
@@ -21,13 +22,14 @@ class ScopedChecker:
     """Wraps a checker so that it sees only one workload's operations, whose keys begin with `prefix`.
 
     For a linearizability or transaction checker, the verdict also lists the acknowledged writes that are missing from
-    the final reads.
+    the final reads. Each function in `notes` may add a note to the verdict.
     """
 
     checker: Checker
     workload: str
     prefix: str
     has_final_reads: bool = True
+    notes: Sequence[Callable[[Evidence], str | None]] = ()
 
     @property
     def name(self) -> str:
@@ -44,6 +46,8 @@ class ScopedChecker:
                 verdict = with_lost_writes(verdict, Durability().check(evidence))
             elif isinstance(checker, Linearizability) and verdict.validity is Validity.INVALID:
                 verdict = with_lost_writes(verdict, Durability(checker.initial).check(evidence))
+        if notes := [note for describe in self.notes if (note := describe(evidence))]:
+            verdict = replace(verdict, stats={**verdict.stats, "notes": [*verdict.stats.get("notes", ()), *notes]})
         return replace(verdict, checker=self.name)
 
 

@@ -125,9 +125,10 @@ class KvClient:
     ) -> tuple[Completion, str]:
         """Make one attempt. Return its outcome, and the key's version (its ETag) or "" unless a value was read."""
         at = self._nodes.pick(request.node)
+        exchanges = Exchanges(self._http, self._nodes.endpoints)
         try:
             response = await kv_api.send(
-                Exchanges(self._http, self._nodes.endpoints),
+                exchanges,
                 method,
                 f"{at.http}",
                 request.key or "",
@@ -136,24 +137,24 @@ class KvClient:
                 headers={**at.http_headers, **headers},
                 timeout_s=2 * SERVER_TIMEOUT_MS / 1000,
             )
-        except TimeoutError:
-            return after_exception(request.f, httpx.ReadTimeout("the response timed out"), node=at.id), ""
-        except httpx.HTTPError as error:
-            return after_exception(request.f, error, node=at.id), ""
+        except (TimeoutError, httpx.HTTPError) as error:
+            cause = error if isinstance(error, httpx.HTTPError) else httpx.ReadTimeout("the response timed out")
+            return after_exception(request.f, cause, node=exchanges.redirected_to or at.id), ""
+        node = exchanges.redirected_to or at.id
         match method, response.status_code:
             case "GET", 200:
                 value = self._payload.read(response.content)
-                return Completion(type=OpType.OK, value=value, node=at.id), response.headers.get("etag", "")
+                return Completion(type=OpType.OK, value=value, node=node), response.headers.get("etag", "")
             case "GET", 404:
-                return Completion(type=OpType.OK, node=at.id), ""
+                return Completion(type=OpType.OK, node=node), ""
             case "PUT" | "DELETE", 200 | 201 | 204:  # RFC 9110, 9.3.4
-                return Completion(type=OpType.OK, value=request.value, node=at.id), ""
+                return Completion(type=OpType.OK, value=request.value, node=node), ""
             case "PUT" | "DELETE", 412:
-                return Completion(type=OpType.FAIL, error=MISMATCH, node=at.id), ""
+                return Completion(type=OpType.FAIL, error=MISMATCH, node=node), ""
         text, definite = kv_api.read_error(response)
         definite |= response.status_code in REFUSALS
-        completion = error_completion(request.f, definite=definite, error=f"node {at.id}: {text}")
-        return replace(completion, http_status=response.status_code), ""
+        completion = error_completion(request.f, definite=definite, error=f"node {node}: {text}")
+        return replace(completion, http_status=response.status_code, is_refusal=True), ""
 
     def _new_session(self) -> None:
         self._session_id = f"seatrial-{self._rng.bytes(8).hex()}"

@@ -4,7 +4,7 @@
 writes each register once, so that no later write hides a lost one. Values are unique integers.
 
 If the system deduplicates writes by session and sequence number, half of the clients retry writes that got no response.
-Otherwise no write is sent twice. At the end, every register is read from every node.
+Otherwise no write is sent twice. At the end, every register is read from every node that serves clients.
 """
 
 from __future__ import annotations
@@ -20,13 +20,16 @@ from seatrial.checkers.weak_registers import LINEARIZABLE, register_checkers
 from seatrial.env import Rng
 from seatrial.harness.workloads.bad_answers import TolerantClient
 from seatrial.harness.workloads.base import AGREEMENT_S, Client, Completion, Endpoint, Generator, Request
+from seatrial.harness.workloads.described_client import DescribedClient
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
 from seatrial.harness.workloads.generators import READ, RegisterGenerator
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.kv_client import KvClient
+from seatrial.harness.workloads.leader_only import LeaderSeekingClient, is_leader_only
 from seatrial.harness.workloads.node_choice import NodeChoice, TouringClient
+from seatrial.harness.workloads.reach_notes import sessions_on_one_node, unread_followers
 from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.user_client import Client as UserClient
 from seatrial.harness.workloads.user_client import Session
@@ -36,6 +39,7 @@ from seatrial.history import Json, OpType
 PREFIX = "kv."
 READS_PER_HIDDEN_NODE = 3
 SAMPLE_KEYS = 60
+SESSION_LEVELS = ("sessions", "sequential")
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
 
@@ -66,7 +70,7 @@ class KvWorkload:
     active: int = 5
     per_key: int = 300
     open_http: Callable[[], Any] = open_client
-    open_fast_http: Callable[[], Any] | None = None  # preferred for URLs without TLS or credentials
+    open_fast_http: Callable[..., Any] | None = None  # preferred for URLs without TLS or credentials
     name: str = "kv"
     prefix: str = PREFIX
     reads: float = READ
@@ -81,23 +85,34 @@ class KvWorkload:
     def __post_init__(self) -> None:
         if self.kind is not None:
             require_methods("kv", self.kind, ("read", "write"))
+        self.is_leader_only = False
+        self.sessions_span_nodes = False
         self._compares = True
         self._nodes: Sequence[int] = ()
         self._generator: RegisterGenerator | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
-        self._nodes = [endpoint.node for endpoint in self._places(endpoints)]
+        places = self._places(endpoints)
+        self._nodes = [endpoint.node for endpoint in places]
+        await self._prepare(places, timeout)
+        hides_nodes = self.kind is not None and self.kind.any_node
+        says_so = self.kind is not None and self.kind.sessions_span_nodes
+        self.sessions_span_nodes = hides_nodes or says_so or places[0].sessions_span_nodes
+        if not hides_nodes:
+            new_client = partial(self._plain_client, places, 1, Rng(0))
+            self.is_leader_only = await is_leader_only(places, new_client, f"{self.prefix}first")
+
+    async def _prepare(self, endpoints: Sequence[Endpoint], timeout: float) -> None:
         if self.kind is not None:
             session = self._session(self.kind, endpoints, Rng(0))
             read = partial(session.prepare, "read", f"{self.prefix}first")
             await prepared(session, read, self.name, timeout=timeout, schema=self.creates_schema)
             return
-        speaking = with_http(endpoints, self.name)
         if self.dialect is None:
-            self.dialect = await find_dialect(speaking, timeout=timeout)
+            self.dialect = await find_dialect(endpoints, timeout=timeout)
             if self.dialect is Dialect.SEATRIAL:
                 key = f"{self.prefix}compares"  # a key that no generator uses
-                self._compares = await compares_versions(speaking, key, timeout=timeout)
+                self._compares = await compares_versions(endpoints, key, timeout=timeout)
 
     def generator(self, rng: Rng) -> Generator:
         self._generator = RegisterGenerator(
@@ -110,27 +125,46 @@ class KvWorkload:
             single_writes=self.single_writes,
         )
         self._generator.has_cas = self.kind is None or hasattr(self.kind, "cas")
-        if self.consistency in ("sessions", "sequential") and self._nodes:
-            return ReadingBack(self._generator, self._nodes, rng.child("reading back"))
+        if self.consistency in SESSION_LEVELS and self._nodes:
+            others = self._nodes if self.sessions_span_nodes else ()
+            return ReadingBack(self._generator, others, rng.child("reading back"))
         return self._generator
 
     def _session(self, kind: type[UserClient], endpoints: Sequence[Endpoint], rng: Rng) -> Session:
-        return _RegisterSession(kind, endpoints, rng, open_http=self.open_http, threads=self.threads)
+        open_http = self.open_http
+        if issubclass(kind, DescribedClient) and (open_fast := self._fast_opener(endpoints)):
+            open_http = partial(open_fast, answer_s=kind.timeout)
+        return _RegisterSession(
+            kind, endpoints, rng, open_http=open_http, threads=self.threads, leaves_on_refusal=self.is_leader_only
+        )
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         places = self._places(endpoints)
-        client = self._http_client(places, number, rng) if self.kind is None else self._session(self.kind, places, rng)
-        is_touring = self.tours and self.consistency != "eventual" and 0 < number == self.clients - 1
-        return TouringClient(client, places) if is_touring else client
+        client = self._plain_client(places, number, rng)
+        if self.is_leader_only:
+            client = LeaderSeekingClient(client, places, reads=("read",))
+        is_touring = self.tours and self.may_change_nodes and 0 < number == self.clients - 1
+        return TouringClient(client, places) if is_touring and self.consistency != "eventual" else client
+
+    @property
+    def may_change_nodes(self) -> bool:
+        """Whether a client may use another node although it has had no error."""
+        return self.sessions_span_nodes or self.consistency not in SESSION_LEVELS
+
+    def _plain_client(self, places: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        return self._http_client(places, number, rng) if self.kind is None else self._session(self.kind, places, rng)
 
     def _places(self, endpoints: Sequence[Endpoint]) -> Sequence[Endpoint]:
         return endpoints if self.kind is not None else with_http(endpoints, self.name)
 
+    def _fast_opener(self, endpoints: Sequence[Endpoint]) -> Callable[..., Any] | None:
+        is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in endpoints)
+        return self.open_fast_http if is_plain else None
+
     def _http_client(self, speaking: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         assert self.dialect is not None, "`setup` must detect the protocol first"
         nodes = NodeChoice(speaking, rng.child("nodes"))
-        is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in speaking)
-        open_http = self.open_fast_http if self.open_fast_http is not None and is_plain else self.open_http
+        open_http = self._fast_opener(speaking) or self.open_http
         if self.dialect is Dialect.ETCD:
             return TolerantClient(EtcdClient(nodes, open_http=open_http))
         # A retry on another node would continue a session of the history there.
@@ -183,7 +217,12 @@ class KvWorkload:
         return [reads[number % len(reads)] for number, reads in enumerate(choices)]
 
     def checkers(self) -> Sequence[Checker]:
-        return [ScopedChecker(checker, self.name, self.prefix) for checker in register_checkers(self.consistency)]
+        *weaker, strongest = register_checkers(self.consistency)
+        notes = (unread_followers, sessions_on_one_node) if self.consistency in SESSION_LEVELS else (unread_followers,)
+        return [
+            *(ScopedChecker(checker, self.name, self.prefix) for checker in weaker),
+            ScopedChecker(strongest, self.name, self.prefix, notes=notes),
+        ]
 
     @property
     def needs_quiet(self) -> bool:

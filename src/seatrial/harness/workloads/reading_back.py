@@ -12,8 +12,8 @@ from seatrial.history import OpType
 class ReadingBack:
     """A generator in which every second client follows each acknowledged write with reads of its key.
 
-    It reads on two other nodes, and then on its own again. Without that last read, a stale value could pass for a
-    later write.
+    It reads on up to two other `nodes`, and then on its own again. Without that last read, a stale value could pass for
+    a later write.
 
     The other clients stay on their nodes, so that a node that hangs does not hold up all of them.
     """

@@ -6,7 +6,7 @@ Invariant: a request is only ever redirected to the endpoint of a node.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from seatrial.harness.workloads.base import Endpoint
@@ -15,8 +15,13 @@ REDIRECTS: Final = frozenset({301, 302, 307, 308})  # 303 is excluded, because i
 HOPS_MAX: Final = 3
 
 
-def redirect_of(response: Any, endpoints: Sequence[Endpoint]) -> str | None:
-    """Return the URL to which a response redirects, if it is on the HTTP endpoint of a node."""
+class Redirect(NamedTuple):
+    node: Endpoint
+    url: str
+
+
+def redirect_of(response: Any, endpoints: Sequence[Endpoint]) -> Redirect | None:
+    """Return the target of a response's redirect, if it is on the HTTP endpoint of a node."""
     if response.status_code not in REDIRECTS:
         return None
     try:
@@ -28,7 +33,7 @@ def redirect_of(response: Any, endpoints: Sequence[Endpoint]) -> str | None:
             continue
         base = urlsplit(endpoint.http)
         if location.netloc in _aliases(endpoint, base.netloc, endpoints):
-            return location._replace(scheme=base.scheme, netloc=base.netloc).geturl()
+            return Redirect(endpoint, location._replace(scheme=base.scheme, netloc=base.netloc).geturl())
     return None
 
 
@@ -45,21 +50,28 @@ def _aliases(node: Endpoint, address: str, nodes: Sequence[Endpoint]) -> Iterato
 
 
 class Exchanges:
-    """A wrapper of an HTTP client that follows redirects between these nodes, and keeps the `last` response."""
+    """A wrapper of an HTTP client that follows redirects between these nodes.
+
+    Attributes:
+        last: The response to the last request, if it got one.
+        redirected_to: The node to which the last request was finally redirected, if it was.
+    """
 
     def __init__(self, http: Any, endpoints: Sequence[Endpoint]) -> None:
         self.last: Any = None
+        self.redirected_to: int | None = None
         self._endpoints = endpoints
         self._send = http.request
 
     async def request(self, method: str, url: Any, **options: Any) -> Any:
         """Send a request, with the arguments and exceptions of the wrapped client."""
-        self.last = None
+        self.last = self.redirected_to = None
         response = await self._send(method, url, **options)
         for _ in range(0 if options.get("follow_redirects") is False else HOPS_MAX):
             target = redirect_of(response, self._endpoints)
             if target is None:
                 break
-            response = await self._send(method, target, **options)
+            self.redirected_to = target.node.id
+            response = await self._send(method, target.url, **options)
         self.last = response
         return response

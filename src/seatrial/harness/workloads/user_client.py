@@ -22,6 +22,8 @@ from contextvars import copy_context
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, ClassVar, Self
 
+import httpx
+
 from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.env import Rng
@@ -37,6 +39,7 @@ from seatrial.inputs import cancellation, plugins
 
 CLOSE_S = 1.0
 MISMATCH = "mismatch"
+UNANSWERED = (TimeoutError, ConnectionError, httpx.TransportError)
 
 
 class Failed(Exception):
@@ -78,6 +81,8 @@ class Client:
     # True if the client routes requests itself, so that results are not attributed to a node.
     any_node: ClassVar[bool] = False
     consistency: ClassVar[str] = STRONGEST  # the isolation level that the system guarantees
+    # True if the session guarantees hold when a logical client changes nodes, for example through `session_state`.
+    sessions_span_nodes: ClassVar[bool] = False
 
     node: Node
     nodes: Sequence[Node]
@@ -121,6 +126,7 @@ class Session:
     open_http: Callable[[], Any] = open_client
     threads: bool = True
     start: int | None = None  # See `NodeChoice`.
+    leaves_on_refusal: bool = False  # True if only the leader serves clients.
     understood: Callable[[Request, Any], Any] = lambda _, answer: answer  # See `Workload.answer`.
 
     def __post_init__(self) -> None:
@@ -143,14 +149,20 @@ class Session:
         except Failed as error:
             if error.reconnect or not begun:
                 await self.reconnect()
-            return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node)
+            elif self.leaves_on_refusal:
+                self._choice.move_on()
+            is_refusal = begun and not isinstance(error.__cause__, UNANSWERED)
+            return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node, is_refusal=is_refusal)
         except Exception as error:
             text = self._describe(error)
+            is_refusal = begun and not isinstance(error, UNANSWERED)
             if reads and begun and await self._was_unparsable(error, connection, request):
-                text = UNPARSABLE + text
+                text, is_refusal = UNPARSABLE + text, False
             kind = OpType.FAIL if reads or not begun else OpType.INFO
             await self.reconnect()
-            return Completion(type=kind, error=text if begun else f"not connected: {text}", node=node)
+            text = text if begun else f"not connected: {text}"
+            return Completion(type=kind, error=text, node=node, is_refusal=is_refusal)
+        node = connection.exchanges.redirected_to or node
         if (served_by := connection.client.served_by) is not None:
             if served_by not in [endpoint.node for endpoint in self.endpoints]:
                 raise plugins.BadExtension(f"{self.kind.__name__}.served_by must be a node's id, not {served_by!r}")
@@ -267,7 +279,7 @@ class _Connection:
         if method is None:
             raise TypeError(f"{type(self.client).__name__} has no method {name}")
         self.client.served_by = None
-        self.exchanges.last = None
+        self.exchanges.last = self.exchanges.redirected_to = None
         return await self.run(method, arguments)
 
     async def run(self, function: Callable[..., Any], arguments: Sequence[Any]) -> Any:

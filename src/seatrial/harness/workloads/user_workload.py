@@ -23,6 +23,7 @@ from seatrial.harness.workloads import base
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.harness.workloads.leader_only import LeaderSeekingClient
 from seatrial.harness.workloads.touring_reads import TouringReads
 from seatrial.harness.workloads.user_client import Client, Session, arguments_of, method_of
 from seatrial.history import Json, OpType
@@ -145,7 +146,10 @@ class UserWorkload:
             return TouringReads(scripts, self.clients - 1, self._nodes)
         return scripts
 
-    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Session:
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> base.Client:
+        if endpoints[0].serves == "leader" and not self.kind.any_node:
+            reads = {*self.kind.reads, *(request.f for request in self._script.final())}
+            return LeaderSeekingClient(self._session(endpoints, rng, leaves_on_refusal=True), endpoints, reads)
         return self._session(endpoints, rng, start=None if self._every_node is None else number)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:

@@ -1,0 +1,39 @@
+"""Notes on the nodes that a workload's clients did not reach. They follow from the history, so `check` repeats them."""
+
+from __future__ import annotations
+
+from seatrial.checkers.base import Evidence
+from seatrial.history import OpType
+
+
+def unread_followers(evidence: Evidence) -> str | None:
+    """Return a note if other nodes answered all the final reads that were sent to some node."""
+    asked: dict[int, int | None] = {}  # by client
+    passed_on: set[int | None] = set()
+    answered: set[int | None] = set()
+    for op in evidence.history.since(evidence.duration_ns):
+        if op.type is OpType.INVOKE:
+            asked[op.client] = op.node
+        elif op.type is OpType.OK and asked.get(op.client) is not None:
+            answered.add(op.node)
+            passed_on.add(asked[op.client])
+    if passed_on <= answered:
+        return None
+    return "the followers were not read, because they refuse or redirect requests; the leader answered the final reads"
+
+
+def sessions_on_one_node(evidence: Evidence) -> str | None:
+    """Return a note if the cluster has several nodes, but each session used only one."""
+    if len(evidence.nodes) < 2:
+        return None
+    homes: dict[int, int] = {}  # by client
+    for op in evidence.history:
+        if op.type is OpType.OK:
+            if op.node is None or homes.setdefault(op.client, op.node) != op.node:
+                return None
+        elif op.type is not OpType.INVOKE and op.error != "mismatch":
+            homes.pop(op.client, None)
+    return (
+        "each session stayed on one node; if the guarantees also hold for a client that changes nodes, set "
+        "sessions_span_nodes in the system's description or in the client class"
+    )

@@ -1,0 +1,25 @@
+"""Paths into JSON values, such as "raft.peers.0", as a system's TOML file writes them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+
+def value_at(answer: object, path: str) -> object:
+    """Return the value at a path. "." is the whole value, and a path that meets a null has the value None.
+
+    Raises LookupError if a key or an index is missing.
+    """
+    if isinstance(answer, Mapping) and path in answer:
+        return answer[path]
+    here = answer
+    for step in filter(None, path.split(".")):
+        if here is None:
+            return None
+        if isinstance(here, Mapping) and step in here:
+            here = here[step]
+        elif isinstance(here, list) and step.isdecimal() and int(step) < len(here):
+            here = here[int(step)]
+        else:
+            raise LookupError(f"the response has no field {path!r}: {answer!r:.200}")
+    return here

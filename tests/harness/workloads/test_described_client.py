@@ -1,0 +1,87 @@
+"""The client that a system file describes: its requests, and the outcome of each kind of response."""
+
+import asyncio
+import json
+
+import httpx
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.node import Node
+from seatrial.harness.workloads.base import Request
+from seatrial.harness.workloads.described_client import DescribedClient, RequestTemplate
+from seatrial.harness.workloads.user_client import Session
+
+
+class Described(DescribedClient):
+    read_request = RequestTemplate(method="GET", path="/get?key={key}")
+    write_request = RequestTemplate(method="POST", path="/set", json={"{key}": ["{value}", "{number}", True]})
+    value = "Ok.value"
+    refused = "NotLeader|^421 "
+
+
+def perform(request, status, body, **attributes):
+    """Return the outcome of a request that gets this response, and the HTTP request that was sent."""
+    sent = []
+
+    def respond(http_request):
+        sent.append(http_request)
+        return httpx.Response(status, text=body)
+
+    async def main():
+        session = Session(
+            Described.configured(**attributes),
+            [Node(id=1, http="http://node")],
+            Rng(1),
+            open_http=lambda: httpx.AsyncClient(transport=httpx.MockTransport(respond)),
+        )
+        try:
+            return await session.perform(request)
+        finally:
+            await session.close()
+
+    return asyncio.run(main()), sent[0]
+
+
+def test_a_key_stays_text_in_the_path_and_in_the_body():
+    key = 'a&b "{value}"'
+    assert perform(Request("read", key), 404, "")[1].url.params["key"] == key
+    assert json.loads(perform(Request("write", key, 7), 200, "")[1].content) == {key: ["7", 7, True]}
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "outcome"),
+    [
+        (204, "", "ok"),
+        (200, '{"error": null, "errors": []}', "ok"),
+        (200, '{"Err": "Timeout"}', "info"),
+        (200, '{"Err": "NotLeader"}', "fail"),
+        (421, "", "fail"),
+        (400, "", "info"),
+        (404, "", "info"),
+        (503, "", "info"),
+    ],
+)
+def test_a_write_fails_definitely_only_if_it_is_refused(status, body, outcome):
+    assert perform(Request("write", "k", 7), status, body)[0].type == outcome
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "attributes", "expected"),
+    [
+        (200, '{"Ok": {"value": 7}}', {}, ("ok", 7)),
+        (200, '{"Ok": null}', {}, ("ok", None)),
+        (200, '{"Ok": {"value": ""}}', {}, ("ok", None)),
+        (404, "", {}, ("ok", None)),
+        (200, '{"Ok": {"other": 7}}', {}, ("fail", None)),
+        (200, '{"Err": "Timeout"}', {}, ("fail", None)),
+        (200, '{"Ok": null, "status": {"code": 3}}', {"error": "status.code"}, ("fail", None)),
+        (500, "no such key", {"missing": "no such key"}, ("ok", None)),
+        (404, "no such route", {"missing": "no such key"}, ("fail", None)),
+        (200, '"7"\n', {"value": ""}, ("ok", "7")),
+        (200, '{"k.1": "7"}', {"value": "{key}"}, ("ok", "7")),
+    ],
+)
+def test_a_read_tells_a_missing_key_from_an_error(status, body, attributes, expected):
+    completion, _ = perform(Request("read", "k.1"), status, body, **attributes)
+    assert (completion.type, completion.value) == expected
