@@ -22,7 +22,7 @@ $(STAMP): pyproject.toml requirements.lock
 install: $(STAMP) ## make .venv and install seatrial in it
 
 demo: $(STAMP)   ## a 30 s trial of our own 3-node cluster under partition, kill and pause
-	$(BIN)/seatrial run --system own --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
+	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
 
 lint: $(STAMP)   ## ruff and mypy --strict
 	$(BIN)/ruff check --quiet .

@@ -24,6 +24,12 @@ from seatrial.record_commands import AllowBundle, AllowCode, Verbose, check, deb
 from seatrial.search_command import search
 from seatrial.server_commands import members, serve, sim
 
+# The headings of `seatrial --help`.
+COMMAND_SECTIONS = {
+    "Find bugs": "doctor run search debug explore check",
+    "Tools": "up proxy view report list zoo docs examples schema",
+    "The built-in server": "serve members sim",
+}
 # The headings of `run --help`. The options that are not listed come last.
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
@@ -72,23 +78,24 @@ def run_arguments(arguments: list[str]) -> int:
 
 
 class Commands(click.Group):
-    """Lists its commands in order of use rather than alphabetically."""
+    """A group whose help lists its commands under headings, in order of use."""
 
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self.commands)
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        for heading, names in COMMAND_SECTIONS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name, self.commands[name].get_short_help_str(100)) for name in names.split()])
 
 
 def command_line() -> click.Group:
     """Return the group of all commands, for `main` and for the generated reference."""
+    # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
+    plain = (doctor, search, debug, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
+    commands = [command_of(function) for function in (*plain, serve, members, sim)]
+    commands += [command_of(run, sections=RUN_SECTIONS), command_of(catalogue, "list")]
+    order = " ".join(COMMAND_SECTIONS.values()).split()
     group = Commands(
         help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
-        commands=[
-            command_of(run, sections=RUN_SECTIONS),
-            *(command_of(function) for function in (search, explore, sim, up, view, debug, check, report)),
-            command_of(catalogue, "list"),
-            # The last two exist only for `--help`. The launcher handles them before this module is imported.
-            *(command_of(function) for function in (doctor, zoo, docs, examples, schema, members, serve, proxy)),
-        ],
+        commands=sorted(commands, key=lambda command: order.index(str(command.name))),
     )
     return click.version_option(__version__, message="seatrial %(version)s", help="Print the version.")(group)
 
@@ -101,15 +108,16 @@ def run(
     system: Annotated[
         str | None,
         Option(
-            help="The system to test: a name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: own, "
-            "the built-in server."
+            help="The system to test: a name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: builtin."
         ),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
     upgrade_from: UpgradeFrom = None,
     compose: Compose = None,
-    etcd_version: Annotated[str | None, Option(help="Short for --system-version with --system etcd.")] = None,
+    etcd_version: Annotated[
+        str | None, Option(help="Short for --system-version with --system etcd.", hidden=True)
+    ] = None,
     nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
     workload: Annotated[
         str | None,
@@ -151,7 +159,11 @@ def run(
         str | None, Option(help="Where the log workload reads: leader or followers. Default: leader.")
     ] = None,
     faults: Annotated[
-        str | None, Option(help="Comma-separated names from `seatrial list faults`, or all, or none. Default: none.")
+        str | None,
+        Option(
+            help="Comma-separated names from `seatrial list faults`, or all, or none. all,-kill leaves one out. "
+            "Default: none."
+        ),
     ] = None,
     fault_duration: Annotated[
         str | None,

@@ -162,6 +162,10 @@ def argparse_options(parser: argparse.ArgumentParser) -> dict[str, str]:
 def cli() -> Iterator[str]:
     yield "# Command line"
     yield "Every command accepts `--help`. See also the [exit statuses](../project/compatibility.md#exit-statuses)."
+    yield (
+        "If you repeat `--faults`, `--workload` or `--checker`, the lists are joined. A repeated number or duration "
+        "replaces the earlier one, with a notice. Any other option that is not repeatable takes only one value."
+    )
     commands = command_line().commands
     yield table(
         ("Command", "Purpose"),

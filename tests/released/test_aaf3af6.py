@@ -18,6 +18,8 @@ import httpx
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
+from seatrial.cli import command_line
+
 ARCHIVE = zipfile.ZipFile(Path(__file__).with_name("aaf3af6.zip"))
 API = [line.split(maxsplit=1) for line in ARCHIVE.read("api.txt").decode().splitlines() if not line.startswith("#")]
 SEATRIAL = [sys.executable, "-m", "seatrial"]
@@ -72,7 +74,8 @@ def test_every_documented_python_name_resolves():
 def test_every_option_is_still_offered(command):
     options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
     offered = words_of(output_of(*SEATRIAL, command, "--help"))
-    assert options <= offered
+    hidden = {name for parameter in command_line().commands[command].params for name in parameter.opts}
+    assert options <= offered | hidden
 
 
 @pytest.mark.full

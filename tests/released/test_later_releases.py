@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.cli import run_arguments
+from seatrial.cli import command_line, run_arguments
 from seatrial.harness.local.linux.disk_faults import unavailable
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 
@@ -54,10 +54,11 @@ def release(tmp_path, request):
     return tmp_path
 
 
-def test_every_option_is_still_offered(capsys):
+def test_every_option_is_still_offered():
     for command in listed("command"):
         options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
-        assert options <= printed_words(capsys, command, "--help"), command
+        accepted = {name for parameter in command_line().commands[command].params for name in parameter.opts}
+        assert options <= accepted | {"--help"}, command
 
 
 @pytest.mark.slow

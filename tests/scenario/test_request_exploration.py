@@ -29,13 +29,13 @@ def free_port():
     ("arguments", "error"),
     [
         (REQUEST[:4], "requires --results"),
-        ([*REQUEST, "--request", "POST /payments/{n}"], "METHOD URL"),
-        ([*REQUEST, "--request", "POST http://127.0.0.1:8000/"], "must contain {n}"),
+        ([*REQUEST[:3], "POST /payments/{n}", *REQUEST[4:]], "METHOD URL"),
+        ([*REQUEST[:3], "POST http://127.0.0.1:8000/", *REQUEST[4:]], "must contain {n}"),
         ([*REQUEST, "--header", "A: b\r\nC: d"], "on one line"),
         ([*REQUEST, "--retries", "-1"], "between 0 and 100"),
         ([*REQUEST, "--faults", "power"], "drop-response"),
         ([*REQUEST, "--workload", "kv"], "exclude"),
-        ([*REQUEST, "--system", "own"], "requires PostgreSQL, MySQL or Redis"),
+        (["--system", "own", *REQUEST[2:]], "requires PostgreSQL, MySQL or Redis"),
     ],
 )
 def test_bad_options_are_rejected_before_anything_starts(arguments, error, capsys):

@@ -1,10 +1,20 @@
-"""Add a "did you mean" suggestion to argparse's error for an unknown option."""
+"""Better errors for argparse: a suggestion for an unknown option, and no silence about a repeated one."""
 
 from __future__ import annotations
 
 import argparse
+from typing import Any
 
 from seatrial.inputs.suggestions import nearest
+
+
+class StoreOnce(argparse.Action):
+    """An action that stores an option's value, and rejects a second one that differs."""
+
+    def __call__(self, parser: argparse.ArgumentParser, namespace: Any, value: Any, name: str | None = None) -> None:
+        if getattr(namespace, self.dest) not in (self.default, value):
+            parser.error(f"{name} was given twice, but it takes one value")
+        setattr(namespace, self.dest, value)
 
 
 def explained(parser: argparse.ArgumentParser, message: str) -> str:

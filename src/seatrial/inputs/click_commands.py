@@ -3,18 +3,30 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import NoneType
 from typing import Annotated, Any, Final, get_args, get_origin
 
 import click
 
+from seatrial.inputs.system_names import system_name
+from seatrial.inputs.terminal import printable_line
+
 _TYPES: Final[dict[type, tuple[str, click.ParamType[Any]]]] = {
     str: ("<str>", click.STRING),
     int: ("<int>", click.INT),
     Path: ("<path>", click.Path(path_type=Path)),
 }
+# An option that takes one value is rejected if it is repeated with another, except for these.
+_LISTS: Final = ("faults", "workload", "checker")  # The comma-separated values are joined.
+# The last value of these, and of all integers, replaces the others, with a notice. Scripts override defaults that way.
+_AMOUNTS: Final = (
+    *("duration", "fault_duration", "budget", "rate", "value_size"),
+    *("unavailability_max", "convergence_timeout", "settle", "memory_limit"),
+)
 
 
 class Argument:
@@ -28,12 +40,15 @@ class Option:
     """Marks a function parameter as a command-line option.
 
     The option is named after the parameter unless `names` is given. A `bool` parameter becomes a flag, and a list
-    parameter becomes an option that can be repeated.
+    parameter becomes an option that can be repeated. A `hidden` option is an alias that the help does not list.
     """
 
-    def __init__(self, *names: str, help: str, envvar: str | None = None, if_bare: str | None = None) -> None:
+    def __init__(
+        self, *names: str, help: str, envvar: str | None = None, if_bare: str | None = None, hidden: bool = False
+    ) -> None:
         """Describe an option. If `if_bare` is set, the option may be given without a value, and then has that value."""
         self.if_bare = if_bare
+        self.hidden = hidden
         self.names = names
         self.help = help
         self.envvar = envvar
@@ -86,26 +101,53 @@ def _parameter(parameter: inspect.Parameter) -> click.Parameter:
     kind = next((kind for kind in get_args(annotated) if kind is not NoneType), annotated)
     many = get_origin(kind) is list
     settings: dict[str, Any] = {"help": description.help}
-    if parameter.default is not parameter.empty:
-        settings["default"] = parameter.default
+    default = None if parameter.default is parameter.empty else parameter.default
     if kind is bool:
-        return click.Option([parameter.name, *description.names], is_flag=True, **settings)
+        return click.Option([parameter.name, *description.names], is_flag=True, default=default, **settings)
     if many:  # click passes an empty tuple if no value was given
-        settings["callback"] = lambda _context, _parameter, values: list(values) or parameter.default
+        settings["callback"] = lambda _context, _parameter, values: list(values) or default
     metavar, settings["type"] = _TYPES[get_args(kind)[0] if many else kind]
     if isinstance(description, Argument):
+        settings |= {} if parameter.default is parameter.empty else {"default": default}
         return click.Argument([parameter.name], nargs=-1 if many else 1, **settings)
-    if parameter.default not in (None, "", parameter.empty):
+    if parameter.name == "system":
+        settings["type"] = system_name
+    if not many:
+        settings["callback"] = partial(_one_value, default)
+    if default not in (None, ""):
         # Put the default in the help text, so that the generated reference shows it too.
-        settings["help"] += f" Default: {parameter.default}."
+        settings["help"] += f" Default: {default}."
     if description.if_bare is not None:
         settings |= {"is_flag": False, "flag_value": description.if_bare}
     names = description.names or (f"--{parameter.name.replace('_', '-')}",)
-    return click.Option(
+    return _Option(
         [parameter.name, *names],
-        multiple=many,
+        multiple=True,
         metavar=metavar,
         envvar=description.envvar,
         show_envvar=True,
+        hidden=description.hidden,
         **settings,
     )
+
+
+class _Option(click.Option):
+    """An option that collects all its values. Its environment variable is one value, even if it has spaces."""
+
+    def value_from_envvar(self, ctx: click.Context) -> list[str] | None:
+        value = self.resolve_envvar_value(ctx)
+        return None if value is None else [value]
+
+
+def _one_value(default: object, _context: click.Context, option: click.Parameter, values: Sequence[object]) -> object:
+    """Return what all occurrences of an option mean together. Raises click.UsageError."""
+    distinct = list(dict.fromkeys(values))
+    if len(distinct) <= 1:
+        return distinct[0] if distinct else default
+    if option.name in _LISTS:
+        return ",".join(map(str, distinct))
+    name, last = option.opts[0], values[-1]
+    if option.name in _AMOUNTS or isinstance(last, int):
+        print(printable_line(f"seatrial: {name} was given more than once; using {last}"), file=sys.stderr)
+        return last
+    raise click.UsageError(f"{name} takes one value, but was given as {distinct[0]} and as {distinct[1]}")

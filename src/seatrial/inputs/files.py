@@ -5,6 +5,7 @@ A syntax error names the line and column and shows the line.
 
 from __future__ import annotations
 
+import errno
 import re
 from json import detect_encoding
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Any, Final
 
 PACKAGE: Final = Path(__file__).parents[1]
 SHOWN_MAX: Final = 80
+SETTINGS_MAX: Final = 32 << 20  # bytes; the stored plan of a day's run has less than half of that
 _PLACE: Final = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)$")
 
 
@@ -19,6 +21,15 @@ def shipped(name: str) -> Path:
     """Return the path of a bundled file or directory, such as `docs`, in the installed package or in a checkout."""
     inside = PACKAGE / name
     return inside if inside.exists() else PACKAGE.parents[1] / name  # an editable install from a checkout
+
+
+def read_settings(path: Path) -> bytes:
+    """Read a file of settings, such as a trial or a plan. Raises OSError, also if it is too large to be one."""
+    with path.open("rb") as file:
+        data = file.read(SETTINGS_MAX + 1)
+    if len(data) > SETTINGS_MAX:
+        raise OSError(errno.EFBIG, f"the file is too large; the limit is {SETTINGS_MAX >> 20} MiB", str(path))
+    return data
 
 
 def text_of(data: bytes) -> str:

@@ -10,6 +10,13 @@ from typing import Any, Final
 
 import pytest
 
+
+def _system_name(text: str) -> str:
+    from seatrial.inputs.system_names import system_name  # A suite that does not use the plugin imports nothing more.
+
+    return system_name(text)
+
+
 ENVIRONMENTS: Final = ("sim", "local", "netns", "exact")
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--cluster-env": {
@@ -19,6 +26,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     },
     "--cluster-system": {
         "metavar": "NAME",
+        "type": _system_name,
         "help": "the system to test: a name, FILE.toml or FILE.py:NAME (default: the system that each test specifies)",
     },
     "--cluster-seed": {

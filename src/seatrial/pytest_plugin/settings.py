@@ -24,6 +24,7 @@ from typing import Any
 import pytest
 
 from seatrial.exit_status import without_linux
+from seatrial.inputs.system_names import system_name
 from seatrial.pytest_plugin.options import ENVIRONMENTS, collisions
 
 USUAL = ENVIRONMENTS[:2]  # The environments of a test without the `environments` mark.
@@ -155,6 +156,8 @@ def _asked(item: pytest.Item) -> dict[str, Any]:
                 + ", ".join(MARK_SETTINGS)
             )
         asked = {**mark.kwargs, **asked}
+    if "system" in asked:
+        asked["system"] = system_name(asked["system"])
     asked.setdefault("scope", "function")
     if asked["scope"] not in SCOPES:
         raise pytest.UsageError(f"{item.nodeid}: a cluster's scope must be one of {', '.join(SCOPES)}")

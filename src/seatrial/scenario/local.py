@@ -21,6 +21,7 @@ from seatrial.harness.exact.cluster import spawn_exact
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.workloads.http_outcomes import open_client
+from seatrial.inputs.system_names import system_name
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
 from seatrial.scenario.environment import OWN_OPTIONS, Environment
@@ -61,7 +62,7 @@ async def local(
     """
     async with contextlib.AsyncExitStack() as stack:
         given, journal = dict(options or {}), None
-        if system == "own":
+        if system_name(system) == "own":
             journal = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="seatrial-journal-"))) / "journal"
             journal.touch()
             given = {"test_hooks": True, **OWN_OPTIONS, **given, "test_journal": str(journal)}

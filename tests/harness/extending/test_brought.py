@@ -76,7 +76,8 @@ def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
     status, verdict, said = ran(tmp_path, *words, f"{BROUGHT}:Documents")
     assert status == 0, said
     assert judged(verdict)[checker] == "VALID"
-    status, verdict, said = ran(tmp_path, *words, f"{BROUGHT}:CarelessDocuments", "--out", "careless")
+    (tmp_path / "careless").mkdir()
+    status, verdict, said = ran(tmp_path / "careless", *words, f"{BROUGHT}:CarelessDocuments")
     assert status == 1, said
     assert judged(verdict)[checker] == "INVALID"
 

@@ -106,6 +106,20 @@ def test_an_option_keeps_the_build_of_the_file_and_another_system_does_not():
     assert resolve({"system": "own"}, file | {"options": {"binary": "/bin/true"}}).options == {}
 
 
+def test_all_faults_can_leave_some_out():
+    everything = resolve({"faults": ("all",)}).faults
+    rest = resolve({"faults": ("all", "-crash", "-pause")}).faults
+    assert set(everything) - set(rest) == {"kill", "pause"}
+
+
+@pytest.mark.parametrize(
+    ("faults", "error"), [(("all", "-kil"), "did you mean 'kill'"), (("pause", "-kill"), "as in all,-kill")]
+)
+def test_a_fault_that_cannot_be_left_out_is_rejected(faults, error):
+    with pytest.raises(BadTrial, match=error):
+        resolve({"faults": faults})
+
+
 def test_a_later_format_is_rejected(tmp_path):
     with pytest.raises(BadTrial, match="format = 3: this release reads format 2"):
         handwritten({"format": 3, "key_of_a_later_release": 1}, tmp_path / "trial.toml")

@@ -17,6 +17,7 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 from seatrial.env import RealClock, Rng, fresh_seed
 from seatrial.harness.proxy.addresses import bound_address, listen, resolve_listen
@@ -26,8 +27,8 @@ from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.http_server import HttpConnection
 from seatrial.harness.proxy.registry import Registry
 from seatrial.inputs.addresses import is_loopback, show_address
-from seatrial.inputs.argparse_errors import explained
-from seatrial.inputs.files import text_of
+from seatrial.inputs.argparse_errors import StoreOnce, explained
+from seatrial.inputs.files import read_settings, text_of
 from seatrial.inputs.process_lifetime import open_pidfd
 
 EXIT_USAGE = 64
@@ -44,6 +45,10 @@ class StartError(Exception):
 
 class _Parser(argparse.ArgumentParser):
     """A parser that exits with status 64 on usage errors, like all of Seatrial's commands."""
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(**settings)
+        self.register("action", None, StoreOnce)
 
     def error(self, message: str) -> None:  # type: ignore[override]
         self.print_usage(sys.stderr)
@@ -166,7 +171,7 @@ def api_address(options: argparse.Namespace) -> str:
 async def populate(registry: Registry, path: Path) -> None:
     """Create the proxies of a Toxiproxy configuration file. Raises StartError that names the file."""
     try:
-        body = json.loads(text_of(path.read_bytes()))
+        body = json.loads(text_of(read_settings(path)))
     except (OSError, ValueError, RecursionError) as error:
         raise StartError(f"cannot read --config {path}: {error}") from None
     try:

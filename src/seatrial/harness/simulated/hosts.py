@@ -105,6 +105,9 @@ class TrialHosts:
         return f"http://{host_name(node)}:{HTTP_PORT}"
 
 
+OF_REAL_PROCESSES = ("tls", "users_file", "http_token", "http_token_file", "http_users")  # `read_options` rejects them
+
+
 def read_options(options: Mapping[str, str]) -> dict[str, Any]:
     """Parse a trial's options into the server's settings.
 

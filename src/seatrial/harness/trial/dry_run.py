@@ -10,7 +10,8 @@ from seatrial.exit_status import print_error
 from seatrial.harness import registry as systems
 from seatrial.harness.faults.plan import SECOND_US, PlannedFault
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.obstacles import obstacles
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import describe_plan
 from seatrial.inputs.terminal import printable_line
@@ -20,6 +21,8 @@ from seatrial.inputs.wording import plural
 def dry_run_command(trial: Trial, *, json: bool) -> int:
     """Return 0 if the trial can run on this host, and 2 otherwise. Raises BadTrial."""
     prepared = Prepared.of(trial)
+    if reason := next(obstacles(prepared), None):
+        raise BadTrial(reason)
     if reason := systems.unavailable(prepared.driver):
         return print_error(reason)
     if trial.environment == "netns" and (reason := without_namespaces()):

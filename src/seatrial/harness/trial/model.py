@@ -23,7 +23,7 @@ from seatrial.harness.trial.settings import option_text as option_text
 from seatrial.harness.trial.settings import parse_duration as parse_duration
 from seatrial.harness.trial.settings import parse_duration_range as parse_duration_range
 from seatrial.harness.trial.settings import words as words
-from seatrial.inputs.files import toml_of
+from seatrial.inputs.files import read_settings, toml_of
 from seatrial.inputs.plugins import file_of, local_imports
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import invalid_choice_message
@@ -153,7 +153,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def read_fields(cls, path: Path) -> dict[str, Any]:
         """Return only the fields that a trial file sets. Raises BadTrial, which names the file and the field."""
         try:
-            table = toml_of(path.read_bytes())
+            table = toml_of(read_settings(path))
             trial = cls.of_table(table, path.resolve().parent)
         except OSError as error:
             raise BadTrial(f"cannot read {path}: {error.strerror}") from error
@@ -250,8 +250,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         command = ["seatrial", "run"]
         for setting in SETTINGS:
             if values[setting.field] != implied[setting.field]:
-                option = "etcd-version" if (setting.field, self.system) == ("version", "etcd") else setting.option
-                command += [f"--{option}", setting.format(values[setting.field])]
+                command += [f"--{setting.option}", setting.format(values[setting.field])]
         for key, value in sorted(self.options.items()):
             command += ["--option", f"{key}={value}"]
         return shlex.join(command)

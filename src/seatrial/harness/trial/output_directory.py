@@ -12,7 +12,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from seatrial.harness.rundir import RunDirectory, writing
 from seatrial.harness.trial.settings import BadTrial
+
+# What runs write besides the files that `RunDirectory` names.
+OTHER_RUN_FILES = (
+    *("nodes", "companions", "disks", "network", "proxy", "paths.json", "exact.json", "bundle"),
+    *("shrinking", "smallest.toml", "seed-*"),
+)
 
 
 @contextmanager
@@ -27,6 +34,38 @@ def new_output(out: Path | None, default: Path) -> Iterator[Path]:
         if any(root.iterdir()):
             raise not_empty
         yield root
+
+
+@contextmanager
+def run_output(out: Path | None, default: Path) -> Iterator[RunDirectory]:
+    """Claim a directory for a run, like `new_output`. Raises BadTrial or CannotRecord.
+
+    `out` may hold other files, such as the log of a script, but none with a name that a run writes.
+    """
+    with writing(out or default):
+        root = out or _create_numbered(default)
+        if root.is_file():
+            raise BadTrial(f"{root} is not a directory; give another --out")
+        root.mkdir(parents=True, exist_ok=True)
+    with claimed(root):
+        _require_no_run_files(RunDirectory(root))
+        yield RunDirectory(root)
+
+
+def _require_no_run_files(run: RunDirectory) -> None:
+    if run.history.exists():
+        raise BadTrial(f"{run.root} already holds a run; give another --out")
+    if _did_not_start(run):
+        return
+    paths = [getattr(run, name) for name, member in vars(RunDirectory).items() if isinstance(member, property)]
+    paths += [path for pattern in OTHER_RUN_FILES for path in run.root.glob(pattern)]
+    for path in filter(os.path.lexists, paths):
+        raise BadTrial(f"a run would overwrite {path}; give another --out")
+
+
+def _did_not_start(run: RunDirectory) -> bool:
+    """Return whether the directory holds only a run whose cluster did not start, which the user may try again."""
+    return run.command_line(1).exists() and run.trial.exists() and not run.verdict.exists()
 
 
 @contextmanager

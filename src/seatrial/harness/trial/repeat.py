@@ -31,6 +31,7 @@ from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
 from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.output_directory import run_output
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.process_pool import in_batches, init_worker
 from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
@@ -100,11 +101,20 @@ def repeat_command(
     """
     Prepared.of(trial)
     require_place_for_junit(junit_file)
-    root = out or fresh_directory(trial)
-    if RunDirectory(root).trial.exists():
-        raise BadTrial(f"{root} already holds a run; give another --out")
-    root.mkdir(parents=True, exist_ok=True)
-    trial.save(RunDirectory(root).trial)
+    with run_output(out, fresh_directory(trial)) as directory:
+        trial.save(directory.trial)
+        return _repeat(trial, repeats, directory.root, json=json, junit_file=junit_file, then=then)
+
+
+def _repeat(
+    trial: Trial,
+    repeats: Repeats,
+    root: Path,
+    *,
+    json: bool,
+    junit_file: Path | None,
+    then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
+) -> int:
     print(f"seeds from {trial.seed} on, in {root}", file=sys.stderr, flush=True)
     runs, problem = [], ""
     try:

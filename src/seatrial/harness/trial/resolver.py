@@ -18,6 +18,7 @@ from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
+from seatrial.harness.faults.registry import by_name as fault_by_name
 from seatrial.harness.faults.targets import qualified
 from seatrial.harness.systems import older_build
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
@@ -168,7 +169,11 @@ def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
     """Return the trial's faults without `all` and `none`, so that it keeps its meaning when new kinds are added."""
     if trial.faults == (NO_KINDS,):
         return ()
-    if trial.faults != (ALL_KINDS,):
+    omitted = [name for name in trial.faults if name.startswith("-")]
+    wanted = [name for name in trial.faults if name not in omitted]
+    if wanted != [ALL_KINDS]:
+        if omitted:
+            raise BadTrial(f"--faults {','.join(trial.faults)}: only all can leave a fault out, as in all,{omitted[0]}")
         for word in {ALL_KINDS, NO_KINDS}.intersection(trial.faults):
             raise BadTrial(f"--faults {','.join(trial.faults)}: {word} cannot be combined with other faults")
         parts = (fault.partition(":") for fault in trial.faults)
@@ -178,7 +183,9 @@ def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
     has |= {need for need in (*NEEDS, "clients", "companions") if lacks(trial, driver, need) is None}
     if trial.system != "own":  # The plans of the built-in server stay the same in every release.
         has |= {need for need in DRIVER_NEEDS if lacks(trial, driver, need) is None}
-    return every_kind(nodes=trial.nodes + sum(map(len, setting_of(trial, driver).service_groups)), has=has)
+    kinds = every_kind(nodes=trial.nodes + sum(map(len, setting_of(trial, driver).service_groups)), has=has)
+    left_out = [fault_by_name(name.removeprefix("-")) for name in omitted]
+    return tuple(kind for kind in kinds if fault_by_name(kind) not in left_out)
 
 
 def describe_plan(prepared: Prepared) -> Iterator[str]:

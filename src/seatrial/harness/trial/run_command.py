@@ -11,7 +11,7 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, ExitStack
 from datetime import datetime
 from pathlib import Path
 
@@ -21,13 +21,14 @@ from seatrial.harness.report.console import Console
 from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.output_directory import run_output
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import describe_plan
 from seatrial.harness.trial.run import run_trial
 from seatrial.harness.trial.verdict import nearly_full
 from seatrial.history import Json
-from seatrial.inputs.files import text_of, toml_of
+from seatrial.inputs.files import read_settings, text_of, toml_of
 
 
 def run_command(
@@ -46,19 +47,18 @@ def run_command(
     `page` returns a context manager that serves a live view of the run and yields its URL. If the verdict is INVALID,
     `then` is called with the run directory and the verdict. Raises BadTrial for invalid input.
     """
-    run = RunDirectory(out if out is not None else fresh_directory(trial))
-    if run.history.exists():
-        raise BadTrial(f"{run.root} already holds a run; give another --out")
     require_place_for_junit(junit_file)
     prepared = Prepared.of(trial)
+    run = RunDirectory(out or fresh_directory(trial))
     console = Console(sys.stderr, quiet=json)
-    console.begin(trial.command(run.trial))
-    for line in () if json else describe_plan(prepared):
-        print(line, file=sys.stderr, flush=True)
     try:
-        with page(run) if page else nullcontext("") as url:
-            if url:
-                print(f"view    {url}", file=sys.stderr, flush=True)
+        with ExitStack() as stack:
+            run = stack.enter_context(run_output(out, run.root))
+            console.begin(trial.command(run.trial))
+            for line in () if json else describe_plan(prepared):
+                print(line, file=sys.stderr, flush=True)
+            if page is not None:
+                print(f"view    {stack.enter_context(page(run))}", file=sys.stderr, flush=True)
             verdict, problem = run_in_environment(prepared, run, console, quiet=json, keep_going=keep_going), ""
     except CouldNotRun as error:
         full = nearly_full(run) if run.root.exists() else None
@@ -126,9 +126,11 @@ def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool
 def read_plan(path: Path) -> tuple[dict[str, Json], ...]:
     """Read a handwritten plan: TOML with `[[plan]]` tables, or a JSON list. Raises BadTrial."""
     try:
-        data = path.read_bytes()
+        data = read_settings(path)
         written = json_library.loads(text_of(data)) if path.suffix.lower() == ".json" else toml_of(data)
-    except (OSError, ValueError) as error:
+    except OSError as error:
+        raise BadTrial(f"cannot read the plan {path}: {error.strerror}") from error
+    except ValueError as error:
         raise BadTrial(f"cannot read the plan {path}: {error}") from error
     except RecursionError:
         raise BadTrial(f"cannot read the plan {path}: its objects or lists are nested too deeply") from None

@@ -137,6 +137,13 @@ _TABLE: Mapping[str, _Row] = {
 }
 
 
+# What the built-in client of a workload speaks.
+_PROTOCOLS: Mapping[str, Literal["http", "kafka"]] = {
+    **dict.fromkeys(("kv", "set", "lin-kv", "kv-txn", "watch", "txn"), "http"),
+    **dict.fromkeys(("log", "log-leader-acks", "groups", "consumers", "transactions", "compacted"), "kafka"),
+}
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """The options that apply to the chosen workloads.
@@ -177,6 +184,13 @@ class UnknownWorkload(ValueError):
 def names() -> dict[str, str]:
     """Return each workload's name with a one-line description."""
     return {name: row.summary for name, row in _TABLE.items()}
+
+
+def protocol_of(name: str, settings: Settings) -> Literal["http", "kafka"] | None:
+    """Return the protocol that the nodes must speak for a workload, or None if the user's client decides that."""
+    if name not in _PROTOCOLS or (_takes(name, "--client") and settings.client_of(name)):
+        return None
+    return _PROTOCOLS[name]
 
 
 def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload:

@@ -1,0 +1,75 @@
+"""Finds what would keep a valid trial from testing anything, as far as that is known before a node starts."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.node import Address, Node
+from seatrial.harness.systems.own_server import OwnDriver
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.workloads.program_client import ProgramClient
+from seatrial.harness.workloads.registry import Settings, protocol_of
+
+
+def obstacles(prepared: Prepared) -> Iterator[str]:
+    """Yield the reasons why a run of the trial could not be VALID."""
+    yield from _impossible_faults(prepared)
+    yield from _missing_clients(prepared.trial, prepared.driver)
+    if isinstance(prepared.driver, OwnDriver):
+        yield from _invalid_server_options(prepared.trial)
+
+
+def _impossible_faults(prepared: Prepared) -> Iterator[str]:
+    trial, driver = prepared.trial, prepared.driver
+    has_followers = max(trial.nodes, len(driver.named_nodes)) > 1
+    is_database = bool(driver.service and driver.service.protocol)
+    for fault in prepared.plan.faults:
+        kind = by_name(fault.kind)
+        if fault.target in (Target.FOLLOWER, Target.FOLLOWERS) and not has_followers:
+            yield f"{fault.kind}:{fault.target}: a cluster of one node has no follower"
+        if kind.needs != "messages" or driver.test_hooks:
+            continue
+        if not getattr(kind, "on_sql", False):
+            yield f"{fault.kind} requires the built-in server (--system builtin)"
+        elif not is_database:
+            yield f"{fault.kind} requires the built-in server (--system builtin) or a database"
+
+
+def _missing_clients(trial: Trial, driver: Driver) -> Iterator[str]:
+    settings = Settings(client=trial.client, clients=driver.clients)
+    given = settings.client_of("kv") if trial.client else None
+    if given and issubclass(given, ProgramClient) and shutil.which(given.command[0]) is None:
+        yield f"--client {trial.client}: there is no executable program {given.command[0]}"
+    for workload in trial.workloads:
+        protocol = protocol_of(workload, settings)
+        if protocol == "kafka" and not _may_speak(driver, trial.nodes, protocol):
+            yield f"the workload {workload} requires Kafka, but {driver.name} has no Kafka endpoint"
+        if protocol == "http" and not _may_speak(driver, trial.nodes, protocol):
+            yield f"the workload {workload} has no client for {driver.name}; add an HTTP endpoint, or give --client"
+
+
+def _may_speak(driver: Driver, nodes: int, protocol: str) -> bool:
+    """Return false if the driver gives its nodes no endpoint of this protocol."""
+    ports = {name: Address("127.0.0.1", number) for name, number in driver.ports.items()}
+    peers = dict.fromkeys(range(1, nodes + 1), ports["peer"])
+    try:
+        node = driver.client_view(Node(id=1, ports=ports, peers=peers))
+    except Exception:  # Some drivers know their endpoints only once the nodes run.
+        return True
+    return getattr(node, protocol) is not None
+
+
+def _invalid_server_options(trial: Trial) -> Iterator[str]:
+    # Imported here, because the simulator is large and other systems do not need it.
+    from seatrial.harness.simulated.hosts import OF_REAL_PROCESSES, read_options
+
+    options = {name.replace(".", "_").replace("-", "_"): value for name, value in trial.options.items()}
+    try:
+        read_options({name: value for name, value in options.items() if name not in OF_REAL_PROCESSES})
+    except ValueError as error:
+        yield str(error)

@@ -1,0 +1,8 @@
+"""The names of the built-in server: `builtin` in the manual, and `own` in stored runs and in earlier releases."""
+
+from __future__ import annotations
+
+
+def system_name(name: str) -> str:
+    """Return the name under which a system is stored."""
+    return "own" if name == "builtin" else name
