@@ -18,6 +18,7 @@ from typing import Final
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.history import StatusSample
+from seatrial.inputs.idle_leader import committed_by_leader, has_applied
 
 STUCK_S: Final = 25.0
 _NANOSECONDS: Final = 1_000_000_000
@@ -27,8 +28,9 @@ _NANOSECONDS: Final = 1_000_000_000
 class CatchUp:
     """Checks that no replica stays behind in a healed cluster.
 
-    The reference is the replica with the highest applied index, because a leader can itself be stuck. Set `rolls_back`
-    if the system may discard applied entries. The reference is then always the leader, as it is for digests.
+    The reference is the replica with the highest applied index, because a leader can itself be stuck. A replica that
+    has applied all that the leader has committed is never behind. Set `rolls_back` if the system may discard applied
+    entries. The reference is then always the leader, as it is for digests.
     """
 
     rolls_back: bool = False
@@ -47,10 +49,13 @@ class CatchUp:
         for group, by_node in groups.items():
             if (reference := self._reference(list(by_node.values()), has_leaders=group in led)) is None:
                 continue
+            committed = committed_by_leader([samples[-1] for samples in by_node.values()])
             for samples in by_node.values():
                 if samples is reference:
                     continue
                 compared += 1
+                if has_applied(samples[-1], committed):
+                    continue
                 if anomaly := _lag(samples, reference, evidence):
                     (stuck if anomaly.name == "replica-stuck" else behind).append(anomaly)
         if not compared:

@@ -7,8 +7,9 @@
 - Applied <= committed <= last (figure 2).
 - A leader only appends to its log (§5.3) and has everything committed in earlier terms (§5.4).
 
-Only atomic samples can show two leaders or one index beyond another. If a system reads its leader, term and indexes
-separately, as etcd does, `atomic=False` checks only that values do not decrease. A wiped node starts from scratch.
+Only atomic samples can show one index beyond another. If a system reads its leader, term and indexes separately, as
+etcd does, `atomic=False` checks that values do not decrease, and election safety as far as `one_leader` can prove it.
+A wiped node starts from scratch.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from dataclasses import dataclass, field
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
-from seatrial.history import FaultEvent, StatusSample
+from seatrial.checkers.one_leader import Tenure, tenures_of, two_leaders
+from seatrial.history import FaultEvent, Json, StatusSample
 from seatrial.inputs.fault_traits import Trait
 
 
@@ -42,12 +44,27 @@ class RaftInvariants:
             return Verdict.skipped(self.name, "the nodes report no Raft term or index")
         went_back = _went_back(evidence.statuses, evidence.faults)
         found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
+        tenures = [one for one in tenures_of(samples) if self.atomic or self._is_proven(one, evidence)]
+        found.extend(two_leaders(tenures, atomic=self.atomic))
         if self.atomic:
-            found.extend(_two_leaders(samples))
             found.extend(anomaly for sample in samples for anomaly in _wrong_order_within(sample))
             found.extend(_leader_lacks_committed(samples))
         groups, terms = {one.group for one in samples}, {(one.group, one.term) for one in samples}
-        return found.verdict({"samples": len(samples), "groups": len(groups), "terms": len(terms)})
+        stats: dict[str, Json] = {"samples": len(samples), "groups": len(groups), "terms": len(terms)}
+        stats["leaders"] = len(tenures)
+        if not tenures and len({one.node for one in samples}) > 1:
+            stats["notes"] = [f"one leader per term was not checked: {self._why_no_leader_counts(samples)}"]
+        return found.verdict(stats)
+
+    def _is_proven(self, tenure: Tenure, evidence: Evidence) -> bool:
+        # In a system that rolls back, two branches of the history may give themselves the same number.
+        return not self.rolls_back and tenure.is_confirmed(evidence.history)
+
+    def _why_no_leader_counts(self, samples: Sequence[StatusSample]) -> str:
+        if not any(one.role == "leader" and one.term is not None for one in samples):
+            return "no leader reported a term"
+        reason = "the system rolls back" if self.rolls_back else "no leader was seen to make progress"
+        return f"{reason}, and the driver does not set status_is_atomic"
 
 
 def _anomaly(name: str, message: str, sample: StatusSample) -> Anomaly:
@@ -59,23 +76,6 @@ def _anomaly(name: str, message: str, sample: StatusSample) -> Anomaly:
         time_ns=sample.time_ns,
         detail={"group": sample.group, "term": sample.term},
     )
-
-
-def _two_leaders(samples: Iterable[StatusSample]) -> Iterator[Anomaly]:
-    leaders: dict[tuple[str, int], int] = {}
-    reported: set[tuple[str, int]] = set()
-    for sample in samples:
-        if sample.role != "leader" or sample.term is None:
-            continue
-        place = (sample.group, sample.term)
-        first = leaders.setdefault(place, sample.node)
-        if first != sample.node and place not in reported:
-            reported.add(place)
-            yield _anomaly(
-                "two-leaders-in-one-term",
-                f"nodes {first} and {sample.node} both led group {sample.group} in term {sample.term}",
-                sample,
-            )
 
 
 def _wrong_order_within(sample: StatusSample) -> Iterator[Anomaly]:

@@ -19,6 +19,7 @@ from dataclasses import replace
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import LISTED_MAX, Findings
 from seatrial.history import StatusSample
+from seatrial.inputs.idle_leader import committed_by_leader, has_applied
 from seatrial.inputs.wording import plural
 
 
@@ -90,8 +91,11 @@ def _behind_at_the_end(evidence: Evidence) -> list[Anomaly]:
     for group, by_node in sorted(last.items()):
         applied = [s.last_applied for s in by_node.values() if s.role is not None and s.last_applied is not None]
         furthest = max(applied, default=None)
+        committed = committed_by_leader(by_node.values())
         for node in sorted({*by_node, *silent}) if furthest is not None else ():
             latest = by_node.get(node)
+            if latest is not None and has_applied(latest, committed):
+                continue
             if latest is None or latest.role is None or latest.last_applied not in (None, furthest):
                 found.append(_laggard(group, node, latest, furthest))
     return found

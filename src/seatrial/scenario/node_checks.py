@@ -109,12 +109,13 @@ class NodeChecks:
     async def _await_convergence(self, timeout: float) -> None:
         ask = partial(self._cluster.statuses, digest=True, timeout=DIGEST_TIMEOUT_S)
         before = _positions(await self._cluster.statuses())
-        difference = await converged(ask, min(BUSY_WAIT_S, timeout))
+        difference = await converged(ask, min(BUSY_WAIT_S, timeout), requests_follow=False)
         if difference is None or difference.in_state:
             return
         after = _positions(await self._cluster.statuses())
         if after == before and any(len(indexes) > 1 for indexes in after.values()):
-            await converged(ask, timeout - BUSY_WAIT_S)  # Only a long standstill shows that a replica is stuck.
+            # Only a long standstill shows that a replica is stuck.
+            await converged(ask, timeout - BUSY_WAIT_S, requests_follow=False)
 
     def _failures(self, exits: Sequence[NodeExited]) -> list[Verdict]:
         cluster = self._cluster

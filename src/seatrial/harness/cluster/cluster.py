@@ -18,6 +18,7 @@ from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 
 from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups
+from seatrial.harness.cluster.consensus import Consensus
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
 from seatrial.harness.cluster.driver_calls import encodable
@@ -30,7 +31,6 @@ from seatrial.harness.cluster.status import (
     NodeStatus,
     StatusByNode,
     agreed_leader,
-    disagreement,
     majority_of,
     shard_leaders,
 )
@@ -497,8 +497,10 @@ class Cluster(NodeGroup):
             DeadlineExceeded: The nodes did not agree in time.
         """
 
+        consensus = Consensus()
+
         def decide(statuses: StatusByNode) -> bool | None:
-            return True if disagreement(statuses, self.nodes) is None else None
+            return True if consensus.disagreement(statuses, self.nodes) is None else None
 
         await self.wait_until("consensus of all nodes", timeout, decide)
 

@@ -11,18 +11,18 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
-from seatrial.harness.cluster.status import UP
 from seatrial.harness.explain.affected import LOST, Affected, Group, Symptom, affected_groups
 from seatrial.harness.explain.patterns import ENCLOSED_SHARE, pattern_of
+from seatrial.harness.explain.roles import DEPOSED, Roles
 from seatrial.harness.explain.stale_reads import common_node
-from seatrial.harness.explain.timing import Link, Span, spans_of
+from seatrial.harness.explain.timing import RECORDING_NS, Link, Span, spans_of
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.report.summary import Explanation
 from seatrial.history import StatusSample
 from seatrial.inputs.wording import plural
 
 OPERATIONS_LISTED: Final = 20
-STATUS_AGE_NS_MAX: Final = 1_000_000_000
+ENDING_NS: Final = 500_000_000  # A response this soon after a heal came as the fault ended.
 NONLINEARIZABLE: Final = "nonlinearizable"
 VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
 
@@ -36,6 +36,7 @@ def explanations(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Explan
 
 def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Iterator[Explanation]:
     patterns = [(group, pattern_of(group, spans)) for group in affected_groups(verdict, evidence.history)]
+    unlinked = [group for group, linked in patterns if not linked]
     patterns = [(group, linked) for group, linked in patterns if linked]
     patterns.sort(key=lambda pattern: _strength(pattern[1]))
     strongest = {group.anomaly: (group, linked) for group, linked in patterns}
@@ -44,6 +45,10 @@ def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> 
         yield of_node
     for group, linked in strongest.values():
         yield _explain(group, linked, evidence.statuses)
+    for group in unlinked:
+        is_unexplained = group.symptom is Symptom.LOST and group.anomaly not in strongest
+        if is_unexplained and Roles(evidence.statuses).common_to(group.operations) == DEPOSED:
+            yield _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
     divergences = [one for one in verdict.anomalies if one.name == "replica-divergence"]
     if divergences:
         yield from _of_divergence(min(divergences, key=lambda one: one.time_ns or 0), evidence.statuses, spans)
@@ -58,9 +63,11 @@ def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[Span])
     linked = pattern_of(group, spans)
     if len(linked) >= ENCLOSED_SHARE * len(group.operations):
         return _explain(group, linked, evidence.statuses)
-    operations = group.operations
-    when = f"between {operations[0].request.time_ns / 1e9:.1f} s and {operations[-1].response.time_ns / 1e9:.1f} s"
-    return _explanation(group, operations, when, (), evidence.statuses)
+    return _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
+
+
+def _between(operations: Sequence[Affected]) -> str:
+    return f"between {operations[0].request.time_ns / 1e9:.1f} s and {operations[-1].response.time_ns / 1e9:.1f} s"
 
 
 def _strength(linked: Sequence[tuple[Affected, Link]]) -> tuple[int, int]:
@@ -85,8 +92,8 @@ def _explanation(
 ) -> Explanation:
     nodes = _nodes_of(operations)
     subject = node_names(nodes) if nodes else "the cluster"
-    if role := _common_role(operations, statuses):
-        subject += f", as {role},"
+    if role := Roles(statuses).common_to(operations):
+        subject += f", each as {role}," if len(nodes) > 1 else f", as {role},"
     verb = VERBS.get(group.symptom, "acknowledged")
     clauses = [f"{subject} {verb} {_share(len(operations), group)} {when}"]
     if missing_on := frozenset.intersection(*(one.missing_on for one in operations)):
@@ -119,6 +126,8 @@ def _share(count: int, group: Group) -> str:
 
 def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes: tuple[int, ...]) -> str:
     relation = linked[0][1].relation
+    if relation == "during" and all(_is_at_the_end(one, link.fault) for one, link in linked):
+        return f"as {_name(faults)} ended"
     if relation == "during":
         return f"during {_name(faults)}"
     farthest_ns = max(abs(link.fault.begin_ns - one.response.time_ns) for one, link in linked)
@@ -132,26 +141,17 @@ def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes
     return f"{interval} {victims} lost power at {first.begin_ns / 1e9:.1f} s"
 
 
+def _is_at_the_end(operation: Affected, fault: Span) -> bool:
+    """Return whether the request was pending until the fault was healed."""
+    response_ns = operation.response.time_ns
+    return operation.request.time_ns < fault.end_ns - RECORDING_NS < response_ns < fault.end_ns + ENDING_NS
+
+
 def _name(faults: Sequence[Span]) -> str:
     first = f'"{faults[0].injected.description}" at {faults[0].begin_ns / 1e9:.1f} s'
     if len(faults) == 1:
         return first
     return f"{first} or {plural(len(faults) - 1, f'other {faults[0].kind} fault')}"
-
-
-def _common_role(operations: Sequence[Affected], statuses: Iterable[StatusSample]) -> str | None:
-    """Return the role that each operation's node had last reported in all its groups, if it is always the same."""
-    samples = iter(statuses)
-    sample = next(samples, None)
-    latest: dict[int | None, dict[str, StatusSample]] = defaultdict(dict)
-    roles: set[str | None] = set()
-    for one in operations:
-        while sample is not None and sample.time_ns <= one.response.time_ns:
-            latest[sample.node][sample.group] = sample
-            sample = next(samples, None)
-        oldest_ns = one.response.time_ns - STATUS_AGE_NS_MAX
-        roles |= {seen.role for seen in latest[one.node].values() if seen.time_ns >= oldest_ns} or {None}
-    return roles.pop() if len(roles) == 1 and UP not in roles else None
 
 
 def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[Span]) -> Iterator[Explanation]:

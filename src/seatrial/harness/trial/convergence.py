@@ -8,7 +8,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from seatrial.checkers.base import Verdict
-from seatrial.harness.cluster.status import StatusByNode, disagreement
+from seatrial.harness.cluster.consensus import Consensus
+from seatrial.harness.cluster.status import StatusByNode
 
 PAUSE_S: Final = 0.2
 PAUSE_S_MIN: Final = 0.05
@@ -26,18 +27,23 @@ class Difference:
     in_state: bool
 
 
-async def converged(ask: Callable[[], Awaitable[StatusByNode]], timeout: float) -> Difference | None:
+async def converged(
+    ask: Callable[[], Awaitable[StatusByNode]], timeout: float, *, requests_follow: bool = True
+) -> Difference | None:
     """Poll until all replicas report the same applied index and digest. Return None, or the last difference seen.
 
-    `ask` returns the nodes' statuses with their digests. It is called at least once.
+    `ask` returns the nodes' statuses with their digests. It is called at least once. For `requests_follow`, see
+    `Consensus`.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
     deadline = began + timeout
     lasting = 0
+    consensus = Consensus(requests_follow=requests_follow)
     while True:
         statuses = await ask()
-        difference = difference_of(statuses)
+        reason = consensus.disagreement(statuses, statuses.keys())
+        difference = Difference(reason, in_state=False) if reason else _difference_in_state(statuses)
         is_indexed = all(status.last_applied is not None for each in statuses.values() for status in each)
         lasting = lasting + 1 if difference is not None and difference.in_state and is_indexed else 0
         if difference is None or lasting >= DIFFERENCES_MAX or loop.time() >= deadline:
@@ -46,16 +52,16 @@ async def converged(ask: Callable[[], Awaitable[StatusByNode]], timeout: float) 
         await asyncio.sleep(PAUSE_S if lasting else backoff_s)
 
 
-def difference_of(statuses: StatusByNode) -> Difference | None:
-    """Return how the replicas differ in these statuses, or None if they do not."""
-    if (reason := disagreement(statuses, statuses.keys())) is not None:
-        return Difference(reason, in_state=False)
-    digests: dict[str, dict[int, str]] = {}
+def _difference_in_state(statuses: StatusByNode) -> Difference | None:
+    """Return how replicas at the same applied index differ, or None if they do not."""
+    digests: dict[tuple[str, int | None], dict[int, str]] = {}
     for status in (status for each in statuses.values() for status in each):
         if status.digest is not None:
-            digests.setdefault(status.group, {})[status.node] = status.digest
-    different = (f"group {name}: {each}" for name, each in digests.items() if len(set(each.values())) > 1)
-    return next((Difference(text, in_state=True) for text in different), None)
+            digests.setdefault((status.group, status.last_applied), {})[status.node] = status.digest
+    for (group, _), by_node in digests.items():
+        if len(set(by_node.values())) > 1:
+            return Difference(f"group {group}: {by_node}", in_state=True)
+    return None
 
 
 def with_wait_named(verdict: Verdict, timeout: float, advice: str) -> Verdict:

@@ -36,7 +36,7 @@ async def finish(quiet: QuietCheck) -> None:
         await _audit(quiet)
     # If the replicas do not converge, the checkers will see that the last samples differ.
     timeout = AFTER_FAILURE_S if collected.violated else quiet.timeout
-    await converged(quiet.statuses, 0 if collected.diverged else timeout)
+    await converged(quiet.statuses, 0 if collected.diverged else timeout, requests_follow=False)
 
 
 async def _await_consensus(quiet: QuietCheck) -> None:

@@ -1,0 +1,77 @@
+"""Decides from successive polls whether the nodes are in consensus. An idle leader may have an uncommitted tail.
+
+Invariant: a tail is accepted only after it has stood still, because most leaders commit theirs at once, and until then
+the nodes can agree on less than was acknowledged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from typing import Final
+
+from seatrial.harness.cluster.status import NodeStatus, StatusByNode, disagreement, of_group
+from seatrial.inputs.idle_leader import committed_by_leader, has_applied
+
+STANDSTILL_S: Final = 2.0
+
+
+class Consensus:
+    """The state of one wait for consensus.
+
+    If the leader reports no commit index, a tail looks like a leader that is stuck. It is then accepted only if
+    `requests_follow`, which will tell the two apart.
+    """
+
+    def __init__(self, *, requests_follow: bool = True, standstill_s: float = STANDSTILL_S) -> None:
+        self._requests_follow = requests_follow
+        self._standstill_s = standstill_s
+        self._now = asyncio.get_running_loop().time
+        self._tails: list[NodeStatus] = []
+        self._since = self._now()
+
+    def disagreement(self, statuses: StatusByNode, nodes: Collection[int]) -> str | None:
+        """Return why the nodes are not in consensus, or None if they are."""
+        reason = disagreement(statuses, nodes)
+        tails = self._statuses_with_tails(statuses, nodes) if reason else []
+        if tails != self._tails:
+            self._tails, self._since = tails, self._now()
+        return None if tails and self._now() - self._since >= self._standstill_s else reason
+
+    def _statuses_with_tails(self, statuses: StatusByNode, nodes: Collection[int]) -> list[NodeStatus]:
+        """Return the statuses of the groups with a tail, or none if the nodes also disagree in another way."""
+        everything = [status for of_node in statuses.values() for status in of_node]
+        without_indexes = {node: [*map(_without_indexes, of_node)] for node, of_node in statuses.items()}
+        if disagreement(without_indexes, nodes):
+            return []
+        tails = []
+        for group in sorted({status.group for status in everything}):
+            replicas = of_group(statuses, group)
+            if disagreement({node: [status] for node, status in replicas.items()}, replicas) is None:
+                continue
+            if not self._have_caught_up([*replicas.values()]):
+                return []
+            tails += [replace(status, digest=None) for status in replicas.values()]
+        return tails
+
+    def _have_caught_up(self, replicas: Sequence[NodeStatus]) -> bool:
+        """Return whether each replica has applied all that it or the leader knows to be committed."""
+        if self._requests_follow:
+            replicas = [_with_commit_index(replica) for replica in replicas]
+        replicas = [_with_applied_index(replica) for replica in replicas]
+        committed = committed_by_leader(replicas)
+        is_applied = all(replica.commit_index in (None, replica.last_applied) for replica in replicas)
+        return is_applied and all(has_applied(replica, committed) for replica in replicas)
+
+
+def _without_indexes(status: NodeStatus) -> NodeStatus:
+    return replace(status, commit_index=None, last_applied=None, last_index=None)
+
+
+def _with_commit_index(status: NodeStatus) -> NodeStatus:
+    return status if status.commit_index is not None else replace(status, commit_index=status.last_applied)
+
+
+def _with_applied_index(status: NodeStatus) -> NodeStatus:
+    return status if status.last_applied is not None else replace(status, last_applied=status.commit_index)

@@ -1,0 +1,82 @@
+"""Two leaders in one term are reported only if statuses that may be torn or lagging still prove it."""
+
+import random
+
+import pytest
+
+from seatrial.checkers.base import Evidence, Validity
+from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.history import History, Op, OpType, StatusSample
+
+
+def leading(node, term, begin, *applied, **fields):
+    common = {"node": node, "group": "g", "role": "leader", "term": term, "incarnation": 1, **fields}
+    return [StatusSample(time_ns=begin + 10 * n, last_applied=index, **common) for n, index in enumerate(applied)]
+
+
+def check(statuses, ops=(), **declared):
+    evidence = Evidence(history=History(ops), statuses=sorted(statuses, key=lambda one: one.time_ns))
+    return RaftInvariants(atomic=False, **declared).check(evidence)
+
+
+EARLIER = leading(3, 1, 0, 1, 2, 2)
+FIRST = leading(1, 2, 100, 5, 6, 6)
+
+
+@pytest.mark.parametrize(
+    ("statuses", "is_reported"),
+    [
+        (FIRST + leading(2, 2, 105, 5, 6, 6), True),
+        (EARLIER + FIRST + leading(2, 2, 200, 7, 8, 8), True),
+        (FIRST + leading(2, 2, 200, 7, 8, 8), False),
+        (EARLIER + FIRST + leading(2, 3, 105, 5, 6, 6), False),
+        (EARLIER + FIRST + leading(2, 2, 105, 5, 6, 6, group="other"), False),
+        (EARLIER + FIRST + leading(2, 2, 105, 5, 5, 5, 5), False),
+        (EARLIER + FIRST + leading(2, 2, 105, 5, 5, 6), False),
+        (EARLIER + FIRST + leading(2, 2, 105, 4, 6, 6, commit_index=6), False),
+        (EARLIER + FIRST + leading(1, 2, 200, 7, 8, 8, incarnation=2), False),
+    ],
+    ids=["at once", "in turn", "constant epoch", "terms", "groups", "no progress", "torn", "backlog", "same node"],
+)
+def test_both_leaders_must_have_made_progress_in_the_term(statuses, is_reported):
+    assert [one.name for one in check(statuses).anomalies] == ["two-leaders-in-one-term"] * is_reported
+
+
+@pytest.mark.parametrize(
+    ("f", "outcome", "node", "invoked", "answered", "is_reported"),
+    [
+        ("write", OpType.OK, 2, 106, 107, True),
+        ("read", OpType.OK, 2, 106, 107, False),
+        ("write", OpType.INFO, 2, 106, 107, False),
+        ("write", OpType.OK, 1, 106, 107, False),
+        ("write", OpType.OK, 2, 104, 107, False),
+        ("write", OpType.OK, 2, 106, 116, False),
+    ],
+)
+def test_without_indexes_an_acknowledged_write_is_progress(f, outcome, node, invoked, answered, is_reported):
+    events = enumerate([(OpType.INVOKE, invoked), (outcome, answered)])
+    ops = [Op(index=n, time_ns=time_ns, client=0, type=kind, f=f, node=node) for n, (kind, time_ns) in events]
+    assert bool(check(FIRST + leading(2, 2, 105, None, None, None), ops).anomalies) is is_reported
+
+
+def test_a_check_that_could_not_be_made_is_named():
+    assert "notes" not in check(EARLIER + FIRST).stats
+    for verdict, reason in [
+        (check(leading(1, None, 0, 1, 2, 2) + leading(2, None, 50, 3)), "no leader reported a term"),
+        (check(leading(1, 1, 0, 1) + leading(2, 1, 50, 1)), "no leader was seen to make progress"),
+        (check(FIRST + leading(2, 2, 105, 5, 6, 6), rolls_back=True), "rolls back"),
+    ]:
+        assert verdict.validity is Validity.VALID
+        assert reason in verdict.stats["notes"][0]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_leaders_that_report_the_term_of_their_last_applied_entry_pass(seed):
+    rng, statuses, entry_terms = random.Random(seed), [], [0]
+    for term in range(1, 30):
+        node, applied = 1 + term % 3, len(entry_terms) - 1
+        for _ in range(rng.randrange(1, 6)):
+            entry_terms += [term] * rng.choice([0, 0, 1])
+            applied = rng.randint(applied, len(entry_terms) - 1)
+            statuses += leading(node, entry_terms[applied], len(statuses), applied, commit_index=len(entry_terms) - 1)
+    assert check(statuses).validity is Validity.VALID
