@@ -235,12 +235,6 @@ def has_containers() -> bool:
     return parser() is not None and all(map(shutil.which, ("skopeo", "redis-server")))
 
 
-def upgraded(page: Page, words: list[str]) -> list[str]:
-    """Apply the upgrade note for a released checker that expects some node to survive each kill."""
-    needs_survivor = not isinstance(page, Path) and "not in kill.targets" in files_of(page).get("mine.py", "")
-    return [*words, "--planner", "1"] if needs_survivor and "mine.py:Sets" in words else words
-
-
 def skip_unless_installed(words: list[str]) -> None:
     command = shlex.join(words)
     for pattern, module in MODULES.items():
@@ -273,6 +267,6 @@ def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_fa
     for words in commands_to_run(page):
         skip_unless_installed(words)
         if is_first(shortened(words), shared):
-            check_command(upgraded(page, words), tmp_path, stated_statuses(page, words))
+            check_command(words, tmp_path, stated_statuses(page, words))
     if left := untested(page):
         check_python(["pytest", *left], tmp_path)

@@ -109,6 +109,7 @@ class RecordedCluster(Cluster):
     # The other inherited methods, such as `start_all` and `partition`, call the recording methods below.
 
     machines = _shared("machines")
+    survival = _shared("survival")
     services = _shared("services")
     companions = _shared("companions")
     database_proxies = _shared("database_proxies")

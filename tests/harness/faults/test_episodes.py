@@ -9,9 +9,10 @@ from hypothesis import strategies as st
 
 from seatrial.cli import run_arguments
 from seatrial.env import Rng
+from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import Setting
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds
-from seatrial.harness.faults.planner import draw_episode, generate_episodes
+from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.registry import FAULTS, by_name
 from seatrial.harness.faults.targets import NEED_LEADER, Target, budget_of
 from seatrial.harness.rundir import RunDirectory
@@ -98,7 +99,7 @@ def test_each_kind_hits_the_leader_and_a_follower_and_each_crash_all_nodes_befor
 
 def test_outages_hit_every_node_if_the_leader_is_unknown():
     for faults in plans("pause", tells_leader=False):
-        assert {fault.target for fault in faults if fault.obligation} == {(node,) for node in range(1, 6)}
+        assert {fault.target for fault in faults if fault.required} == {(node,) for node in range(1, 6)}
 
 
 def test_a_crash_that_the_system_need_not_survive_never_hits_a_majority_at_once():
@@ -117,7 +118,9 @@ def test_the_kinds_get_similar_shares(kinds):
 
 def test_a_drawn_episode_starts_at_once_and_may_crash_all_nodes():
     setting = Setting(nodes=3, duration_range_us=(200_000, SECOND_US))
-    episodes = [draw_episode(parse_kinds("kill"), setting, Rng(seed)) for seed in range(50)]
+    episodes = [
+        Catalogue([Choice("kill")], setting).random_episode(Choice("kill"), Rng(seed)).faults for seed in range(50)
+    ]
     assert {min(fault.at_us for fault in faults) for faults in episodes} == {0}
     assert any(faults[0].target is Target.ALL for faults in episodes)
 
@@ -150,22 +153,22 @@ def test_the_built_in_server_passes_episodes_in_the_simulator(tmp_path):
 @pytest.mark.parametrize("kind", ["kill", "partition"])
 def test_a_stale_follower_returns_only_after_the_leader_has_failed(kind):
     for faults in plans(kind):
-        follower, leader = (fault for fault in faults if "stale follower" in fault.obligation)
+        follower, leader = (fault for fault in faults if "stale follower" in fault.episode_name)
         assert (follower.target, leader.target) == ("follower", "leader")
         assert active(faults, leader.at_us) == [follower, leader]
         assert follower.settings.get("mode") != "hold"
-    assert not any("stale" in fault.obligation for fault in plan(kind, 1, survives_on_all_nodes=()))
+    assert not any("stale" in fault.episode_name for fault in plan(kind, 1, survives_on_all_nodes=()))
 
 
 def test_three_nodes_are_cut_off_while_the_links_are_slow():
     for faults in plans("latency,isolate"):
-        delay, *cuts = (fault for fault in faults if fault.obligation == "isolate under latency")
+        delay, *cuts = (fault for fault in faults if fault.episode_name == "isolate under latency")
         assert len({cut.target for cut in cuts}) == 3
         assert all(active(faults, cut.at_us) == [delay, cut] for cut in cuts)
 
 
 def test_a_node_crashes_while_its_disk_is_full_and_restarts_afterwards():
     for faults in plans("disk-full,kill"):
-        full, kill = (fault for fault in faults if fault.obligation == "kill during disk-full")
+        full, kill = (fault for fault in faults if fault.episode_name == "kill during disk-full")
         assert kill.target == full.target
         assert full.at_us < kill.at_us < full.at_us + full.duration_us < kill.at_us + kill.duration_us

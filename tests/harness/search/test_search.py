@@ -9,13 +9,14 @@ import pytest
 from seatrial.cli import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import Setting
 from seatrial.harness.faults.plan import Choice, FaultPlan
+from seatrial.harness.faults.shapes import STEP_WEIGHTS
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination, Symptom, attributed, logged_exceptions, symptoms_of
 from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.shapes import STEP_WEIGHTS, Shapes
 from seatrial.harness.search.shrinking import candidates, rounds_until
 from seatrial.harness.search.summary import format_summary
 from seatrial.harness.search.trials import ROUNDS, Space, can_run_exactly
@@ -139,9 +140,9 @@ def test_a_logged_programming_error_is_shown_and_kept_but_is_no_finding(tmp_path
 def test_every_shape_is_a_valid_episode_of_the_requested_faults():
     for seed in range(60):
         rng = Rng(seed)
-        kinds = rng.sample(list(STEP_WEIGHTS), rng.integer(1, len(STEP_WEIGHTS)))
+        kinds = rng.sample([fault.name for fault in STEP_WEIGHTS], rng.integer(1, len(STEP_WEIGHTS)))
         setting = Setting(nodes=rng.integer(2, 5), duration_range_us=(1000, rng.choice((3000, 6_000_000))))
-        rounds = [shape() for shape in Shapes(list(map(Choice, kinds)), setting, rng, has_sites=seed % 2).possible()]
+        rounds = [entry.draw() for entry in Catalogue(list(map(Choice, kinds)), setting, seed % 2).shapes(rng)]
         plan = FaultPlan.from_data(plan_of(rounds).to_data())
         plan.require_nodes(setting.nodes)
         assert len(plan.episodes()) == len(rounds)

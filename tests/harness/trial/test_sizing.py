@@ -11,7 +11,6 @@ from msgspec.structs import asdict, replace
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
-from seatrial.harness.trial.phases import _essential
 from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.resolver import describe_plan, resolve
 from seatrial.harness.trial.run import begin
@@ -210,7 +209,7 @@ def test_a_late_run_keeps_its_obligations_and_a_short_one_its_closing_outage():
     def essential(duration_s):
         trial = Trial(faults=("kill", "partition"), planner=2, duration_s=duration_s, seed=1)
         plan = plan_for(trial, Driver())
-        return [plan.faults[number].obligation for number in _essential(trial, Driver(), plan)]
+        return [fault.episode_name for fault in plan.faults if fault.required]
 
     assert len(set(essential(60))) == 8
     (closing,) = essential(10)

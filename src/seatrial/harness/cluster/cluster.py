@@ -34,6 +34,7 @@ from seatrial.harness.cluster.status import (
     majority_of,
     shard_leaders,
 )
+from seatrial.harness.cluster.survival import Survival
 from seatrial.harness.node import Node
 from seatrial.history import Assertion
 
@@ -102,6 +103,7 @@ class Cluster(NodeGroup):
 
     def __init__(self) -> None:
         self._links: LinkControl | None = None
+        self.survival = Survival(self)
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Their members have the nodes' ids.
         self.database_proxies: list[DatabaseProxy] = []  # The proxies that can apply faults to single commits.
         # The exits that a fault explains, as (process name, number of its exit).

@@ -1,6 +1,6 @@
 """Composes episodes. An episode is a short sequence of faults, scaled to the system's failover time.
 
-A compound episode combines several outages to expose recovery bugs. `planner` chooses the episodes of a plan.
+A compound episode combines several outages to expose recovery bugs. `catalogue` lists all episodes.
 
 Invariant: the random draws keep their order, because the trials that release 0.2 stored hold no plan.
 """
@@ -9,29 +9,34 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES
 from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.cluster.status import majority_of
+from seatrial.harness.cluster.survival import total_crash_of
+from seatrial.harness.faults.base import Fault
+from seatrial.harness.faults.network import Cut
 from seatrial.harness.faults.plan import (
     RAPID,
     SECOND_US,
     STEADY,
     Choice,
+    FaultPlan,
+    Load,
     PlannedFault,
     plan_one,
 )
-from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.process import KillAll
+from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
 from seatrial.harness.faults.targets import Target, budget_of
 from seatrial.harness.faults.triggers import Trigger
+from seatrial.inputs.fault_traits import Trait
 
 FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
-CRASHES: Final = ("kill", "power-failure", "terminate")  # The faults that stop a node and restart it.
-# The faults that make a node completely unreachable.
-OUTAGES: Final = (*CRASHES, "pause", "partition", "isolate", "timeout")
-CUTS: Final = ("partition", "isolate")
+FEW_KINDS: Final = 7  # With more kinds of fault than this, there is no time for a long fault of each.
 STALE_FAILOVERS: Final = 3
 QUICK_FAILOVER_US: Final = 2 * SECOND_US
 SLOW_CUTS_MAX: Final = 3
@@ -70,28 +75,95 @@ class Setting:
 
     def may_crash_all(self, kind: str) -> bool:
         """Return whether this kind of crash may hit all nodes at once. A graceful stop is treated like a kill."""
-        return ("power-failure" if kind.endswith("power-failure") else "kill") in self.survives_on_all_nodes
+        return total_crash_of(by_name(kind).traits) in self.survives_on_all_nodes
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Episode:
     """A short sequence of faults, with times relative to its own start.
 
-    `calm_us` is the fault-free period that follows it. `cost_us` estimates its real duration, including that period.
+    Attributes:
+        required: Whether a run that is late is extended for it.
+        calm_us: The fault-free period that follows it.
+        cost_us: An estimate of its real duration, including that period.
     """
 
+    name: str = ""
     faults: Sequence[PlannedFault]
-    calm_us: int
-    cost_us: int
+    load: Load = Load.ANY
+    required: bool = False
+    calm_us: int = 0
+    cost_us: int = 0
+
+    @classmethod
+    def of(cls, faults: Sequence[PlannedFault]) -> Episode:
+        """Return the episode that a plan stores as these faults."""
+        first = faults[0]
+        return cls(name=first.episode_name, faults=faults, load=first.load, required=first.required)
+
+    def planned(self, number: int, at_us: int) -> list[PlannedFault]:
+        """Return its faults as a plan stores them, for the episode with this number and start."""
+        stored = partial(replace, episode=number, episode_name=self.name, load=self.load, required=self.required)
+        return [stored(fault, at_us=at_us + fault.at_us, ordered=True) for fault in self.faults]
+
+
+def in_sequence(episodes: Sequence[Episode], at_us: int) -> FaultPlan:
+    """Return the plan that runs the episodes one after another, from the time `at_us`."""
+    faults: list[PlannedFault] = []
+    for number, episode in enumerate(episodes):
+        faults += episode.planned(number, at_us)
+        at_us += end_us(episode.faults) + episode.calm_us
+    return FaultPlan(tuple(sorted(faults, key=lambda fault: fault.at_us)))
+
+
+def name_of(compose: Callable[..., object]) -> str:
+    """Return the name of the episodes that a method composes, such as "crash storm"."""
+    return compose.__name__.replace("_", " ").strip()
 
 
 def end_us(faults: Sequence[PlannedFault]) -> int:
     return max(fault.at_us + fault.duration_us for fault in faults)
 
 
+def is_crash(fault: Choice | PlannedFault) -> bool:
+    """Return whether the fault keeps its targets stopped for as long as the plan says."""
+    return fault.has(Trait.OUTAGE) and fault.has(Trait.STOPS_PROCESS)
+
+
+def is_cut(fault: Choice | PlannedFault) -> bool:
+    """Return whether the fault cuts its targets off in both directions."""
+    return fault.has(Trait.OUTAGE) and fault.has(Trait.CUTS_LINKS)
+
+
+def untargeted(choices: Sequence[Choice], is_wanted: Callable[[Choice], bool]) -> list[str]:
+    """Return the wanted kinds among those that may hit any node. Crashes come first, and the plainest of them first."""
+    built_in = [*FAULTS.values(), Fault]
+
+    def preference(choice: Choice) -> tuple[int, ...]:
+        halts = not choice.has(Trait.STOPS_PROCESS), not choice.has(Trait.FREEZES_PROCESS)
+        extras = choice.has(Trait.GRACEFUL), choice.has(Trait.LOSES_UNSYNCED_DATA)
+        return *halts, *extras, built_in.index(built_in_of(choice.kind))
+
+    wanted = [choice for choice in dict.fromkeys(choices) if choice.target is None and is_wanted(choice)]
+    return [choice.kind for choice in sorted(wanted, key=preference)]
+
+
+def beyond_budget(fault: PlannedFault) -> PlannedFault:
+    """Let a fault leave no majority, although nobody has asked for that."""
+    return replace(fault, over_budget=True, assumes_survival=True)
+
+
 def without_delivery(fault: PlannedFault) -> PlannedFault:
     """Make a cut drop its traffic, instead of delivering it afterwards."""
-    return replace(fault, settings={"mode": "reset"}) if fault.kind in CUTS else fault
+    has_mode = is_cut(fault) and issubclass(by_name(fault.kind), Cut)
+    return replace(fault, settings={"mode": "reset"}) if has_mode else fault
+
+
+def _restarts(fault: PlannedFault) -> int:
+    """Return how many starts of nodes, one after another, the fault is expected to take."""
+    if built_in_of(fault.kind) is KillAll:
+        return 4
+    return is_crash(fault) or (fault.has(Trait.STOPS_PROCESS) and fault.has(Trait.WORKS_WHEN_IDLE))
 
 
 class Composer:
@@ -105,8 +177,8 @@ class Composer:
         self._shortest, self._longest = setting.duration_range_us
         self._failover = setting.failover_us
         self._has_leader = setting.tells_leader and setting.nodes > 1
-        self._outages = [kind for kind in OUTAGES if Choice(kind) in choices]
-        self._crashes = [kind for kind in CRASHES if kind in self._outages]
+        self._outages = untargeted(choices, lambda choice: choice.has(Trait.OUTAGE))
+        self._crashes = untargeted(choices, is_crash)
         self._total_crashes = [kind for kind in self._crashes if setting.may_crash_all(kind)]
 
     def first_episode(self, choice: Choice) -> Episode:
@@ -116,7 +188,7 @@ class Composer:
         """
         fault = self._single(choice, until_chance=1)
         if by_name(fault.kind).duration_range_us is None and fault.until is None:
-            is_long = fault.kind in OUTAGES and len(self._choices) <= len(OUTAGES)
+            is_long = fault.has(Trait.OUTAGE) and len(self._choices) <= FEW_KINDS
             duration_us = self._failovers(1.5, 3) if is_long else self._log_uniform(STEADY.on_us[0], self._failover)
             fault = replace(fault, duration_us=duration_us)
         return self.episode([fault])
@@ -132,7 +204,7 @@ class Composer:
 
     def crash_of_all(self, kind: str) -> PlannedFault:
         """Return a crash of all nodes at once, after which no replica can supply a write that another has lost."""
-        return replace(self._fault(kind, Target.ALL, 0, self._brief()), over_budget=True)
+        return beyond_budget(self._fault(kind, Target.ALL, 0, self._brief()))
 
     def failover_with_stale_follower(self, kind: str) -> list[PlannedFault]:
         """Let a follower miss writes, and return just as the leader fails. Its state must not win the election.
@@ -144,7 +216,7 @@ class Composer:
             at_us = end_us(faults) + SECOND_US if faults else 0
             absence = replace(without_delivery(self.outage(kind, Target.FOLLOWER)), at_us=at_us)
             at_us += max(1, absence.duration_us - ARMED_US)
-            faults += [absence, replace(self.outage(kind, Target.LEADER), at_us=at_us, over_budget=True)]
+            faults += [absence, beyond_budget(replace(self.outage(kind, Target.LEADER), at_us=at_us))]
         return faults
 
     def crash_during(self, kind: str, crash: str) -> list[PlannedFault]:
@@ -154,13 +226,13 @@ class Composer:
         at_us = max(1, fault.duration_us - ARMED_US)
         return [fault, replace(self._fault(crash, (node,), at_us, self._brief() + ARMED_US), over_budget=True)]
 
-    def cuts_of_slow_links(self, kind: str) -> list[PlannedFault]:
+    def cuts_of_slow_links(self, kind: str, latency: str) -> list[PlannedFault]:
         """Cut off one node after another while all links are slow, so that writes are left half replicated."""
         cuts: list[PlannedFault] = []
         for node in self._rng.sample(self._nodes, min(len(self._nodes), SLOW_CUTS_MAX)):
             at_us = (end_us(cuts) if cuts else 0) + SECOND_US
             cuts.append(without_delivery(self._fault(kind, (node,), at_us, self._clamped(MISSED_WRITES_US))))
-        delay = self._fault("latency", Target.ALL, 0, end_us(cuts))
+        delay = self._fault(latency, Target.ALL, 0, end_us(cuts))
         return [replace(delay, settings={"latency_ms": 60, "jitter_ms": 20}), *cuts]
 
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
@@ -180,12 +252,13 @@ class Composer:
 
     def any_episode(self) -> Episode:
         if (compounds := self.compounds()) and self._rng.chance(COMPOUND_CHANCE):
-            return self.episode(self._rng.choice(compounds)())
-        return self.episode([self._single(self._rng.choice(self._choices), until_chance=0.7)])
+            compose = self._rng.choice(compounds)
+            return self.episode(compose(), name_of(compose))
+        return self.episode([self._single(self._rng.choice(self._choices), until_chance=0.7)], "single fault")
 
-    def episode(self, faults: Sequence[PlannedFault]) -> Episode:
+    def episode(self, faults: Sequence[PlannedFault], name: str = "") -> Episode:
         calm_us = self._rng.integer(*STEADY.calm_us)
-        if any(fault.kind in OUTAGES for fault in faults):  # The system may still be failing over or catching up.
+        if any(fault.has(Trait.OUTAGE) for fault in faults):  # The system may still be failing over or catching up.
             calm_us += self._rng.integer(0, self._failover // 2)
         cost_us = end_us(faults) + calm_us
         for fault in faults:
@@ -193,9 +266,8 @@ class Composer:
                 cost_us -= max(0, fault.duration_us - self._failover * 5 // 4 - fault.until.delay_us)
             if fault.when is not None:
                 cost_us += fault.when.within_us // 4
-            restarts = (fault.kind in (*CRASHES, "restart")) + 4 * (fault.kind == "kill-all")
-            cost_us += restarts * min(self._failover // 2, RESTART_US_MAX)
-        return Episode(faults, calm_us, max(cost_us, calm_us))
+            cost_us += _restarts(fault) * min(self._failover // 2, RESTART_US_MAX)
+        return Episode(name=name, faults=faults, calm_us=calm_us, cost_us=max(cost_us, calm_us))
 
     # -- episodes
 
@@ -203,7 +275,7 @@ class Composer:
         fault = plan_one(choice, 0, STEADY, self._rng, self._setting.tells_leader)
         if by_name(fault.kind).duration_range_us is not None:
             return fault
-        causes_failover = self._has_leader and fault.kind in OUTAGES and fault.target is Target.LEADER
+        causes_failover = self._has_leader and fault.has(Trait.OUTAGE) and fault.target is Target.LEADER
         if causes_failover and self._rng.chance(until_chance):
             return self._until_failover(fault)
         return replace(fault, duration_us=self._log_uniform(self._shortest, self._longest))
@@ -239,7 +311,7 @@ class Composer:
             when = Trigger(log=self._setting.snapshot_transfer, on=(node,), within_us=within_us, otherwise="inject")
         target = Target.LEADER if self._has_leader and self._rng.chance(0.3) else Target.TRIGGER
         second = self._fault(self._crash_kind(), target, max(0, first.duration_us - ARMED_US), self._brief() + ARMED_US)
-        return [first, replace(second, when=when, over_budget=True)]
+        return [first, beyond_budget(replace(second, when=when))]
 
     def _staged_restart(self) -> list[PlannedFault]:
         """Crash a majority or all nodes, and restart them in a random order.
@@ -259,7 +331,7 @@ class Composer:
             if up == majority and self._has_leader and self._rng.chance(0.6):
                 faults.append(self._fault(kind, Target.LEADER, back_us - ARMED_US, self._failovers(1.5, 3)))
             faults.append(self._fault(kind, (node,), 0, back_us))
-        return [replace(fault, over_budget=True) for fault in faults]
+        return list(map(beyond_budget, faults))
 
     def _rolling_outage(self) -> list[PlannedFault]:
         """Make one node after another unavailable.
@@ -283,9 +355,9 @@ class Composer:
         first = self._until_failover(self._fault(self._rng.choice(self._outages), Target.LEADER, ARMED_US, 0))
         delay_us = self._rng.integer(0, self._failover // 4) if self._rng.chance(0.5) else 0
         when = Trigger(leader_change=True, delay_us=delay_us, within_us=self._longest, otherwise="inject")
-        kinds = [kind for kind in self._outages if kind != "power-failure"] or self._outages
+        kinds = [kind for kind in self._outages if not Choice(kind).has(Trait.LOSES_UNSYNCED_DATA)] or self._outages
         second = self._fault(self._rng.choice(kinds), Target.TRIGGER, 0, self._failovers(0.3, 2) + 2 * ARMED_US)
-        return [replace(second, when=when, over_budget=True), first]
+        return [beyond_budget(replace(second, when=when)), first]
 
     def _weakened_node(self) -> list[PlannedFault]:
         """Crash a node while a milder fault, such as a slow disk, is active.

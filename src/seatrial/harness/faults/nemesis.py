@@ -13,7 +13,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -23,8 +23,9 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited, StartTimedOut
 from seatrial.harness.cluster.node_group import NodeState
+from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
-from seatrial.harness.faults.outages import Never, Outages, Stopped
+from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Role, Target
@@ -72,7 +73,6 @@ async def run_plan(
     heal_timeout: float = HEAL_TIMEOUT_S,
     patience: float = PATIENCE_S,
     overtime_ns: int | None = None,
-    essential: Collection[int] | None = None,
     spares: Sequence[PlannedFault] = (),
     observer: Observer | None = None,
 ) -> None:
@@ -82,9 +82,8 @@ async def run_plan(
         now_ns: Returns the nanoseconds since the run began. Planned times and event times use this clock.
         stop: Ends the plan early when it is set.
         patience: How many seconds a fault may wait for earlier faults to heal. After that it is skipped.
-        overtime_ns: From this time on, an ordered fault is omitted if its kind has already taken effect. A plan that
-            runs late then gets to its remaining kinds sooner.
-        essential: The numbers of the faults that are never omitted. The default is the last one.
+        overtime_ns: From this time on, an ordered fault is omitted if its kind has already taken effect and it is not
+            required. A plan that runs late then gets to its remaining kinds sooner.
         spares: Faults to inject after the plan, each only if no fault of its kind has taken effect.
 
     Raises:
@@ -94,10 +93,9 @@ async def run_plan(
     """
     heal_timeout += cluster.driver.start_timeout or 0
     observer = observer or Observer()
-    essential = {len(plan.faults) - 1} if essential is None else essential
-    nemesis = _Nemesis(
-        plan, cluster, emit, now_ns, rng, stop or asyncio.Event(), patience, overtime_ns, essential, observer
-    )
+    if plan.faults:
+        cluster.survival.begin()
+    nemesis = _Nemesis(plan, cluster, emit, now_ns, rng, stop or asyncio.Event(), patience, overtime_ns, observer)
     faults = [(planned, planned.build()) for planned in plan.faults]
     tasks: list[asyncio.Future[None]] = []
 
@@ -159,7 +157,6 @@ class _Nemesis:
         stop: asyncio.Event,
         patience_s: float,
         overtime_ns: int | None,
-        essential: Collection[int],
         observer: Observer,
     ) -> None:
         self._observer = observer
@@ -170,7 +167,10 @@ class _Nemesis:
         self._stop = stop
         self._patience_s = patience_s
         self._overtime_ns = overtime_ns
-        self._essential = essential
+        self._required = {number for number, fault in enumerate(plan.faults) if fault.required}
+        if not plan.is_from_catalogue:
+            self._required.add(len(plan.faults) - 1)
+        self._postponed: dict[str, PlannedFault] = {}  # by kind: a skipped crash of all nodes
         self._timetable = Timetable(plan.faults, now_ns, stop)
         self._outages = Outages(cluster, now_ns, stop, patience_s)
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
@@ -191,6 +191,9 @@ class _Nemesis:
             and not planned.when
             and self._bit.get(by_name(planned.kind).name) is False
         }
+        for kind in list(self._postponed):  # The nodes may have begun to store data since.
+            if not self._cluster.survival.objection(by_name(kind).traits):
+                found[kind] = self._postponed.pop(kind)
         for spare in spares:
             if not self._bit.get(by_name(spare.kind).name):
                 found[spare.kind] = replace(spare, duration_us=spare.duration_us * chance)
@@ -224,7 +227,7 @@ class _Nemesis:
     def _is_omitted(self, number: int, planned: PlannedFault, due_ns: int) -> bool:
         if self._overtime_ns is None or max(due_ns, self._now_ns()) < self._overtime_ns:
             return False
-        return number not in self._essential and self._bit.get(by_name(planned.kind).name, False)
+        return number not in self._required and self._bit.get(by_name(planned.kind).name, False)
 
     async def execute(self, number: int, planned: PlannedFault, fault: Fault) -> None:
         """Wait until the fault is due, inject it, and undo it after its duration.
@@ -318,6 +321,10 @@ class _Nemesis:
             except ClusterError as error:
                 what = f"{fault.name} {targets}" if targets else fault.name
                 skipped = {"description": what, "targets": targets, "reason": str(error)}
+                if isinstance(error, Unassumed):
+                    skipped["evidence"] = {NOT_TESTED: str(error)}
+                    if turn.target is Target.ALL:
+                        self._postponed[turn.planned.kind] = turn.planned
                 if turn.planned.ordered:  # The later steps wait for this one.
                     deadline_ns = min(deadline_ns, self._now_ns() + int(PATIENCE_S * 1e9))
                 # Retry, because a restarting node or a missing leader is temporary.

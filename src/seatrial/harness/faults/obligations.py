@@ -15,22 +15,19 @@ from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
-from seatrial.harness.faults.episodes import CRASHES, CUTS, OUTAGES, Composer, Episode, Setting
-from seatrial.harness.faults.plan import SECOND_US, Choice, PlannedFault, require_support
+from seatrial.harness.faults.base import Fault
+from seatrial.harness.faults.episodes import Composer, Episode, Setting, is_crash, is_cut, untargeted
+from seatrial.harness.faults.machine import DiskError, DiskFull, PowerFailure
+from seatrial.harness.faults.network import Latency
+from seatrial.harness.faults.plan import SECOND_US, Choice, Load, PlannedFault, require_support
+from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.service_groups import alone, moved, suits_services
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
 
-ABRUPT_CRASHES: Final = ("kill", "power-failure", "ext4-power-failure")
-CLOSING_KINDS: Final = ("kill", "terminate", "partition", "isolate", "pause")  # in order of preference
-DISK_ERRORS: Final = ("disk-full", "disk-error")
 NODES_IN_TURN_MAX: Final = 5
-# Under load, a node's last record is rarely an acknowledged one. So the clients stop just before this crash.
-AT_REST: Final = "of all nodes at rest"
-# Under load, the next request also syncs what a background task has left unsynced. So this crash follows a pause.
-WHEN_IDLE: Final = "of all idle nodes"
-IDLE_S: Final = 2.0
-UNDER_LATENCY: Final = "under latency"  # Each write gets a key of its own, so that none repairs an interrupted one.
+IDLE_S: Final = 2.0  # the pause of the load `Load.IDLE`
 
 
 class Rank(IntEnum):
@@ -44,9 +41,8 @@ class Rank(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Obligation:
-    """One basic test, such as "kill of the leader", and the episode that makes it."""
+    """One basic test, such as "kill of the leader", and its place in a short run."""
 
-    name: str
     rank: Rank
     episode: Episode
 
@@ -54,7 +50,7 @@ class Obligation:
 def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> list[Obligation]:
     """Return the obligations, the strongest first. Raises ValueError if the cluster does not support a fault."""
     require_support(choices, setting.nodes + sum(map(len, setting.service_groups)), setting.tells_leader)
-    closing = next((choice for choice in map(Choice, CLOSING_KINDS) if choice in choices), None)
+    closing = _closing_choice(choices)
     ranked: list[tuple[Rank, int, Obligation]] = []
     for number, choice in enumerate(dict.fromkeys(choices)):
         rng = Rng(seed).child(f"obligations/{number}")
@@ -64,44 +60,58 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
             rank = _rank(place, faults[0], closes=choice == closing and place == len(tests) - 1)
             ranked.append((rank, place, _obligation(name, rank, faults, composer)))
         if _crashes_all(choice, setting):
-            name = f"{by_name(choice.kind).name} {AT_REST}"
+            name = f"{by_name(choice.kind).name} of all nodes at rest"
             crash = composer.crash_of_all(choice.kind)
-            ranked.append((Rank.OTHER, len(tests), _obligation(name, Rank.OTHER, [crash], composer)))
-            if choice.kind == "power-failure":
-                ranked.append((Rank.OTHER, len(tests) + 1, _idle_power_failure(composer)))
+            ranked.append((Rank.OTHER, len(tests), _obligation(name, Rank.OTHER, [crash], composer, Load.AT_REST)))
+            if choice.is_a(PowerFailure):
+                ranked.append((Rank.OTHER, len(tests) + 1, _idle_power_failure(choice.kind, composer)))
     for group in setting.service_groups:
         ranked += [(one.rank, place, one) for place, one in _of_services(group, choices, setting, seed)]
     singles = [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
     return [*singles, *_combinations(choices, setting, seed)]
 
 
-def _idle_power_failure(composer: Composer) -> Obligation:
-    crash = replace(composer.crash_of_all("power-failure"), settings={"written_back_s": IDLE_S + WRITTEN_BACK_S})
-    obligation = _obligation(f"power-failure {WHEN_IDLE}", Rank.OTHER, [crash], composer)
+def _closing_choice(choices: Sequence[Choice]) -> Choice | None:
+    """Return the fault of the plan's last outage. After a pause, the node would be sent what it has missed."""
+    kinds = untargeted(choices, lambda choice: choice.has(Trait.OUTAGE) and choice.has(Trait.WORKS_WHEN_IDLE))
+    return min(map(Choice, kinds), key=lambda choice: choice.has(Trait.FREEZES_PROCESS), default=None)
+
+
+def _idle_power_failure(kind: str, composer: Composer) -> Obligation:
+    crash = replace(composer.crash_of_all(kind), settings={"written_back_s": IDLE_S + WRITTEN_BACK_S})
+    obligation = _obligation(f"{by_name(kind).name} of all idle nodes", Rank.OTHER, [crash], composer, Load.IDLE)
     cost_us = obligation.episode.cost_us + round(2 * IDLE_S * SECOND_US)  # A burst precedes the pause.
     return replace(obligation, episode=replace(obligation.episode, cost_us=cost_us))
 
 
 def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Iterator[Obligation]:
     """Yield the obligations that consist of several faults."""
+
+    def like(fault: type[Fault]) -> list[str]:
+        return untargeted(choices, lambda choice: choice.is_a(fault))[:1]
+
     composer = Composer(choices, setting, Rng(seed).child("obligations/combinations"))
-    crash = next((kind for kind in ABRUPT_CRASHES if Choice(kind) in choices), None)
-    for error in DISK_ERRORS:
-        if crash and Choice(error) in choices:
-            yield _obligation(f"{crash} during {error}", Rank.OTHER, composer.crash_during(error, crash), composer)
+    for crash in untargeted(choices, is_abrupt_crash)[:1]:
+        for error in (*like(DiskFull), *like(DiskError)):
+            name = f"{by_name(crash).name} during {by_name(error).name}"
+            yield _obligation(name, Rank.OTHER, composer.crash_during(error, crash), composer)
     if setting.nodes < 3:  # The others need a cluster that can continue without one node.
         return
-    kind = next((kind for kind in (*CUTS, "kill") if Choice(kind) in choices), None)
-    if kind and setting.tells_leader and setting.may_crash_all("kill"):  # For a moment, there may be no majority.
-        faults = composer.failover_with_stale_follower(kind)
+    cuts = untargeted(choices, is_cut)
+    absences = [*cuts, *like(Kill)]
+    # For a moment, there may be no majority.
+    if absences and setting.tells_leader and setting.may_crash_all(Kill.name):
+        faults = composer.failover_with_stale_follower(absences[0])
         yield _obligation("failover with a stale follower", Rank.OTHER, faults, composer)
-    if kind in CUTS and Choice("latency") in choices:
-        yield _obligation(f"{kind} {UNDER_LATENCY}", Rank.OTHER, composer.cuts_of_slow_links(kind), composer)
+    for cut, latency in zip(cuts, like(Latency), strict=False):
+        name = f"{by_name(cut).name} under {by_name(latency).name}"
+        yield _obligation(name, Rank.OTHER, composer.cuts_of_slow_links(cut, latency), composer, Load.SINGLE_WRITES)
 
 
-def _obligation(name: str, rank: Rank, faults: Sequence[PlannedFault], composer: Composer) -> Obligation:
-    labelled = [replace(fault, obligation=name) for fault in faults]
-    return Obligation(name, rank, with_power_cuts(composer.episode(labelled)))
+def _obligation(
+    name: str, rank: Rank, faults: Sequence[PlannedFault], composer: Composer, load: Load = Load.STEADY
+) -> Obligation:
+    return Obligation(rank, replace(with_power_cuts(composer.episode(faults, name)), load=load, required=True))
 
 
 def _of_services(
@@ -118,18 +128,25 @@ def _of_services(
             episode = moved(with_power_cuts(composer.episode(faults)), nodes, rng)
             targets = [group[int(node)] for node in episode.faults[0].target]
             name = f"{by_name(choice.kind).name} of {'+'.join(targets)}"
-            episode = replace(episode, faults=[replace(fault, obligation=name) for fault in episode.faults])
-            yield place, Obligation(name, Rank.OTHER if number or place else Rank.FIRST, episode)
+            episode = replace(episode, name=name, load=Load.STEADY, required=True)
+            yield place, Obligation(Rank.OTHER if number or place else Rank.FIRST, episode)
 
 
 def with_power_cuts(episode: Episode) -> Episode:
     """Add the time for which each power failure first tracks its targets' writes to the episode's cost."""
-    cuts = len({fault.at_us for fault in episode.faults if fault.kind == "power-failure"})
+    cuts = len({fault.at_us for fault in episode.faults if by_name(fault.kind).needs == PowerFailure.needs})
     return replace(episode, cost_us=episode.cost_us + round(cuts * WRITTEN_BACK_S * SECOND_US))
 
 
+def is_abrupt_crash(choice: Choice) -> bool:
+    """Return whether the fault ends processes without warning, and the plan may choose its targets."""
+    fault = by_name(choice.kind)
+    is_free = choice.target is None and not fault.over_budget
+    return is_free and fault.kills_only and choice.has(Trait.STOPS_PROCESS)
+
+
 def _crashes_all(choice: Choice, setting: Setting) -> bool:
-    if choice not in map(Choice, ABRUPT_CRASHES):
+    if not is_abrupt_crash(choice):
         return False
     return setting.nodes == 1 or setting.may_crash_all(choice.kind)
 
@@ -150,7 +167,7 @@ def _tests_of(
     name = by_name(kind).name
 
     def aimed_at(target: Target) -> Sequence[PlannedFault]:
-        if kind in OUTAGES:
+        if choice.has(Trait.OUTAGE):
             return [composer.outage(kind, target)]
         return composer.first_episode(Choice(kind, target)).faults
 
@@ -163,10 +180,10 @@ def _tests_of(
     can_aim = setting.nodes > 1 and Target.LEADER in by_name(kind).targets
     if can_aim and setting.tells_leader:
         yield f"{name} of the leader", aimed_at(Target.LEADER)
-        if kind in CRASHES and not setting.may_crash_all(kind):
+        if is_crash(choice) and not setting.may_crash_all(kind):
             yield f"{name} of each node", Composer([choice], setting, rng).sweep()
         yield f"{name} of a follower", aimed_at(Target.FOLLOWER)
-    elif can_aim and kind in OUTAGES:
+    elif can_aim and choice.has(Trait.OUTAGE):
         for node in rng.sample(range(1, setting.nodes + 1), min(setting.nodes, NODES_IN_TURN_MAX)):
             yield f"{name} of node {node}", [composer.outage(kind, (node,))]
     elif not crashes_all:

@@ -27,6 +27,10 @@ class Never(NoTarget):
     """This fault cannot be injected into this cluster, however long it waits."""
 
 
+class Unassumed(Never):
+    """The fault would leave no majority, and nothing says that the system and its checkers tolerate that."""
+
+
 class Outages:
     """The nodes that the active faults of one plan have made unavailable. Faults are identified by their numbers."""
 
@@ -88,11 +92,19 @@ class Outages:
                     )
                 needed = len(targets)
         if fault.takes_out:
+            if planned.assumes_survival:
+                self._require_survival(fault, targets)
             if others := {other for other, nodes in self._out.items() if set(nodes) & set(targets)}:
                 self.overlapped |= {number, *others}
             self._out[number] = targets
             self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
         return targets
+
+    def _require_survival(self, fault: Fault, targets: tuple[int, ...]) -> None:
+        if len(self._lost().union(targets)) <= budget_of(len(self._cluster.nodes)):
+            return
+        if objection := self._cluster.survival.objection(fault.traits):
+            raise Unassumed(objection)
 
     async def _others_healed(self, planned: PlannedFault) -> None:
         """Wait until the faults that should have ended by now have healed, so that no recovering node gets a new fault.

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
+from enum import StrEnum
 from typing import Any, Self
 
 import msgspec
 
 from seatrial.env import Rng
 from seatrial.harness.faults.base import Fault
-from seatrial.harness.faults.registry import FAULTS, by_name
+from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
 from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role, Target, parse_target
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.inputs import plugins
@@ -26,6 +27,19 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 MILLISECOND_US = 1_000
 SECOND_US = 1_000_000
+
+
+class Load(StrEnum):
+    """What the clients do in an episode."""
+
+    ANY = "any"  # The trial's load shape decides.
+    STEADY = "steady"  # They send throughout.
+    # They stop just before the first fault, because under load a node's last record is rarely an acknowledged one.
+    AT_REST = "at-rest"
+    # They pause before the first fault, because the next request would sync what a background task has left unsynced.
+    IDLE = "idle"
+    SINGLE_WRITES = "single-writes"  # Each write gets a key of its own, so that none repairs an interrupted one.
+    QUIET_RECOVERY = "quiet-recovery"  # They stop during the last fault, so that no new write repairs its target.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,7 +56,11 @@ class PlannedFault:
             If one of them starts or ends late, the later ones are postponed.
         episode: The number of the fault's episode. If all faults of a plan are ordered and have one, a run checks the
             cluster after each episode.
-        obligation: The basic test that the fault belongs to, such as "kill of all nodes".
+        episode_name: The name of that episode in the catalogue, such as "kill of all nodes".
+        load: What the clients do in that episode.
+        required: Whether a run that is late is extended for that episode.
+        assumes_survival: Whether the fault is skipped if it would leave no majority, and the system or a checker may
+            need one. The planner sets this where it exceeds the budget without having been asked to.
     """
 
     at_us: int
@@ -55,7 +73,10 @@ class PlannedFault:
     until: Trigger | None = None
     ordered: bool = False
     episode: int | None = None
-    obligation: str = ""
+    episode_name: str = ""
+    load: Load = Load.ANY
+    required: bool = False
+    assumes_survival: bool = False
 
     def __post_init__(self) -> None:
         if isinstance(self.kind, str):  # `by_name` reports any other type
@@ -96,7 +117,10 @@ class PlannedFault:
             **({"until": self.until.to_data()} if self.until else {}),
             **({"ordered": True} if self.ordered else {}),
             **({} if self.episode is None else {"episode": self.episode}),
-            **({"obligation": self.obligation} if self.obligation else {}),
+            **({"episode_name": self.episode_name} if self.episode_name else {}),
+            **({} if self.load is Load.ANY else {"load": str(self.load)}),
+            **({"required": True} if self.required else {}),
+            **({"assumes_survival": True} if self.assumes_survival else {}),
         }
 
 
@@ -140,6 +164,11 @@ class FaultPlan:
             end_us = max(end_us, fault.at_us + fault.duration_us)
         return episodes
 
+    @property
+    def is_from_catalogue(self) -> bool:
+        """Whether the plan has episodes of the catalogue. The workloads then probe what a failover can break."""
+        return any(fault.episode_name for fault in self.faults)
+
     def require_nodes(self, count: int) -> None:
         """Raise ValueError if a fault names a node outside 1 to `count`."""
         for fault in self.faults:
@@ -151,7 +180,7 @@ class FaultPlan:
     @classmethod
     def from_data(cls, data: Iterable[Mapping[str, Any]]) -> Self:
         """Parse a plan. Raises ValueError that names the fault and its problem."""
-        faults = [_read(number, raw) for number, raw in enumerate(data)]
+        faults = [_read(number, raw) for number, raw in enumerate(_without_obligations(list(data)))]
         return cls(tuple(sorted(faults, key=lambda fault: fault.at_us)))
 
 
@@ -202,6 +231,10 @@ class Choice:
 
     def has(self, trait: Trait) -> bool:
         return trait in by_name(self.kind).traits
+
+    def is_a(self, fault: type[Fault]) -> bool:
+        """Return whether it is this built-in fault, or a user's fault that extends it."""
+        return built_in_of(self.kind) is fault
 
 
 ALL_KINDS, NO_KINDS = "all", "none"  # accepted in place of a list of kinds
@@ -299,6 +332,19 @@ def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> li
 PLANNED_KEYS = tuple(key.name for key in fields(PlannedFault))  # The first four are required.
 
 
+def _without_obligations(data: Sequence[Mapping[str, Any]]) -> Iterable[Mapping[str, Any]]:
+    """Read the key `obligation` of release 0.4, whose text and position implied the load."""
+    loads = {" at rest": Load.AT_REST, " idle nodes": Load.IDLE, " under latency": Load.SINGLE_WRITES}
+    for raw in data:
+        fault = dict(raw)
+        if name := fault.pop("obligation", ""):
+            is_closing = raw is data[-1] and raw.get("target") not in (Target.LEADER, Target.ALL)
+            usual = Load.QUIET_RECOVERY if is_closing else Load.STEADY
+            load = next((load for end, load in loads.items() if str(name).endswith(end)), usual)
+            fault |= {"episode_name": name, "load": load, "required": True}
+        yield fault
+
+
 def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
     where = f"fault {number} of the plan"
     for key in raw:
@@ -314,17 +360,20 @@ def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
                 raise ValueError(f"{key} must be a whole number of microseconds, not {raw[key]!r}")
         if not isinstance(raw.get("settings", {}), Mapping):
             raise ValueError(f"settings must be a table, not {raw['settings']!r}")
-        for key in ("over_budget", "ordered"):
+        for key in ("over_budget", "ordered", "required", "assumes_survival"):
             if not isinstance(raw.get(key, False), bool):
                 raise ValueError(f"{key} must be true or false, not {raw[key]!r}")
         if type(raw.get("episode", 0)) is not int:
             raise ValueError(f"episode must be a whole number, not {raw['episode']!r}")
-        if not isinstance(raw.get("obligation", ""), str):
-            raise ValueError(f"obligation must be text, not {raw['obligation']!r}")
+        if not isinstance(raw.get("episode_name", ""), str):
+            raise ValueError(f"episode_name must be text, not {raw['episode_name']!r}")
+        if (load := raw.get("load", Load.ANY)) not in list(Load):
+            raise ValueError(f"load must be one of {', '.join(Load)}, not {load!r}")
         triggers = {key: _trigger(key, raw[key]) for key in ("when", "until") if key in raw}
         if target is Target.TRIGGER and "when" not in triggers:
             raise ValueError("a fault with the target `trigger` requires the key `when`")
-        planned = PlannedFault(**{**raw, **triggers, "target": target, "settings": dict(raw.get("settings", {}))})
+        parsed = {"target": target, "settings": dict(raw.get("settings", {})), "load": Load(load)}
+        planned = PlannedFault(**{**raw, **triggers, **parsed})
         planned.build()
     except ValueError as error:
         raise ValueError(f"{where}: {error}") from error

@@ -107,6 +107,11 @@ def by_name(name: str) -> type[Fault]:
     return found
 
 
+def built_in_of(name: str) -> type[Fault]:
+    """Return the built-in fault that this one is or extends, or `Fault`. Raises ValueError."""
+    return next((base for base in by_name(name).__mro__ if base in FAULTS.values()), Fault)
+
+
 def entries() -> tuple[FaultEntry, ...]:
     """Return an entry for every built-in fault."""
     return tuple(

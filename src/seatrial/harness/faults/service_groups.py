@@ -44,6 +44,6 @@ def moved(episode: Episode, group: Sequence[int], rng: Rng) -> Episode:
             when = structs.replace(when, on=nodes_of(when.on))
         target = fault.target if fault.target is Target.TRIGGER else nodes_of(fault.target)
         # The budget of unavailable nodes is that of the clients' group.
-        return replace(fault, target=target, when=when, over_budget=True)
+        return replace(fault, target=target, when=when, over_budget=True, assumes_survival=False)
 
     return replace(episode, faults=[move(fault) for fault in episode.faults])

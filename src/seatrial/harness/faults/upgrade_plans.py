@@ -7,7 +7,7 @@ from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.faults.episodes import end_us
-from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, Load, PlannedFault
 
 UPGRADE: Final = Choice("upgrade")
 
@@ -37,4 +37,5 @@ def with_upgrades(plan: FaultPlan, nodes: int, seed: int, *, may_downgrade: bool
 
 def _step(node: int, **settings: bool) -> PlannedFault:
     step = PlannedFault(at_us=0, duration_us=0, kind=UPGRADE.kind, target=(node,), settings=settings, ordered=True)
-    return replace(step, obligation=f"upgrade of node {node}")
+    name = f"{'downgrade' if settings else 'upgrade'} of node {node}"
+    return replace(step, episode_name=name, load=Load.STEADY, required=True)

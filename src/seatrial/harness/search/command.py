@@ -18,6 +18,7 @@ from msgspec import structs
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.harness.search.campaign import Campaign, Group, examination_of
@@ -118,7 +119,9 @@ class _Search:
         rounds = rounds_until(FaultPlan.from_data(trial.plan), run.load_faults(), group.symptom)
         smaller = [one for one in candidates(rounds) if sum(map(len, one)) < group.faults]
         for candidate, seed in zip(cycle(smaller), seeds, strict=False):
-            job = Job(with_plan(structs.replace(trial, seed=seed), plan_of(candidate)), seed, examine)
+            job = Job(
+                with_plan(structs.replace(trial, seed=seed), plan_of(list(map(Episode.of, candidate)))), seed, examine
+            )
             ((_, verdict),) = self._run([job], replace(self._repeats, jobs=1))
             for symptom in examination_of(verdict).symptoms:
                 if symptom.key in self._campaign.findings and not symptom.documented:

@@ -12,16 +12,16 @@ import msgspec
 from seatrial.checkers.access import access_of
 from seatrial.harness.cluster.logs import LINE_MAX, complaint_in, message_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.shapes import STEP_WEIGHTS
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.rounds import TRIAL_SHARES
-from seatrial.harness.search.shapes import STEP_WEIGHTS
 from seatrial.harness.trial.earned import reasons_apart_from_faults
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
 from seatrial.history import FaultEvent, History, Op, OpType
 
-PLAIN_FAULTS: Final = frozenset(STEP_WEIGHTS.keys() - TRIAL_SHARES.keys())
+PLAIN_FAULTS: Final = frozenset(fault.name for fault in STEP_WEIGHTS if fault not in TRIAL_SHARES)
 LOG_LINES_MAX: Final = 50_000  # of one file
 TEMPLATE_WORDS: Final = 10
 # The exceptions of Java, Python and Go that no failure of the network or a disk should cause.

@@ -1,6 +1,4 @@
-"""Generates the plan of one trial of a search. A round is one episode, after which the replicas are checked.
-
-A round is one of the planner's own episodes, or has one of the shapes of `shapes`.
+"""Draws the rounds of one trial of a search from the catalogue. A round is an episode and the check that follows it.
 
 Invariant: the same faults, setting and seed give the same plan, and the plan has only the requested faults.
 """
@@ -12,51 +10,69 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import Setting
-from seatrial.harness.faults.plan import Choice, FaultPlan, PlannedFault
-from seatrial.harness.faults.planner import draw_episode
-from seatrial.harness.search.shapes import STEP_WEIGHTS, Round, Shapes, weighted
+from seatrial.harness.faults.catalogue import Catalogue
+from seatrial.harness.faults.episodes import Episode, Setting, in_sequence
+from seatrial.harness.faults.machine import PowerFailure
+from seatrial.harness.faults.operations import Maintenance
+from seatrial.harness.faults.plan import Choice, FaultPlan, Load
+from seatrial.harness.faults.registry import built_in_of
+from seatrial.harness.faults.shapes import weighted
+from seatrial.harness.faults.targets import Target
 
 OTHER_KINDS: Final = 2  # A trial has this many of the faults that no shape uses.
 # The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
-TRIAL_SHARES: Final = {"power-failure": 0.4, "maintenance": 0.7}
+TRIAL_SHARES: Final = {PowerFailure: 0.4, Maintenance: 0.7}
+SPECIAL_OBLIGATIONS: Final = 2  # in each trial, of those that no shape resembles
 EARLY_SHARE: Final = 0.25
 EPISODE_CHANCE: Final = 0.1
 PAUSE_US: Final = 10_000  # between two rounds
 
 
-def draw_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng, *, count: int, has_sites: bool) -> list[Round]:
-    """Return `count` rounds with a subset of the faults. Times are relative to the start of each round."""
-    stepping = [choice for choice in choices if choice.kind in STEP_WEIGHTS]
+def draw_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng, *, count: int, has_sites: bool) -> list[Episode]:
+    """Return `count` rounds with a subset of the faults."""
+    if not choices:
+        return []
+    stepping = list(dict.fromkeys(weighted(choices)))
     others = [choice for choice in choices if choice not in stepping]
     others = rng.sample(others, min(len(others), OTHER_KINDS))
-    omitted = [kind for kind, share in TRIAL_SHARES.items() if not rng.chance(share)]
-    stepping = [choice for choice in stepping if choice.kind not in omitted] or stepping
-    rounds: list[Round] = []
-    shapes = Shapes(stepping, setting, rng, has_sites=has_sites).possible()
-    while choices and len(rounds) + len(others) < count:
-        episode = draw_episode(weighted(stepping) or others, setting, rng)
+    omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
+    stepping = [choice for choice in stepping if built_in_of(choice.kind) not in omitted] or stepping
+    obligations = _obligations(Catalogue([*stepping, *others], setting), rng.child("obligations"))
+    late = [*obligations, *(Catalogue([choice], setting).random_episode(choice, rng) for choice in others)][:count]
+    catalogue = Catalogue(weighted(stepping) or others, setting)
+    shapes = Catalogue(stepping, setting, has_sites).shapes(rng)
+    rounds: list[Episode] = []
+    while len(rounds) + len(late) < count:
+        episode = catalogue.random_episode(rng.choice(catalogue.choices), rng)
         # A series of crash points mostly waits for calls that silent clients do not cause.
-        is_series = sum(bool(fault.when and fault.when.syscall) for fault in episode) > 1
+        is_series = sum(bool(fault.when and fault.when.syscall) for fault in episode.faults) > 1
         is_used = not shapes or (rng.chance(EPISODE_CHANCE) and not is_series)
-        rounds.append(episode if is_used else rng.choice(shapes)())
+        rounds.append(episode if is_used else rng.choice(shapes).draw())
     # Maintenance comes early, because its cost grows with the data.
-    rounds.sort(key=lambda steps: rng.uniform(0, EARLY_SHARE if _has_maintenance(steps) else 1))
-    # The other faults come late, because a failure can end the trial. A few rounds can still follow them.
-    for choice in others:
-        rounds.insert(rng.integer(len(rounds) * 2 // 3, len(rounds)), draw_episode([choice], setting, rng))
+    rounds.sort(key=lambda episode: rng.uniform(0, EARLY_SHARE if _has_maintenance(episode) else 1))
+    # The other rounds come late, because a failure can end the trial. A few rounds can still follow them.
+    for episode in late:
+        rounds.insert(rng.integer(len(rounds) * 2 // 3, len(rounds)), episode)
     return rounds
 
 
-def _has_maintenance(steps: Round) -> bool:
-    return any(fault.kind == "maintenance" for fault in steps)
+def _obligations(catalogue: Catalogue, rng: Rng) -> list[Episode]:
+    """Return a few of the obligations that every run meets. A search meets them over all its trials."""
+    episodes = [replace(one.episode, required=False) for one in catalogue.obligations(rng.integer(0, 1 << 32))]
+    rng.shuffle(episodes)
+    special = [one for one in episodes if one.load is not Load.STEADY or one.faults[0].target is Target.ALL]
+    return [*special[:SPECIAL_OBLIGATIONS], *[one for one in episodes if one not in special][:1]]
 
 
-def plan_of(rounds: Sequence[Round]) -> FaultPlan:
-    """Return the plan that runs the rounds one after the other."""
-    faults: list[PlannedFault] = []
-    for number, steps in enumerate(rounds):
-        end_us = max((fault.at_us + fault.duration_us for fault in faults), default=0)
-        shift_us = end_us + PAUSE_US - min(fault.at_us for fault in steps)
-        faults += [replace(fault, at_us=fault.at_us + shift_us, ordered=True, episode=number) for fault in steps]
-    return FaultPlan(tuple(sorted(faults, key=lambda fault: fault.at_us)))
+def _has_maintenance(episode: Episode) -> bool:
+    return any(built_in_of(fault.kind) is Maintenance for fault in episode.faults)
+
+
+def plan_of(rounds: Sequence[Episode]) -> FaultPlan:
+    """Return the plan that runs the rounds one after the other, without idle time between them."""
+    compact = []
+    for episode in rounds:
+        first_us = min(fault.at_us for fault in episode.faults)
+        faults = [replace(fault, at_us=fault.at_us - first_us) for fault in episode.faults]
+        compact.append(replace(episode, faults=faults, calm_us=PAUSE_US))
+    return in_sequence(compact, PAUSE_US)

@@ -14,8 +14,8 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.shapes import Round
 from seatrial.harness.search.findings import Symptom, faults_until
-from seatrial.harness.search.shapes import Round
 from seatrial.history import FaultEvent
 
 REPEATS: Final = 4

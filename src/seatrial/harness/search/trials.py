@@ -31,6 +31,7 @@ from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, tuned, workloa
 
 ROUNDS: Final = 20  # enough to pay for the start of a cluster, and few enough to replay within a minute
 NODE_COUNTS: Final = (3, 3, 3, 3, 1, 1, 5)
+FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
 SMALL_LIMITS_CHANCE: Final = 0.7
 OTHER_WORKLOAD_CHANCE: Final = 0.4
 RATE: Final = 20.0  # outside the bursts, after the last round
@@ -62,7 +63,10 @@ class Space:
         if "workloads" not in fixed:
             base = replace(base, workloads=_single_workloads(base, driver))
         Prepared.of(base)
-        return cls(base=base, driver=driver, fixed=fixed)
+        space = cls(base=base, driver=driver, fixed=fixed)
+        if base.nodes == 1 and (followers := [one for one in space.choices if one.target in FOLLOWERS]):
+            raise BadTrial(f"{followers[0].kind}:{followers[0].target} needs at least 2 nodes; the cluster has 1")
+        return space
 
     @property
     def choices(self) -> tuple[Choice, ...]:
@@ -92,7 +96,7 @@ class Space:
     def _choices_for(self, nodes: int) -> list[Choice]:
         choices = [choice for choice in self.choices if choice != UPGRADE]
         if nodes == 1:
-            choices = [choice for choice in choices if choice.target not in (Target.FOLLOWER, Target.FOLLOWERS)]
+            choices = [choice for choice in choices if choice.target not in FOLLOWERS]
         return [choice for choice in choices if by_name(choice.kind).nodes_min <= nodes]
 
     def _nodes(self, rng: Rng, unusable: Collection[int]) -> int:

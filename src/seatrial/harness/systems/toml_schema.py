@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin
 import msgspec
 from msgspec import Meta
 
-from seatrial.harness.cluster.driver import Companion, Failpoints
+from seatrial.harness.cluster.driver import TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.packages.installer import Packages
 from seatrial.inputs.durations import seconds
@@ -133,7 +133,7 @@ class SystemFile(Table, frozen=True):
     packages: dict[str, Any] = {}
     start_timeout: Duration = 0
     failover_time: Duration = 0
-    survives_on_all_nodes: Names = ("kill", "power-failure")
+    survives_on_all_nodes: Names = TOTAL_CRASHES
     client_ports: Names = ()
     critical_processes: Names = ()
     unprivileged: Flag = False

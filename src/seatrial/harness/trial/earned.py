@@ -15,7 +15,7 @@ from typing import Final
 from seatrial.checkers.access import is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.harness.cluster.links import NO_TRAFFIC
-from seatrial.harness.trial.fault_effects import missing_effect
+from seatrial.harness.trial.fault_effects import missing_effect, objection_to
 from seatrial.harness.trial.recovery import LONGER_WAIT, Recovery
 from seatrial.harness.workloads.unreadable import unparsable_reads
 from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
@@ -183,6 +183,7 @@ def check_assumptions(
         consequences = (system_recovered, checkers_could_fail) if unfinished else ()
         problems = [*unfinished, *(text for rule in RULES if rule not in consequences for text in missing[rule])]
     excused = [f"{kind} does not apply: {why}" for kind, why in excused_kinds(claims, evidence.faults).items()]
+    excused += [f"not tested: {why}" for why in dict.fromkeys(map(objection_to, evidence.faults)) if why]
     if claims.omitted:
         excused.append(f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)")
     stats: dict[str, Json] = {"acknowledged": acknowledged, "unfinished": len(unfinished)}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.history import FaultEvent
 from seatrial.inputs.fault_traits import Trait
 
@@ -37,6 +38,11 @@ def missing_effect(
     notes = ((event.evidence or {}).get("note") for event in events)
     explanation = next(filter(None, notes), if_ineffective)
     return f"no {kind} had an observable effect" + (f": {explanation}" if explanation else "")
+
+
+def objection_to(event: FaultEvent) -> str:
+    """Return the test that a fault left out because its assumption is unproven, with the reason, or ""."""
+    return str((event.evidence or {}).get(NOT_TESTED, ""))
 
 
 def _halts_at_once(event: FaultEvent) -> bool:

@@ -16,31 +16,28 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
-from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.links import NO_TRAFFIC
+from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds, spare_faults
+from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.node import through_client_proxies
 from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
 from seatrial.harness.trial import final_phase
 from seatrial.harness.trial.audit import auditable
 from seatrial.harness.trial.collected import Collected as Collected
+from seatrial.harness.trial.episode_load import load_shape_of
 from seatrial.harness.trial.loop_watchdog import take_users_method
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.quiet_check import QuietCheck, convergence_timeout
-from seatrial.harness.trial.sizing import omitted_obligations
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
-from seatrial.harness.workloads.bursts import Bursts
-from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.cancellation import cancel_and_wait
-from seatrial.inputs.fault_traits import Trait
 from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:
@@ -158,7 +155,7 @@ async def carry_out(
         audience.phase("under faults" if plan.faults else "under load")
         rng = Rng(trial.seed)
         stop = asyncio.Event()
-        collected.shape = _load_shape(prepared, rng)
+        collected.shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
         run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
         load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
         stack.push_async_callback(cancel_and_wait, load)
@@ -179,7 +176,7 @@ async def carry_out(
             background.append(asyncio.ensure_future(_end_early(violation, collected)))
         if watch is not None:
             background.append(asyncio.ensure_future(watch.run(collected.give_up)))
-        await _until(trial, _nemesis(trial, plan, quiet, sinks), load, collected)
+        await _until(trial, _nemesis(prepared, quiet, sinks), load, collected)
         collected.faults_ns = collected.faults_ns or recorder.now_ns()
         if plan.faults:
             audience.phase("waiting for recovery")
@@ -202,39 +199,22 @@ def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[
             yield f"the nodes sent no message during any {kind}, but did later: use a longer --duration"
 
 
-def _load_shape(prepared: Prepared, rng: Rng) -> LoadShape:
-    """Return the shape of the load. A generated plan for several nodes ends quietly, unless the load is steady."""
+def _missed_upgrades(prepared: Prepared, cluster: Cluster) -> Iterator[str]:
+    """Yield a sentence if nodes whose upgrade is required still run the older build."""
+    steps = [fault for fault in prepared.plan.faults if fault.required and fault.kind == UPGRADE.kind]
+    last_steps = {fault.target: fault for fault in steps}
+    due = [node for node in sorted(cluster.on_older_build) if (node,) in last_steps]
+    if missed := [node for node in due if not last_steps[(node,)].settings.get("downgrade")]:
+        yield f"the upgrade of {node_names(missed)} was not made: see faults.jsonl, or use a longer --duration"
+
+
+async def _nemesis(prepared: Prepared, quiet: QuietCheck, sinks: Sinks) -> None:
     trial = prepared.trial
-    plan = prepared.plan
-    if trial.load_shape == "bursts" and plan.faults:
-        return _bursts(plan, prepared.driver.failover_time or 1.0, rng.child("load"))
-    last = None
-    if plan.faults and not trial.plan and trial.nodes > 1 and trial.load_shape != "steady":
-        last = len(plan.faults) - 1, plan.faults[-1].duration_us / 1e6
-    # Obligations are tested under load, except for the closing outage, which spares the leader.
-    loaded = {number for number, fault in enumerate(plan.faults) if fault.obligation}
-    backlogged = {number for number in loaded if _leaves_a_node_behind(plan.faults[number])}
-    if last is not None and plan.faults[-1].target not in (Target.LEADER, Target.ALL):
-        loaded.discard(last[0])
-    return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last, loaded, backlogged)
-
-
-def _bursts(plan: FaultPlan, failover_s: float, rng: Rng) -> Bursts:
-    outages = {number: fault.duration_us for number, fault in enumerate(plan.faults) if fault.has(Trait.OUTAGE)}
-    long = {number for number, duration_us in outages.items() if duration_us >= failover_s * 1e6}
-    loaded = {number for number, fault in enumerate(plan.faults) if fault.has(Trait.NEEDS_LOAD)}
-    return Bursts(rng, failover_s, loaded=loaded, backlogged=long)
-
-
-def _leaves_a_node_behind(fault: PlannedFault) -> bool:
-    return fault.has(Trait.OUTAGE) and fault.target not in (Target.LEADER, Target.ALL)
-
-
-def _nemesis(trial: Trial, plan: FaultPlan, quiet: QuietCheck, sinks: Sinks) -> Coroutine[Any, Any, None]:
     cluster = quiet.cluster
     collected = quiet.collected
-    return run_plan(
-        plan,
+    cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
+    await run_plan(
+        prepared.plan,
         cluster,
         partial(_record_fault, collected, sinks, quiet.poll),
         now_ns=collected.recorder.now_ns,
@@ -243,24 +223,10 @@ def _nemesis(trial: Trial, plan: FaultPlan, quiet: QuietCheck, sinks: Sinks) -> 
         observer=quiet,
         patience=trial.duration_s + LATE_S_MAX,
         overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
-        essential=_essential(trial, cluster.driver, plan),
         spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
     )
-
-
-def _essential(trial: Trial, driver: Driver, plan: FaultPlan) -> set[int] | None:
-    """Return the faults for which a late run is extended.
-
-    These are the obligations. If the user chose too short a run for them, it is only the closing outage.
-    """
-    numbers = {number for number, fault in enumerate(plan.faults) if fault.obligation}
-    if not numbers:
-        return None
-    if not omitted_obligations(trial, driver, plan.faults):
-        return numbers
-    if len(driver.named_nodes) > trial.nodes:  # Every group of services gets its turn.
-        return numbers
-    return set() if plan.faults[-1].target is Target.LEADER else numbers & {len(plan.faults) - 1}
+    if not collected.unfinished:
+        collected.unfinished.extend(_missed_upgrades(prepared, cluster))
 
 
 def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:

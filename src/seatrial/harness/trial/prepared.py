@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Self
+from typing import Self
 
 from seatrial.checkers.registry import by_model
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver, driver_lacks
 from seatrial.harness.cluster.machine_faults import NEEDS, WITHOUT_SITES, simulation_lacks
+from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.exact.machines import exact_lacks
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.local.machine_faults import machine_lacks
+from seatrial.harness.trial.episode_load import enable_probes
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.sizing import plan_for, workloads_of
 from seatrial.harness.workloads.base import Workload
@@ -23,9 +25,6 @@ from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.inputs import plugins
-
-RETRY_PAUSE_S: Final = 0.8
-SINGLE_WRITES: Final = 3000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,8 +51,8 @@ class Prepared:
             plan = FaultPlan.from_data([*generated.to_data(), *trial.plan]) if trial.plan else generated
             _require_possible(plan, trial, driver)
             _set_load(workloads, trial, plan)
-            if generated.episodes() and trial.environment != "sim":
-                _aim_at_failovers(workloads, trial)
+            if plan.is_from_catalogue and trial.environment != "sim":
+                enable_probes(workloads, trial)
             if trial.load_shape == "bursts" and plan.episodes() and driver.gives_digests:
                 _sample_reads(workloads)
             options = options_of(trial, plan)
@@ -62,6 +61,18 @@ class Prepared:
         except ValueError as error:
             raise BadTrial(str(error)) from error
         return cls(trial=trial, driver=driver, workloads=workloads, generated=generated, plan=plan)
+
+    def majority_assumed_by(self) -> str:
+        """Return the name of a check that may rely on a surviving majority, or "" if there is none."""
+        is_users_system = self.trial.system not in (*systems.DRIVERS, *systems.BUILT_IN)
+        if is_users_system and declares_survival(self.driver):
+            return ""
+        if self.trial.unavailability_max_s is not None:
+            return "--unavailability-max"
+        names = [name for name in self.trial.checkers if plugins.is_reference(name)]
+        for workload in self.workloads:
+            names += workload.own_checkers() if isinstance(workload, UserWorkload) else ()
+        return f"the checker {names[-1]}" if names else ""
 
 
 def _require_simulated_system(trial: Trial) -> None:
@@ -106,18 +117,6 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     reuse = trial.rate is not None and not may_duplicate
     fast_http = None if trial.environment == "sim" else partial(LeanHttp, reuse=reuse)
     set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
-
-
-def _aim_at_failovers(workloads: tuple[Workload, ...], trial: Trial) -> None:
-    """Make the workloads show what a failover can break: single writes, retries, and the reads of a former leader."""
-    for workload in workloads:
-        if isinstance(workload, UserWorkload):
-            workload.tours = workload.name == "txn" and "txn" in trial.workloads
-        if not isinstance(workload, KvWorkload) or workload.needs_quiet:
-            continue
-        workload.retry_pause_s = RETRY_PAUSE_S
-        if trial.workloads == ("kv",):
-            workload.single_writes = SINGLE_WRITES
 
 
 def _sample_reads(workloads: tuple[Workload, ...]) -> None:

@@ -22,8 +22,8 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.nemesis import Observer
-from seatrial.harness.faults.obligations import AT_REST, IDLE_S, UNDER_LATENCY, WHEN_IDLE
-from seatrial.harness.faults.plan import PlannedFault
+from seatrial.harness.faults.obligations import IDLE_S
+from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.audit import Audit, auditable
 from seatrial.harness.trial.collected import Collected
@@ -86,29 +86,30 @@ class QuietCheck(Observer):
         shape = self.collected.shape
         if self.retries and self.stops_load:
             await self.retries.prepare()
-        shape.begin_episode(is_triggered=first.when is not None)
+        shape.begin_episode(is_triggered=first.when is not None, is_loaded=first.load is not Load.ANY)
         if shape.is_quiet(self._now()):
             return
-        if first.kind == "power-failure" and first.obligation and first.target is Target.ALL:
+        if "power" in first.needs and first.load is not Load.ANY and first.target is Target.ALL:
             with suppress(ClusterError):  # The fault tries again, and records the error.
                 await self.cluster.machines.track_writes(self.cluster.running(), WRITTEN_BACK_S)
         await asyncio.sleep(max(0, self._warm_at - self._now()))
         if any(part.access == "write" for part in self.collected.recovery.parts):
             await self.collected.activity.next_write(SILENT_S)
         if self.stops_load:
-            await self._shape_load_for(first.obligation)
+            await self._follow(first.load)
 
-    async def _shape_load_for(self, obligation: str) -> None:
+    async def _follow(self, load: Load) -> None:
+        """Bring the clients into the state in which an episode with this load begins."""
         shape = self.collected.shape
-        if obligation.endswith(UNDER_LATENCY):
+        if load is Load.SINGLE_WRITES:
             for workload in auditable(self.workloads):
                 workload.registers.only_single_writes = min(workload.single_writes, SLOW_WRITES)
-        elif obligation.endswith(WHEN_IDLE):
+        elif load is Load.IDLE:
             shape.burst_for(IDLE_S)  # This gives the background tasks something to do.
             await asyncio.sleep(IDLE_S)
             shape.rest_until_fault()
             await asyncio.sleep(IDLE_S)
-        elif obligation.endswith(AT_REST):
+        elif load is Load.AT_REST:
             shape.rest_until_fault()
             await self._drained()
             with self._ended_by_a_bad_client():

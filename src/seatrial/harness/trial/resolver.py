@@ -16,7 +16,6 @@ from seatrial.env import fresh_seed
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
 from seatrial.harness.cluster.machine_faults import NEEDS
-from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.faults.registry import by_name as fault_by_name
 from seatrial.harness.faults.targets import qualified
@@ -27,6 +26,7 @@ from seatrial.harness.trial.model import FORMAT, BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared, lacks
 from seatrial.harness.trial.sizing import setting_of, sized, tuned
 from seatrial.inputs import plugins
+from seatrial.inputs.fault_traits import Trait
 
 EXACT_RATE = 20.0  # The default under the engine, where requests cost most of the CPU time.
 
@@ -197,7 +197,7 @@ def describe_plan(prepared: Prepared) -> Iterator[str]:
     lengths = [fault.duration_us / 1e6 for fault in faults]
     count = f"{len(faults)} fault{'s' if len(faults) > 1 else ''}"
     yield f"plan    {count} of {min(lengths):.2g} to {max(lengths):.2g} s, by planner {trial.planner or 1}"
-    outages = [fault.duration_us / 1e6 for fault in faults if fault.kind in OUTAGES]
+    outages = [fault.duration_us / 1e6 for fault in faults if fault.has(Trait.OUTAGE)]
     if outages and trial.nodes > 1 and max(outages) < (driver.failover_time or 0):
         remedy = "a longer --duration or --fault-duration" if trial.planner == 2 else "--planner 2"
         yield f"warning no fault outlasts a failover, which takes {driver.failover_time:g} s; use {remedy}"

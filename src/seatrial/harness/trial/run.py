@@ -31,6 +31,7 @@ from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial import loop_watchdog
 from seatrial.harness.trial.checking import Checks, judge
 from seatrial.harness.trial.crash_watch import CrashWatch, store_crashes
+from seatrial.harness.trial.fault_effects import objection_to
 from seatrial.harness.trial.log_sizes import sampling_logs
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import checked_online
@@ -219,8 +220,8 @@ def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evide
 
 def _omitted(prepared: Prepared, events: Sequence[FaultEvent]) -> list[str]:
     """Return the obligations for which the run had no time."""
-    if not any(fault.obligation for fault in prepared.generated.faults):
+    if not any(fault.episode_name for fault in prepared.generated.faults):
         return []
-    injected = {event.id for event in events if event.type == "inject"}
+    injected = {event.id for event in events if event.type == "inject" or objection_to(event)}
     faults = [fault for number, fault in enumerate(prepared.plan.faults) if number in injected]
     return omitted_obligations(prepared.trial, prepared.driver, faults)

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from seatrial.env import Rng
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
-from seatrial.harness.faults.episodes import FAILOVERS, OUTAGES, Setting
+from seatrial.harness.faults.episodes import FAILOVERS, FEW_KINDS, Setting
 from seatrial.harness.faults.obligations import Rank, obligations_of
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds, wide_pace
-from seatrial.harness.faults.planner import generate_episodes, plan_of_release_0_2
-from seatrial.harness.faults.sequential import generate
+from seatrial.harness.faults.planner import generate_episodes
+from seatrial.harness.faults.sequential import generate, plan_of_release_0_2
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.local.projects import ProjectDriver
 from seatrial.harness.trial.model import Generated, Trial
@@ -70,9 +70,9 @@ def choices_of(trial: Trial) -> tuple[Choice, ...]:
 
 def omitted_obligations(trial: Trial, driver: Driver, faults: Iterable[PlannedFault]) -> list[str]:
     """Return the names of the trial's obligations that none of these faults belongs to."""
-    met = {fault.obligation for fault in faults}
+    met = {fault.episode_name for fault in faults}
     obligations = obligations_of(choices_of(trial), setting_of(trial, driver), trial.seed)
-    return [obligation.name for obligation in obligations if obligation.name not in met]
+    return [one.episode.name for one in obligations if one.episode.name not in met]
 
 
 def with_generated(trial: Trial, drawn: FaultPlan, workloads: Sequence[Workload]) -> Trial:
@@ -142,7 +142,7 @@ def _duration_ranges(trial: Trial, driver: Driver) -> list[tuple[float, float] |
     if driver.failover_time and max(trial.nodes, len(driver.named_nodes)) > 1:
         best = (SHORTEST_S, round(max(SHORTEST_S, FAILOVERS * driver.failover_time), 3))
     longest_s = (best or DEFAULT_RANGE_S)[1]
-    limits_s = SHORTER_S if len(trial.faults) > len(OUTAGES) else SHORTER_S[:-1]
+    limits_s = SHORTER_S if len(trial.faults) > FEW_KINDS else SHORTER_S[:-1]
     return [best, *((SHORTEST_S, limit_s) for limit_s in limits_s if limit_s < longest_s)]
 
 

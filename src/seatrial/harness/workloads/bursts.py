@@ -43,10 +43,12 @@ class Bursts(LoadShape):
         self._is_steady = False
         self._timers: list[asyncio.TimerHandle] = []
 
-    def begin_episode(self, *, is_triggered: bool) -> None:
+    def begin_episode(self, *, is_triggered: bool, is_loaded: bool = False) -> None:
         rng = self._bursts
-        self._is_silent = not is_triggered and rng.chance(SILENCE_CHANCE)
-        if is_triggered:
+        self._is_silent = not (is_triggered or is_loaded) and rng.chance(SILENCE_CHANCE)
+        if is_loaded:
+            self._set_steady(True)
+        elif is_triggered:
             self._burst_after(SOON_S)  # The trigger is armed by then.
             self._burst_after(rng.uniform(0, self._failover_s / 4), BURST_CHANCE)
         elif rng.chance(WRITE_FIRST_CHANCE):
@@ -54,13 +56,16 @@ class Bursts(LoadShape):
 
     def on_fault(self, event: FaultEvent) -> None:
         if event.type == "skip":
+            if event.id in self._loaded:
+                self._set_steady(False)
+                self.resume()
             return
         rng = self._bursts
         if event.type == "heal":
             self._need_load.discard(event.id)
         elif event.id in self._loaded:
             self._need_load.add(event.id)
-            self.wake()
+            self.resume()
         self._set_steady(event.type == "heal" and not self._is_silent and rng.chance(STEADY_CHANCE))
         if event.id in self._backlogged and event.type == "inject":
             self._is_silent = False
@@ -86,10 +91,10 @@ class Bursts(LoadShape):
 
     def is_quiet(self, now: float) -> bool:
         # The load is eased while the harness waits for a recovery, which only requests can show.
-        return self.is_held or not (self._allowed or self._is_steady or self._need_load or self.is_eased)
+        return super().is_quiet(now) or not (self._allowed or self._is_steady or self._need_load or self.is_eased)
 
     def interval(self, usual_s: float, now: float) -> float:
-        return 0.0 if self._allowed else usual_s
+        return 0.0 if self._allowed else super().interval(usual_s, now)
 
     def direct(self, request: Request, client: int) -> Request:
         self._allowed = max(0, self._allowed - 1)

@@ -76,6 +76,8 @@ class LoadShape:
         The event may start a burst of requests, or start or end a period without requests.
         """
         if event.type == "skip":
+            if event.id in self._loaded:  # The clients may be resting for it.
+                self.resume()
             return
         now = asyncio.get_running_loop().time()
         if event.type == "heal":
@@ -110,8 +112,8 @@ class LoadShape:
         """Whether the clients have been told to stay quiet until `resume`."""
         return self._quiet_until == math.inf
 
-    def begin_episode(self, *, is_triggered: bool) -> None:
-        """React to an episode that is about to start, at once or at a trigger's event."""
+    def begin_episode(self, *, is_triggered: bool, is_loaded: bool = False) -> None:
+        """React to an episode that is about to start, at once or at a trigger's event. It may require load."""
 
     def end_faults(self) -> None:
         """React to the end of the plan."""

@@ -163,6 +163,12 @@ class UserWorkload:
     def checkers(self) -> Sequence[Checker]:
         return scoped_checkers(self._script, self.consistency)
 
+    def own_checkers(self) -> list[str]:
+        """Return the names of the checkers that the user wrote. A model for `linearizable` is not one."""
+        entries = [plugins.find(one) if _is_reference(one) else one for one in self._script.checkers]
+        written = [one for one in entries if not isinstance(one, str) and not _is_built_in(one)]
+        return [as_checker(one).name for one in written]
+
 
 def is_transactional(script: Workload) -> bool:
     return any(isinstance(_checker_of(checker), Transactional) for checker in script.checkers)
@@ -176,6 +182,14 @@ def scoped_checkers(script: Workload, level: str | None) -> Sequence[Checker]:
         for checker in map(_checker_of, script.checkers)
     ]
     return [ScopedChecker(checker, name, f"{name}.", has_final) for checker in checkers]
+
+
+def _is_reference(entry: Any) -> bool:
+    return isinstance(entry, str) and plugins.is_reference(entry)
+
+
+def _is_built_in(checker: object) -> bool:
+    return getattr(checker, "__module__", "").startswith("seatrial.")
 
 
 def _checker_of(entry: Any) -> Checker:

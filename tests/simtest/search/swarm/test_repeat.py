@@ -59,7 +59,7 @@ def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch)
     for more in (["--repeat", "1"], ["--out", "single"]):
         subprocess.run([*RUN, *words, *more], timeout=55)
     plan = Trial.load(tmp_path / "single/trial.toml").stored_plan
-    assert any(fault.get("obligation") for fault in plan)
+    assert any(fault.get("episode_name") for fault in plan)
     for path in ("runs/seed-5/trial.toml", "runs/trial.toml"):
         trial = resolve({}, Trial.read_fields(tmp_path / path))
         assert Prepared.of(trial).plan == FaultPlan.from_data(plan)

@@ -1,11 +1,11 @@
-"""The shapes of a search's rounds. Each leads a system into code that rarely runs, and disturbs it there.
+"""The shapes of overlapping faults. Each leads a system into code that rarely runs, and disturbs it there.
 
 Invariant: a round has only the requested faults, and a fault that was requested with a target has that target.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -13,30 +13,43 @@ from msgspec import structs
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.machine_faults import FileCall
-from seatrial.harness.faults.episodes import ARMED_US, CRASHES, Setting, end_us, without_delivery
+from seatrial.harness.faults.base import Fault
+from seatrial.harness.faults.episodes import (
+    ARMED_US,
+    Setting,
+    beyond_budget,
+    end_us,
+    is_crash,
+    is_cut,
+    without_delivery,
+)
+from seatrial.harness.faults.machine import PowerFailure
+from seatrial.harness.faults.network import Isolate, Latency, OneWayCut, ResetConnections
+from seatrial.harness.faults.operations import Maintenance, TransferLeadership
 from seatrial.harness.faults.plan import STEADY, Choice, PlannedFault, plan_one
-from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.process import Kill, Pause
+from seatrial.harness.faults.registry import built_in_of, by_name
 from seatrial.harness.faults.targets import Role, Target, budget_of
 from seatrial.harness.faults.triggers import Trigger
+from seatrial.inputs.fault_traits import Trait
 
 Round = Sequence[PlannedFault]
 Aim = Target | Role | tuple[int, ...]
 
-# The faults that can overlap freely on one node, with their weights. The others occur only in the planner's episodes.
-STEP_WEIGHTS: Final = {
-    "kill": 8,
-    "power-failure": 4,
-    "isolate": 4,
-    "cut": 3,
-    "latency": 4,
-    "reset": 1,
-    "pause": 1,
-    "maintenance": 1,
-    "transfer-leadership": 1,
+Kinds = Callable[[Choice], bool]
+
+# The faults that can overlap freely on one node, with their weights. A user's fault counts as the one that it extends.
+STEP_WEIGHTS: Final[Mapping[type[Fault], int]] = {
+    Kill: 8,
+    PowerFailure: 4,
+    Isolate: 4,
+    OneWayCut: 3,
+    Latency: 4,
+    ResetConnections: 1,
+    Pause: 1,
+    Maintenance: 1,
+    TransferLeadership: 1,
 }
-ABSENCES: Final = (*CRASHES, "isolate")
-DISCONNECTIONS: Final = ("cut", "isolate", "pause")
-DISTURBANCES: Final = (*CRASHES, "latency", "cut", "reset")
 SITES: Final = ("file", "file", "file", "clock", "send", "send", "receive", "log")
 REQUEST_SITES: Final = ("clock", "clock", "clock", "file")
 FILE_CALLS: Final[Sequence[FileCall]] = ("sync", "write", "any")
@@ -47,7 +60,24 @@ REACTION_US: Final = 50_000  # enough for a request to reach a node's code
 
 
 def weighted(choices: Sequence[Choice]) -> list[Choice]:
-    return [choice for choice in choices for _ in range(STEP_WEIGHTS[choice.kind])]
+    """Return the faults that shapes can use, each as often as its weight."""
+    return [choice for choice in choices for _ in range(STEP_WEIGHTS.get(built_in_of(choice.kind), 0))]
+
+
+def _like(fault: type[Fault]) -> Kinds:
+    return lambda choice: choice.is_a(fault)
+
+
+def _is_absence(choice: Choice) -> bool:
+    return is_crash(choice) or is_cut(choice)
+
+
+def _is_disconnection(choice: Choice) -> bool:
+    return choice.has(Trait.CUTS_LINKS) or choice.has(Trait.FREEZES_PROCESS)
+
+
+def _is_disturbance(choice: Choice) -> bool:
+    return is_crash(choice) or built_in_of(choice.kind) in (Latency, OneWayCut, ResetConnections)
 
 
 class Shapes:
@@ -65,18 +95,18 @@ class Shapes:
         """Return the shapes that the faults and the cluster allow. Those that await no failover occur twice."""
         is_replicated = self._setting.nodes > 1
         has_leader = is_replicated and self._setting.tells_leader
-        has_maintenance = Choice("maintenance") in self._choices
-        has_crashes = bool(self._free(CRASHES))
-        has_absences = is_replicated and bool(self._free(ABSENCES))
+        has_maintenance = bool(self._free(_like(Maintenance)))
+        has_crashes = bool(self._free(is_crash))
+        has_absences = is_replicated and bool(self._free(_is_absence))
         conditions = {
             self.overlapping_faults: bool(self._choices),
             self.crash_points: has_crashes,
             self.overtaken_threads: has_crashes and self._has_sites,
             self.interrupted_maintenance: has_crashes and has_maintenance,
-            self.disturbed_catch_up: has_absences and bool(self._free(DISTURBANCES)),
+            self.disturbed_catch_up: has_absences and bool(self._free(_is_disturbance)),
             self.catch_up_during_maintenance: has_absences and has_maintenance,
             self.changing_majority: has_absences and has_leader,
-            self.deposed_leader: has_leader and bool(self._free(DISCONNECTIONS)),
+            self.deposed_leader: has_leader and bool(self._free(_is_disconnection)),
         }
         cheap = (self.crash_points, self.overtaken_threads, self.interrupted_maintenance)
         return [shape for shape in (*conditions, *cheap) if conditions[shape]]
@@ -103,7 +133,7 @@ class Shapes:
         node = self._rng.choice(self._nodes)
         faults: list[PlannedFault] = []
         for _ in range(STEPS_MAX):
-            crash = self._fault(CRASHES, node, self._around_end(faults[-1]) if faults else 0, SHORTEST_US)
+            crash = self._fault(is_crash, node, self._around_end(faults[-1]) if faults else 0, SHORTEST_US)
             faults.append(replace(crash, when=self._trigger(("file",))))
         return faults
 
@@ -114,7 +144,7 @@ class Shapes:
         for node in self._rng.sample(self._nodes, min(len(self._nodes), STEPS_MAX)):
             site = self._rng.choice(REQUEST_SITES)
             trigger = Trigger(site=site, delay_us=delay_us, within_us=self._failover_us // 4)
-            faults.append(replace(self._fault(CRASHES, node, 0, SHORTEST_US), when=trigger))
+            faults.append(replace(self._fault(is_crash, node, 0, SHORTEST_US), when=trigger))
         return faults
 
     def interrupted_maintenance(self) -> Round:
@@ -123,10 +153,10 @@ class Shapes:
         if self._rng.chance(0.6):
             # Another replica may still be performing the operation. A third survives, for the comparison.
             other = self._rng.choice([one for one in self._nodes if one != node] or [node])
-            crash = self._fault(CRASHES, node, 2, SHORTEST_US)
+            crash = self._fault(is_crash, node, 2, SHORTEST_US)
             victims = tuple(sorted({*node, *other})) if crash.over_budget else self._rng.choice((node, other))
             return [self._maintenance(node, 0, 1), replace(crash, target=victims)]
-        crash = replace(self._fault(CRASHES, node, 0, SHORTEST_US), when=self._trigger(("file", "file", "log")))
+        crash = replace(self._fault(is_crash, node, 0, SHORTEST_US), when=self._trigger(("file", "file", "log")))
         return [crash, self._maintenance(node, 1, 1)]
 
     def disturbed_catch_up(self) -> Round:
@@ -136,23 +166,23 @@ class Shapes:
         at_us = self._around_end(absence)
         for _ in range(self._rng.integer(1, 2)):
             target = absence.target if self._rng.chance(0.5) else Target.TRIGGER
-            fault = self._fault(DISTURBANCES, target, at_us, self._short_us())
+            fault = self._fault(_is_disturbance, target, at_us, self._short_us())
             faults.append(_holding(fault, self._trigger(SITES)))
         return faults
 
     def catch_up_during_maintenance(self) -> Round:
         """A node catches up while a maintenance operation is held up. A restart then shows the state of its files."""
         node = self._rng.choice(self._nodes)
-        kinds = ("isolate",) if self._free(("isolate",)) else ABSENCES
+        kinds = is_cut if self._free(is_cut) else _is_absence
         absence = self._absence(node, 0, self._long_us() + REACTION_US, kinds)
         at_us = absence.duration_us - REACTION_US
         busy = node if self._rng.chance(0.7) else self._rng.choice(self._nodes)
         faults = [absence, self._maintenance(busy, at_us, self._failover_us + REACTION_US)]
-        if self._free(("latency",)):
-            delay = self._fault(("latency",), busy, at_us - ARMED_US, self._long_us() + REACTION_US)
+        if self._free(_like(Latency)):
+            delay = self._fault(_like(Latency), busy, at_us - ARMED_US, self._long_us() + REACTION_US)
             faults.append(_holding(delay, self._trigger(("file",))))
-        if self._free(CRASHES):
-            faults.append(self._fault(CRASHES, node, end_us(faults) + ARMED_US, SHORTEST_US))
+        if self._free(is_crash):
+            faults.append(self._fault(is_crash, node, end_us(faults) + ARMED_US, SHORTEST_US))
         return faults
 
     def changing_majority(self) -> Round:
@@ -173,30 +203,32 @@ class Shapes:
 
     def deposed_leader(self) -> Round:
         """The leader is disconnected while it knows more than its followers, and then meets its successor."""
-        fault = self._fault(DISCONNECTIONS, Target.LEADER, 0, self._long_us())
-        if not self._free(DISTURBANCES) or self._rng.chance(0.5):
+        fault = self._fault(_is_disconnection, Target.LEADER, 0, self._long_us())
+        if not self._free(_is_disturbance) or self._rng.chance(0.5):
             return [fault]
-        second = self._fault(DISTURBANCES, Target.TRIGGER, fault.duration_us - ARMED_US, self._short_us())
+        second = self._fault(_is_disturbance, Target.TRIGGER, fault.duration_us - ARMED_US, self._short_us())
         return [fault, _holding(second, self._trigger(SITES))]
 
-    def _free(self, kinds: Collection[str]) -> list[Choice]:
+    def _free(self, kinds: Kinds) -> list[Choice]:
         """Return the requested faults of these kinds that may hit any node."""
-        return [choice for choice in self._choices if choice.kind in kinds and choice.target is None]
+        return [choice for choice in self._choices if kinds(choice) and choice.target is None]
 
     def _planned(self, choice: Choice, at_us: int, duration_us: int) -> PlannedFault:
         fault = plan_one(choice, at_us, STEADY, self._rng, self._setting.tells_leader)
-        may_exceed = choice.kind not in CRASHES or self._setting.may_crash_all(choice.kind)
-        return replace(fault, duration_us=duration_us, over_budget=fault.over_budget or may_exceed)
+        may_exceed = not is_crash(choice) or self._setting.may_crash_all(choice.kind)
+        if may_exceed and not fault.over_budget:
+            fault = beyond_budget(fault)
+        return replace(fault, duration_us=duration_us)
 
-    def _fault(self, kinds: Collection[str], target: Aim, at_us: int, duration_us: int) -> PlannedFault:
+    def _fault(self, kinds: Kinds, target: Aim, at_us: int, duration_us: int) -> PlannedFault:
         return replace(self._planned(self._rng.choice(self._free(kinds)), at_us, duration_us), target=target)
 
-    def _absence(self, target: Aim, at_us: int, duration_us: int, kinds: Collection[str] = ABSENCES) -> PlannedFault:
+    def _absence(self, target: Aim, at_us: int, duration_us: int, kinds: Kinds = _is_absence) -> PlannedFault:
         """Return a fault after which the target must catch up, because no connection delivers what it has missed."""
         return without_delivery(self._fault(kinds, target, at_us, duration_us))
 
     def _maintenance(self, node: Aim, at_us: int, duration_us: int) -> PlannedFault:
-        return self._fault(("maintenance",), node, at_us, duration_us)
+        return self._fault(_like(Maintenance), node, at_us, duration_us)
 
     def _around_end(self, fault: PlannedFault) -> int:
         """Return a time just before the fault's end, so that a trigger sees a restart, or just after it."""
@@ -228,7 +260,7 @@ class Shapes:
 
 def _holding(fault: PlannedFault, trigger: Trigger) -> PlannedFault:
     """Add the trigger to a fault. Under the mild fault `latency`, the held thread is the real disturbance."""
-    if fault.kind == "latency" and trigger.site:
+    if built_in_of(fault.kind) is Latency and trigger.site:
         duration_us = fault.duration_us + REACTION_US
         trigger = structs.replace(trigger, hold_us=duration_us, delay_us=0)
         fault = replace(fault, duration_us=duration_us, settings={"latency_ms": 5, "jitter_ms": 0})

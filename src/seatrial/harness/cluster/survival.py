@@ -1,0 +1,92 @@
+"""Decides whether faults may leave a cluster without a majority, although the user has not asked for that.
+
+Invariant: a test that needs an assumption is made only if the assumption is declared or observed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
+from seatrial.inputs.fault_traits import Trait
+
+if TYPE_CHECKING:
+    from seatrial.harness.cluster.cluster import Cluster
+
+NOT_TESTED: Final = "not_tested"  # the key in a fault's evidence that holds an objection
+SMALL_FILE_BYTES: Final = 64 << 10  # A larger file is data, even if it seems unchanged.
+SMALL_FILES_MAX: Final = 100
+
+
+def total_crash_of(traits: Collection[Trait]) -> str:
+    """Return the word in `survives_on_all_nodes` that covers a crash. A graceful stop is treated like a kill."""
+    kill, power_failure = TOTAL_CRASHES
+    return power_failure if Trait.LOSES_UNSYNCED_DATA in traits else kill
+
+
+def declares_survival(driver: Driver) -> bool:
+    """Return whether the driver sets `survives_on_all_nodes`, even if only to its default."""
+    return driver.survives_on_all_nodes is not TOTAL_CRASHES
+
+
+class Survival:
+    """The assumptions about one cluster. `majority_assumed_by` names a check that may rely on a majority, or is ""."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.majority_assumed_by = ""
+        self._cluster = cluster
+        self._files_before: dict[Path, bytes] = {}
+        self._stores_data = False
+
+    def begin(self) -> None:
+        """Note the files that the nodes have before the load, such as their configuration. Those are not data."""
+        if self._is_observable() and not self._stores_data:
+            files = self._small_files()
+            self._stores_data = files is None
+            self._files_before = files or {}
+
+    def objection(self, traits: Collection[Trait]) -> str:
+        """Return why a fault with these traits may not leave the cluster without a majority now, or "" if it may."""
+        if self.majority_assumed_by:
+            return (
+                f"the loss of a majority, because {self.majority_assumed_by} may assume that one survives "
+                "(if not, add a fault such as kill:all, or set survives_on_all_nodes)"
+            )
+        if Trait.STOPS_PROCESS not in traits:
+            return ""
+        if (crash := total_crash_of(traits)) not in self._cluster.driver.survives_on_all_nodes:
+            return f"a crash of a majority or all nodes, because survives_on_all_nodes lacks {crash}"
+        if self._is_observable() and not self._has_stored_data():
+            return (
+                "a crash of a majority or all nodes, because they wrote nothing to their data directories "
+                "(set survives_on_all_nodes to test it)"
+            )
+        return ""
+
+    def _is_observable(self) -> bool:
+        """Return whether the files decide. Those of simulated nodes and of containers are elsewhere."""
+        cluster = self._cluster
+        is_elsewhere = cluster.answers_at_once or cluster.driver.container or cluster.driver.named_nodes
+        return not (is_elsewhere or declares_survival(cluster.driver))
+
+    def _has_stored_data(self) -> bool:
+        if not self._stores_data:
+            files = self._small_files()
+            self._stores_data = files is None or not files.items() <= self._files_before.items()
+        return self._stores_data
+
+    def _small_files(self) -> dict[Path, bytes] | None:
+        """Return the content of the files that have any, or None if there is too much, or it cannot be read."""
+        files: dict[Path, bytes] = {}
+        try:
+            for node in self._cluster.nodes:
+                paths = self._cluster.log_files(node, "**/*")
+                if len(paths) > SMALL_FILES_MAX or any(path.stat().st_size > SMALL_FILE_BYTES for path in paths):
+                    return None
+                files |= {path: path.read_bytes() for path in paths}
+        except OSError:
+            return None
+        # A restart changes a file that holds only a process id.
+        return {path: content for path, content in files.items() if content and path.suffix not in (".pid", ".lock")}

@@ -1,0 +1,92 @@
+"""The one catalogue of episodes. `run`, `search` and pytest differ only in how they draw from it.
+
+It has the obligations, the random episodes of `episodes.Composer`, and the shapes of `shapes.Shapes`.
+
+Invariant: an episode has only the requested faults, and a fault that was requested with a target has that target.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.faults.episodes import Composer, Episode, Setting, name_of, untargeted
+from seatrial.harness.faults.machine import PowerFailure
+from seatrial.harness.faults.obligations import Obligation, is_abrupt_crash, obligations_of, with_power_cuts
+from seatrial.harness.faults.plan import Choice, PlannedFault
+from seatrial.harness.faults.process import Kill
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.service_groups import alone, moved, suits_services
+from seatrial.harness.faults.shapes import Shapes
+from seatrial.inputs.suggestions import unknown_name_message
+
+PARTNER_CHANCE: Final = 0.5  # The probability that a random episode may use a second kind of fault.
+CRASH_OF_ALL_CHANCE: Final = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A kind of episode. Each call of `draw` returns another one."""
+
+    name: str
+    draw: Callable[[], Episode]
+
+
+@dataclass(frozen=True, slots=True)
+class Catalogue:
+    """The episodes that the requested faults and the cluster allow. `has_sites` is whether threads can be held."""
+
+    choices: Sequence[Choice]
+    setting: Setting
+    has_sites: bool = False
+
+    def obligations(self, seed: int) -> list[Obligation]:
+        """Return the basic tests, the strongest first. Raises ValueError if the cluster does not support a fault."""
+        return obligations_of(self.choices, self.setting, seed)
+
+    def shapes(self, rng: Rng) -> list[Entry]:
+        """Return the entries whose faults overlap. Those that should be drawn more often occur more than once."""
+        shapes = Shapes(self.choices, self.setting, rng, has_sites=self.has_sites).possible()
+        return [Entry(name_of(shape), partial(_episode_of, shape)) for shape in shapes]
+
+    def random_episode(self, choice: Choice, rng: Rng) -> Episode:
+        """Return a random episode that includes this requested fault."""
+        setting = self.setting
+        group = list(rng.choice([{}, *setting.service_groups])) if self._may_hit_services(choice) else []
+        if group:
+            of_group = Catalogue(list(filter(suits_services, self.choices)), alone(setting, group))
+            return moved(of_group.random_episode(choice, rng), group, rng)
+        may_hit_all = is_abrupt_crash(choice) and setting.may_crash_all(choice.kind)
+        used = [choice, rng.choice(self.choices)] if rng.chance(PARTNER_CHANCE) else [choice]
+        if untargeted(used, lambda one: one.is_a(PowerFailure)):  # A kill is the cheaper crash at a system call.
+            used += map(Choice, untargeted(self.choices, lambda one: one.is_a(Kill))[:1])
+        composer = Composer(used, setting, rng)
+        if may_hit_all and rng.chance(CRASH_OF_ALL_CHANCE):
+            name = f"{by_name(choice.kind).name} of all nodes"
+            return with_power_cuts(composer.episode([composer.crash_of_all(choice.kind)], name))
+        while True:
+            episode = composer.any_episode()
+            if any(fault.kind == choice.kind for fault in episode.faults):
+                return with_power_cuts(episode)
+
+    def _may_hit_services(self, choice: Choice) -> bool:
+        return bool(self.setting.service_groups) and suits_services(choice)
+
+    def episode(self, name: str, seed: int) -> Episode:
+        """Return the episode with this name. Raises ValueError with the possible names."""
+        rng = Rng(seed).child("catalogue")
+        episodes = {obligation.episode.name: obligation.episode for obligation in self.obligations(seed)}
+        for compose in Composer(self.choices, self.setting, rng).compounds():
+            episodes[name_of(compose)] = _episode_of(compose)
+        for entry in self.shapes(rng):
+            episodes[entry.name] = entry.draw()
+        if name not in episodes:
+            raise ValueError(unknown_name_message("episode", name, episodes))
+        return episodes[name]
+
+
+def _episode_of(compose: Callable[[], Sequence[PlannedFault]]) -> Episode:
+    return Episode(name=name_of(compose), faults=compose())

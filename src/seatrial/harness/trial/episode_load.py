@@ -1,0 +1,65 @@
+"""Derives the load from a plan's episodes: the pace of the clients, and what they probe."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.bursts import Bursts
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.load import LoadShape
+from seatrial.harness.workloads.user_workload import UserWorkload
+from seatrial.inputs.fault_traits import Trait
+
+RETRY_PAUSE_S: Final = 0.8
+SINGLE_WRITES: Final = 3000
+
+
+def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
+    """Return the trial's load shape, within which each episode gets the load that it states."""
+    faults = dict(enumerate(plan.faults))
+    loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}
+    if trial.load_shape == "bursts" and faults:
+        loaded |= {number for number, fault in faults.items() if fault.has(Trait.NEEDS_LOAD)}
+        long = {number for number, fault in faults.items() if _outlasts(fault, failover_s)}
+        return Bursts(rng, failover_s, loaded=loaded, backlogged=long)
+    backlogged = {number for number in loaded if _leaves_a_node_behind(faults[number])}
+    last = None
+    if (quiet := _quiet_fault(trial, plan)) is not None:
+        last = quiet, faults[quiet].duration_us / 1e6
+        loaded.discard(quiet)
+    return LoadShape(rng if trial.load_shape == "varied" else None, last, loaded, backlogged)
+
+
+def _quiet_fault(trial: Trial, plan: FaultPlan) -> int | None:
+    """Return the number of the fault whose target recovers while the clients are quiet, if there is one."""
+    if not plan.faults or trial.nodes == 1 or trial.load_shape == "steady":
+        return None
+    if stated := [number for number, fault in enumerate(plan.faults) if fault.load is Load.QUIET_RECOVERY]:
+        return stated[-1]
+    return len(plan.faults) - 1 if plan.faults[-1].load is Load.ANY and not trial.plan else None
+
+
+def _outlasts(fault: PlannedFault, failover_s: float) -> bool:
+    return fault.has(Trait.OUTAGE) and fault.duration_us >= failover_s * 1e6
+
+
+def _leaves_a_node_behind(fault: PlannedFault) -> bool:
+    return fault.has(Trait.OUTAGE) and fault.target not in (Target.LEADER, Target.ALL)
+
+
+def enable_probes(workloads: Sequence[Workload], trial: Trial) -> None:
+    """Make the workloads show what an episode can break: single writes, retries, and the reads of a former leader."""
+    for workload in workloads:
+        if isinstance(workload, UserWorkload):
+            workload.tours = workload.name == "txn" and "txn" in trial.workloads
+        if not isinstance(workload, KvWorkload) or workload.needs_quiet:
+            continue
+        workload.retry_pause_s = RETRY_PAUSE_S
+        if trial.workloads == ("kv",):
+            workload.single_writes = SINGLE_WRITES

@@ -1,0 +1,80 @@
+"""The catalogue of episodes, which `run`, `search` and pytest share."""
+
+import json
+
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.faults.catalogue import Catalogue
+from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.plan import FaultPlan, Load, parse_kinds
+from seatrial.harness.faults.planner import generate_episodes
+from seatrial.harness.search.rounds import draw_rounds, plan_of
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.resolver import resolve
+
+SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000))
+
+
+def plan_of_run(kinds, seed):
+    return generate_episodes(parse_kinds(kinds), SETTING, duration_us=90_000_000, seed=seed)
+
+
+def plan_of_search(kinds, seed):
+    return plan_of(draw_rounds(parse_kinds(kinds), SETTING, Rng(seed), count=20, has_sites=True))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("planned", [plan_of_run, plan_of_search])
+def test_a_renamed_kill_gets_the_same_plan(planned, tmp_path):
+    (tmp_path / "mine.py").write_text("from seatrial.harness.faults.process import Kill\nclass Unplug(Kill): pass\n")
+    mine = f"{tmp_path}/mine.py:Unplug"
+    renamed = json.dumps(planned(f"{mine},isolate,latency", 1).to_data())
+    original = json.dumps(planned("kill,isolate,latency", 1).to_data())
+    assert renamed.replace(mine, "kill").replace("unplug", "kill") == original
+
+
+@pytest.mark.slow
+def test_a_search_meets_every_obligation_of_a_run_with_its_load():
+    kinds = "kill,power-failure,isolate,latency"
+    due = {(one.episode.name, one.episode.load) for one in Catalogue(parse_kinds(kinds), SETTING).obligations(0)}
+    met = {(fault.episode_name, fault.load) for seed in range(80) for fault in plan_of_search(kinds, seed).faults}
+    assert ("kill of all nodes at rest", Load.AT_REST) in due
+    assert due <= met
+
+
+def test_the_workloads_of_a_search_probe_like_those_of_a_run():
+    options = {"workloads": ("kv",), "faults": ("kill",), "environment": "local", "seed": 1}
+    for trial in (resolve(options), Space.of(options).trial(1)):
+        (workload,) = Prepared.of(trial).workloads
+        assert workload.retry_pause_s and workload.single_writes
+
+
+def test_a_plan_of_release_0_4_keeps_the_loads_that_its_names_implied():
+    names = ["kill of all nodes at rest", "power-failure of all idle nodes", "isolate under latency", "a", "b"]
+    fault = {"kind": "kill", "target": "follower", "duration_us": 1}
+    plan = FaultPlan.from_data(fault | {"at_us": n, "obligation": name} for n, name in enumerate(names))
+    assert [fault.episode_name for fault in plan.faults if fault.required] == names
+    assert [fault.load for fault in plan.faults] == [
+        *(Load.AT_REST, Load.IDLE, Load.SINGLE_WRITES, Load.STEADY, Load.QUIET_RECOVERY)
+    ]
+
+
+def test_an_unknown_episode_is_rejected_with_a_similar_name():
+    with pytest.raises(ValueError, match="crash storm"):
+        Catalogue(parse_kinds("kill"), SETTING).episode("crash strom", 0)
+
+
+def test_a_search_of_one_node_has_no_follower():
+    with pytest.raises(BadTrial, match="kill:follower needs at least 2 nodes"):
+        Space.of({"nodes": 1, "faults": ("kill:follower",), "environment": "local"})
+
+
+@pytest.mark.parametrize(
+    ("settings", "name"),
+    [({}, ""), ({"checkers": ("kv",)}, ""), ({"unavailability_max_s": 3.0}, "--unavailability-max")],
+)
+def test_a_limit_on_outages_may_assume_a_majority(settings, name):
+    assert Prepared.of(Trial(**settings)).majority_assumed_by() == name
