@@ -19,7 +19,7 @@ from seatrial.harness.search.findings import Examination, Symptom, attributed, l
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.shrinking import candidates, rounds_until
 from seatrial.harness.search.summary import format_summary
-from seatrial.harness.search.trials import ROUNDS, Space, can_run_exactly
+from seatrial.harness.search.trials import ROUNDS, Space, exact_obstacle
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
@@ -197,7 +197,7 @@ def test_one_anomaly_after_different_special_faults_gives_different_findings():
 
 @pytest.fixture
 def engine():
-    if not can_run_exactly(Trial(), Driver(), has_named_faults=False):
+    if exact_obstacle(Trial(), Driver(), has_named_faults=False):
         pytest.skip("this host cannot run --env exact")
 
 

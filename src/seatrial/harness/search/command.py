@@ -52,6 +52,8 @@ def _search_in(root: Path, space: Space, repeats: Repeats, *, json: bool) -> int
         if repeats.on is None:  # A download or a build must not use up the budget.
             systems.prepare(space.driver)
         _note(f"searching with --env {base.environment} --seed {base.seed}, in {root}")
+        if space.why_not_exact:
+            _note(f"not with --env exact: {space.why_not_exact}")
         problem = search.find()
         search.shrink()
     except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:

@@ -39,11 +39,15 @@ RATE: Final = 20.0  # outside the bursts, after the last round
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Space:
-    """The trials from which a search draws. They share the settings of `base` that the user has `fixed`."""
+    """The trials from which a search draws. They share the settings of `base` that the user has `fixed`.
+
+    `why_not_exact` is the reason why the search did not choose `--env exact`, or "".
+    """
 
     base: Trial
     driver: Driver
     fixed: Collection[str]
+    why_not_exact: str = ""
 
     @classmethod
     def of(cls, options: Mapping[str, Any], binary: Path | None = None, upgrade_from: str | None = None) -> Self:
@@ -54,7 +58,8 @@ class Space:
         request = {"faults": (ALL_KINDS,), **options}
         base = resolve(request, None, binary, upgrade_from)
         driver = systems.by_name(base.system, base.version, base.options)
-        if "environment" not in fixed and can_run_exactly(base, driver, has_named_faults="faults" in fixed):
+        obstacle = "" if "environment" in fixed else exact_obstacle(base, driver, has_named_faults="faults" in fixed)
+        if "environment" not in fixed and not obstacle:
             base = resolve(request | {"environment": "exact"}, None, binary, upgrade_from)
         if not base.faults:
             raise BadTrial("a search requires faults; omit --faults to use all that suit the system")
@@ -63,7 +68,7 @@ class Space:
         if "workloads" not in fixed:
             base = replace(base, workloads=_single_workloads(base, driver))
         Prepared.of(base)
-        space = cls(base=base, driver=driver, fixed=fixed)
+        space = cls(base=base, driver=driver, fixed=fixed, why_not_exact=obstacle)
         if base.nodes == 1 and (followers := [one for one in space.choices if one.target in FOLLOWERS]):
             raise BadTrial(f"{followers[0].kind}:{followers[0].target} needs at least 2 nodes; the cluster has 1")
         return space
@@ -76,8 +81,8 @@ class Space:
     def kinds(self) -> list[str]:
         return list(dict.fromkeys(by_name(choice.kind).name for choice in self.choices))
 
-    def trial(self, seed: int, unusable: Collection[int] = ()) -> Trial:
-        """Return the trial of a seed. It has none of the `unusable` numbers of nodes."""
+    def trial(self, seed: int, unusable: Collection[int] = (), avoided: Collection[str] = ()) -> Trial:
+        """Return the trial of a seed, without the `unusable` numbers of nodes, and if possible the `avoided` faults."""
         rng = Rng(seed).child("search")
         nodes = self._nodes(rng.child("nodes"), unusable)
         trial = replace(self.base, seed=seed, nodes=nodes, workloads=self._workloads(rng.child("workloads")))
@@ -88,6 +93,7 @@ class Space:
         setting = setting_of(trial, self.driver)
         has_sites = trial.environment == "exact"
         choices = self._choices_for(nodes)
+        choices = [choice for choice in choices if by_name(choice.kind).name not in avoided] or choices
         plan = plan_of(draw_rounds(choices, setting, rng.child("rounds"), count=ROUNDS, has_sites=has_sites))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
@@ -148,14 +154,14 @@ def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
     return replace(trial, plan=tuple(plan.to_data()), duration_s=(plan.faults[-1].at_us + 1000) / 1e6)
 
 
-def can_run_exactly(trial: Trial, driver: Driver, *, has_named_faults: bool) -> bool:
-    """Return whether the engine supports the system, the faults that the user has named, and this host."""
+def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> str:
+    """Return why the engine does not support the system, a fault that the user has named or this host, or ""."""
     if any(each.container for each in (driver, *driver.companion_drivers.values())):
-        return False
-    named = parse_kinds(",".join(trial.faults)) if has_named_faults else ()
-    if any(lacks(replace(trial, environment="exact"), driver, by_name(choice.kind).needs) for choice in named):
-        return False
+        return "the system runs in containers"
+    for choice in parse_kinds(",".join(trial.faults)) if has_named_faults else ():
+        if reason := lacks(replace(trial, environment="exact"), driver, by_name(choice.kind).needs):
+            return f"{choice.kind}: {reason}"
     try:
-        return not execute(["/bin/true"], Settings(seed=0)).failure
-    except CannotRunHere:
-        return False
+        return execute(["/bin/true"], Settings(seed=0)).failure or ""
+    except CannotRunHere as error:
+        return str(error)
