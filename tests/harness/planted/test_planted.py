@@ -74,7 +74,10 @@ def test_a_scenario_audits_the_recovery():
     async def body():
         async with scenario.local(system=f"{DRIVER}:Gossip", options={"bug": "one-node-refuses"}) as cluster:
             async with cluster.traffic(consistency="eventual") as traffic:
-                await traffic.progress(more=20, timeout=60)
+                for _ in range(100):  # Otherwise node 1 might count as read-only.
+                    await traffic.progress(more=20, timeout=60)
+                    if any((op.type, op.f, op.node) == ("ok", "write", 1) for op in traffic.history):
+                        break
                 await cluster.kill(1)
                 await cluster.start_all()
             with pytest.raises(scenario.CheckFailed, match="node 1 accepted no write"):

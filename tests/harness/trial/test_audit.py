@@ -132,6 +132,19 @@ def test_one_node_is_enough_only_in_a_system_with_a_single_writer(writers, valid
     assert audited(store, accepts=lambda node, key: node in writers).validity is validity
 
 
+@pytest.mark.parametrize(("writers", "validity"), [({1, 2}, Validity.VALID), ({1}, Validity.UNKNOWN)])
+def test_only_the_nodes_that_have_accepted_writes_must_accept_them_again(writers, validity):
+    async def find_writers(workload):
+        store.accepts = lambda node, key: node != 3
+        await Audit(workload, NODES, Rng(1), TIMEOUT, "wait").find_writers()
+        workload.registers.has_several_writers = True
+        store.accepts = lambda node, key: node in writers
+
+    store = Store(accepts=lambda node, key: node == 1)
+    verdict = audited(store, act=find_writers)
+    assert (verdict.validity, verdict.stats["read_only_nodes"]) == (validity, [3])
+
+
 @pytest.mark.parametrize("hides_nodes", [False, True])
 @pytest.mark.parametrize(("delay", "validity"), [(TIMEOUT - 0.1, Validity.VALID), (99, Validity.INVALID)])
 def test_under_eventual_consistency_a_fresh_value_must_become_visible_in_time(delay, validity, hides_nodes):

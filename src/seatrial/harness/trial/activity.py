@@ -28,6 +28,7 @@ class Activity:
     """The recent operations of a run in progress."""
 
     def __init__(self) -> None:
+        self.has_written = False  # whether any write has been acknowledged
         self._writing: set[int] = set()  # the clients that have a write in flight
         self._interrupted: set[int] = set()  # those of them whose write began before a fault
         self._doubtful_keys: deque[str] = deque(maxlen=DOUBTFUL_WRITES)
@@ -48,6 +49,7 @@ class Activity:
         if op.type is OpType.OK and op.client in self._writing:
             self._last_keys.append(op.key or "")
             self._written.set()
+            self.has_written = True
         elif op.client in self._writing:
             self._refused_keys.append(op.key or "")
         if op.type is OpType.INFO and op.client in self._interrupted:

@@ -1,7 +1,7 @@
 """Audits the recovery of a healed cluster: each node must accept a fresh value for each key, and show it.
 
 Many systems accept writes only at their leader. So one node is enough for a key, unless the system has been seen to
-accept writes at several nodes at the same time.
+accept writes at several nodes at the same time. Even then, a node that has never accepted one counts as read-only.
 
 Invariant: the audit overwrites no key before its final reads, and its operations are not part of the history. The
 checkers therefore see the state that the faults left behind.
@@ -18,6 +18,7 @@ from seatrial.checkers.base import Anomaly, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.env import Rng
 from seatrial.harness.faults.base import node_names
+from seatrial.harness.trial.earned import READ_ONLY_NODES
 from seatrial.harness.trial.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -72,7 +73,12 @@ async def audit_recovery(
             break
     found = Findings(AUDIT, [anomaly for audit in audits for anomaly in audit.anomalies])
     doubt = "; ".join(text for audit in audits for text in audit.refusals)
-    stats = {"keys": sum(audit.keys for audit in audits), "requests": sum(audit.requests for audit in audits)}
+    stats: dict[str, Json] = {
+        "keys": sum(audit.keys for audit in audits),
+        "requests": sum(audit.requests for audit in audits),
+    }
+    if read_only := {node for audit in audits for node in audit.read_only if node is not None}:
+        stats[READ_ONLY_NODES] = sorted(read_only)
     if retries is not None:
         found.extend(retries.anomalies)
         stats["retries"] = retries.checked
@@ -87,6 +93,7 @@ class Audit:
     ) -> None:
         self.anomalies: list[Anomaly] = []
         self.refusals: list[str] = []
+        self.read_only: set[int | None] = set()
         self.keys = 0
         self.requests = 0
         self._workload = workload
@@ -121,6 +128,14 @@ class Audit:
         finally:
             await self._close()
 
+    async def find_writers(self) -> None:
+        """Send one write to each node that has not accepted any yet. This is done before the faults."""
+        unknown = [node for node in self._nodes if node not in self._registers.writers]
+        try:
+            await self._send_all([Request("write", self._registers.spare_key(), node=node) for node in unknown])
+        finally:
+            await self._close()
+
     def _spare_keys(self, count: int) -> list[str]:
         return [self._registers.spare_key() for _ in range(count)]
 
@@ -140,11 +155,14 @@ class Audit:
         def next_writes(outcomes: Outcomes) -> list[Request]:
             accepted = self._accepted
             needs_all = self._registers.has_several_writers or any(len(accepted[key]) > 1 for key in keys)
-            unwritten = [key for key in keys if not accepted[key]]
-            due = keys if needs_all or not outcomes else unwritten
-            return [
-                Request("write", key, node=node) for key in due for node in self._nodes if node not in accepted[key]
-            ]
+            writers = self._registers.writers
+            self.read_only = set(self._nodes) - writers if needs_all else set()
+            required = [node for node in self._nodes if node in writers] if needs_all else []
+            writes = []
+            for key in keys:
+                nodes = required if outcomes and accepted[key] else self._nodes
+                writes += [Request("write", key, node=node) for node in nodes if node not in accepted[key]]
+            return writes
 
         self._report_writes(await self._repeat(next_writes))
 
@@ -238,6 +256,7 @@ class Audit:
             await client.reconnect()
         elif request.f == "write":
             self._accepted[request.key][request.node] = request.value
+            self._registers.writers.add(request.node)
         return outcome
 
     def _client(self, node: int | None, number: int) -> Client:

@@ -15,6 +15,7 @@ from typing import Final
 from seatrial.checkers.access import is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.harness.cluster.links import NO_TRAFFIC
+from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.fault_effects import missing_effect, objection_to
 from seatrial.harness.trial.recovery import LONGER_WAIT, Recovery
 from seatrial.harness.workloads.unreadable import unparsable_reads
@@ -25,6 +26,7 @@ ASSUMPTIONS: Final = "assumptions"
 OTHER_REASONS: Final = "other_reasons"  # a key of its statistics, if a fault had no effect
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
+READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the audit's statistics
 IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
 # At a high rate, one turn of the event loop can take almost this long. The harness is then busy, not stalled.
 BUSY_NS_MAX: Final = 1_000_000_000
@@ -46,6 +48,7 @@ class Claims:
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
         omitted: The obligations of a generated plan that the run did not meet.
         audit: The verdict of the audit of the recovery, which covers the workloads named in `audited`.
+        outage: A sentence on the writes that the healed cluster never accepted again, if there were such.
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
@@ -56,6 +59,7 @@ class Claims:
     omitted: Sequence[str] = ()
     audit: Verdict | None = None
     audited: Sequence[str] = ()
+    outage: str = ""
 
 
 def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -184,6 +188,8 @@ def check_assumptions(
         problems = [*unfinished, *(text for rule in RULES if rule not in consequences for text in missing[rule])]
     excused = [f"{kind} does not apply: {why}" for kind, why in excused_kinds(claims, evidence.faults).items()]
     excused += [f"not tested: {why}" for why in dict.fromkeys(map(objection_to, evidence.faults)) if why]
+    if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):
+        excused.append(f"not tested: writes through {node_names(read_only)}, which accepted none before the faults")
     if claims.omitted:
         excused.append(f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)")
     stats: dict[str, Json] = {"acknowledged": acknowledged, "unfinished": len(unfinished)}

@@ -10,7 +10,7 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -355,14 +355,15 @@ async def _await_recovery(quiet: QuietCheck, load: Sequence[asyncio.Future[None]
     collected.shape.resume()
     await asyncio.sleep(SETTLE_S)
     if collected.recovery.since_ns:
-        await quiet.await_recovery()
+        await quiet.await_final_recovery()
 
 
 async def _probe(probes: Probes | None, collected: Collected) -> None:
     if probes is None or collected.unfinished or collected.lost_nodes():
         return
     try:
-        collected.observed = await probes.finish(collected.recovery, collected.recorder)
+        probed = await probes.finish(collected.recovery, collected.recorder)
+        collected.observed = replace(probed, outage=collected.observed.outage if collected.observed else "")
     except ClusterError as error:
         collected.unfinished.append(f"the nodes could not be probed after the faults: {error}")
 

@@ -1,7 +1,8 @@
 """Checks a healed cluster after each episode, before later writes or restarts can repair it and hide a bug.
 
 The load stops, the replicas must agree, and the episode's last acknowledged writes are read back from every node. Those
-reads are part of the history, so the checkers judge them. Each node must then accept a write.
+reads are part of the history, so the checkers judge them. Each node must then accept a write, and so must a sample
+of the keys in use.
 
 Invariant: if the replicas do not agree, the clients stay quiet, so that the checkers see the replicas as they are.
 """
@@ -28,6 +29,7 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.audit import Audit, auditable
 from seatrial.harness.trial.collected import Collected
 from seatrial.harness.trial.convergence import converged
+from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.recovery import LONGER_WAIT, Part
 from seatrial.harness.trial.retries import RetryCheck
@@ -47,6 +49,8 @@ READ_BACK_S: Final = 1.0
 LAST_WRITE_ATTEMPTS: Final = 5
 SLOW_WRITES: Final = 500
 DOUBTFUL_PASSES: Final = 2
+REWRITTEN_KEYS: Final = 4  # for each workload: of the keys that faults have interrupted, and of the others
+REWRITE_PAUSE_S: Final = 0.5
 READS_MAX: Final = 20  # for each workload and node
 ANNOUNCE_AFTER_S: Final = 5.0
 POLL_S: Final = 0.05
@@ -75,6 +79,7 @@ class QuietCheck(Observer):
     def __post_init__(self) -> None:
         self._now = asyncio.get_running_loop().time
         self._warm_at = self._now()
+        self._writer: int | None = None  # the node that accepted the last write of a check
         retrying = [one for one in auditable(self.workloads) if one.retries_across_failovers(self.endpoints)]
         self.retries = RetryCheck(retrying[0], self.endpoints, self.rng.child("retries")) if retrying else None
 
@@ -84,6 +89,10 @@ class QuietCheck(Observer):
     async def before_episode(self, first: PlannedFault) -> None:
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
         shape = self.collected.shape
+        if not self.collected.faults:
+            with self._ended_by_a_bad_client():
+                for workload in auditable(self.workloads):
+                    await self._audit(workload).find_writers()
         if self.retries and self.stops_load:
             await self.retries.prepare()
         shape.begin_episode(is_triggered=first.when is not None, is_loaded=first.load is not Load.ANY)
@@ -161,10 +170,30 @@ class QuietCheck(Observer):
     async def _require_writes(self) -> None:
         for part, error in (await self.await_recovery(between_episodes=True)).items():
             keys = ", ".join(self.collected.activity.refused_keys(f"{part.service}."))
-            self.collected.give_up(
+            outage = (
                 f"no write of {keys or part.service} was acknowledged within {self.timeout:g} s after "
-                f"{self._last_fault()} (last error: {error}): see the system's logs, and {LONGER_WAIT}"
+                f"{self._last_fault()} (last error: {error})"
             )
+            self.collected.give_up(f"{outage}: see the system's logs, and {LONGER_WAIT}")
+            self._note_outage(outage)
+
+    def _note_outage(self, outage: str) -> None:
+        """Record that the healed cluster refuses writes, unless it has never accepted any."""
+        has_written = any(workload.registers.writers for workload in auditable(self.workloads))
+        if has_written or self.collected.activity.has_written:
+            self.collected.observed = replace(self.collected.observed or Claims(), outage=outage)
+
+    def _stop_at_outage(self, outage: str) -> None:
+        self.collected.unfinished.append(outage)
+        self.collected.enough.set()
+        self._note_outage(outage)
+
+    async def await_final_recovery(self) -> None:
+        """Wait for the load to succeed after the last fault. The judge reports the parts that do not."""
+        for part, error in (await self.await_recovery()).items():
+            if part.access == "write" and part.node is None:
+                within = f"within {self.timeout:g} s after {self._last_fault()}"
+                self._note_outage(f"no write of {part.service} was acknowledged {within} (last error: {error})")
 
     async def await_recovery(self, *, between_episodes: bool = False) -> dict[Part, str]:
         """Keep the load going until it succeeds again. Return the parts that still fail at the timeout, with errors.
@@ -197,9 +226,11 @@ class QuietCheck(Observer):
         try:
             with self._ended_by_a_bad_client():
                 if self._can_check() and await self._drained() and await self._replicas_agree():
-                    await self._read_doubtful_writes()
+                    doubtful = collected.activity.take_doubtful_keys()
+                    await self._read_doubtful_writes(doubtful)
                     await self._read_back()
                     await self._write_through_each_node()
+                    await self._write_keys_in_use(doubtful)
                     if self.retries:
                         await self.retries.retry(self._last_fault())
         finally:
@@ -255,10 +286,9 @@ class QuietCheck(Observer):
             rng = self.rng.child(f"quiet {workload.name} {recorder.events}")
             await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
 
-    async def _read_doubtful_writes(self) -> None:
+    async def _read_doubtful_writes(self, keys: Sequence[str]) -> None:
         """Read the interrupted writes from every node, repeatedly. Once a node has shown one, all must show it."""
         recorder = self.collected.recorder
-        keys = self.collected.activity.take_doubtful_keys()
         for workload in auditable(self.workloads):
             if workload.needs_quiet:
                 continue
@@ -267,14 +297,56 @@ class QuietCheck(Observer):
                 rng = self.rng.child(f"doubtful {workload.name} {recorder.events}")
                 await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
 
+    def _audit(self, workload: KvWorkload) -> Audit:
+        rng = self.rng.child(f"audit {len(self.collected.faults)} {self.collected.recorder.events}")
+        return Audit(workload, self.endpoints, rng, self.timeout, LONGER_WAIT)
+
     async def _write_through_each_node(self) -> None:
         for workload in auditable(self.workloads)[:1]:
-            rng = self.rng.child(f"audit {len(self.collected.faults)} {self.collected.recorder.events}")
-            audit = Audit(workload, self.endpoints, rng, self.timeout, LONGER_WAIT)
+            audit = self._audit(workload)
             await audit.check_spare_keys()
             for refusal in audit.refusals:
-                self.collected.unfinished.append(f"after {self._last_fault()}, {refusal}")
-                self.collected.enough.set()
+                self._stop_at_outage(f"after {self._last_fault()}, {refusal}")
+
+    async def _write_keys_in_use(self, doubtful: Sequence[str]) -> None:
+        """Show that no key stays locked. Each is read first, so that the write hides no loss from the checkers."""
+        recorder = self.collected.recorder
+        for workload in auditable(self.workloads):
+            if workload.needs_quiet or not self._can_check():  # A write could hide that the replicas differ.
+                continue
+            rng = self.rng.child(f"rewrite {workload.name} {recorder.events}")
+            interrupted = [key for key in doubtful if key.startswith(workload.prefix)][-REWRITTEN_KEYS:]
+            keys = list(dict.fromkeys([*interrupted, *workload.registers.sample(REWRITTEN_KEYS, rng)]))
+            reads = workload.reads_back(keys, self.endpoints)
+            done = await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=self.timeout, only=reads)
+            for read, error in done.missing[:1]:
+                self._stop_at_outage(
+                    f"after {self._last_fault()}, a read of {read.key} got no response for {self.timeout:g} s while no "
+                    f"fault was active (last error: {error}): see the system's logs, and {LONGER_WAIT}"
+                )
+            for key in keys:
+                await self._rewrite(workload, key, rng.child(key))
+
+    async def _rewrite(self, workload: KvWorkload, key: str, rng: Rng) -> None:
+        """Write a fresh value to the key, through one node after another, until one accepts it or the time is up."""
+        nodes = sorted(workload.addressed_nodes(self.endpoints), key=lambda node: node != self._writer)
+        deadline = self._now() + self.timeout
+        while self._can_check():
+            is_last = self._now() >= deadline
+            for node in nodes:
+                write = Request("write", key, workload.registers.fresh_value(), node)
+                own = rng.child(str(write.value))
+                completion = await run_one(workload, self.endpoints, write, record=self.collected.recorder, rng=own)
+                workload.registers.completed(write, completion)
+                if completion.type is OpType.OK:
+                    self._writer = node
+                    return
+            if is_last:
+                self._stop_at_outage(
+                    f"after {self._last_fault()}, no node accepted a write of {key} for {self.timeout:g} s while no "
+                    f"fault was active (last error: {completion.error}): see the system's logs, and {LONGER_WAIT}"
+                )
+            await asyncio.sleep(REWRITE_PAUSE_S)
 
     def _reads_of(self, workload: Workload, keys: Sequence[str]) -> Sequence[Request]:
         if isinstance(workload, Converging) and workload.needs_quiet:

@@ -69,6 +69,7 @@ class RegisterGenerator:
         self.only_single_writes = 0  # This many of the next requests are such writes, until the keys are retired.
         self._streak: deque[int | None] = deque(maxlen=STREAK)  # the nodes of the writes since the last failed one
         self.has_several_writers = False  # whether several nodes have accepted writes at the same time
+        self.writers: set[int | None] = set()  # the nodes that have accepted a write
         self._keys: dict[str, _Key] = {}
         self._active = [self._new_key() for _ in range(self.active)]
 
@@ -157,7 +158,9 @@ class RegisterGenerator:
         key.is_refused = completion.type is not OpType.OK
         if key.is_refused:
             self._streak.clear()
-        elif not self.has_several_writers:
+            return
+        self.writers.add(completion.node)
+        if not self.has_several_writers:
             self._streak.append(completion.node)
             changes = sum(one != other for one, other in pairwise(self._streak))
             self.has_several_writers = len(self._streak) == STREAK and changes >= STREAK // 4
