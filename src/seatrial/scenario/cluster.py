@@ -40,6 +40,7 @@ from seatrial.scenario.application_process import Application
 from seatrial.scenario.application_shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.scenario.checking import demand_valid, judge
 from seatrial.scenario.environment import EnvironmentOps
+from seatrial.scenario.episodes import plan_of_episode
 from seatrial.scenario.errors import NotSupported
 from seatrial.scenario.feed import EXPLORING_RETRIES, Feed, Part
 from seatrial.scenario.key_value import KeyValue
@@ -90,6 +91,7 @@ class ScenarioCluster(RecordedCluster):
         self.node_checks = NodeChecks(self, inner)
         self._logs: dict[str, Log] = {}
         self._traffics = 0  # counter that gives each traffic its own random stream
+        self._loads: list[Traffic] = []
         self._fixed_keys: list[str] = []  # the workloads that cannot run again
 
     # -- clients
@@ -149,6 +151,7 @@ class ScenarioCluster(RecordedCluster):
         traffic = Traffic(
             workloads, self.endpoints, self.records, rng, self.assertions, self.node_checks if is_real else None
         )
+        self._loads.append(traffic)
         if own:
             return self._watched(traffic)
         return self._watched(traffic, INTERVAL_S) if is_real else traffic.running()
@@ -451,6 +454,26 @@ class ScenarioCluster(RecordedCluster):
         self.records.verdicts += [verdict]
         demand_valid([verdict])
         return verdict
+
+    async def episode(self, name: str, faults: str = "kill,isolate") -> None:
+        """Run one episode of a generated plan, and return when its faults are healed.
+
+        Running traffic follows the episode's load. For example, it stops before "kill of all nodes at rest".
+
+        Args:
+            name: The episode's name, such as "kill of the leader" or "staged restart".
+            faults: The faults from which it is composed, as for `--faults`.
+
+        Raises:
+            ValueError: These faults and this cluster have no such episode. The message lists those that they have.
+            NotSupported: This cluster does not support one of its faults.
+        """
+        seed = self.rng.child(f"episode {len(self.records.faults)}").integer(0, 1 << 32)
+        plan = plan_of_episode(name, faults, self, seed)
+        async with contextlib.AsyncExitStack() as stack:
+            for traffic in self._loads:
+                await stack.enter_async_context(traffic._following(plan.faults[0].load))
+            await self.run_plan(plan, asyncio.Event())
 
     async def run_plan(self, plan: FaultPlan, stop: asyncio.Event, spares: Sequence[PlannedFault] = ()) -> None:
         """Inject and record the faults of a plan, which starts now. Setting `stop` ends it early.

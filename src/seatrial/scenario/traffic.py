@@ -20,15 +20,19 @@ from statistics import median
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
+from seatrial.harness.faults.obligations import IDLE_S
+from seatrial.harness.faults.plan import Load
 from seatrial.harness.trial.audit import audit_recovery, auditable
 from seatrial.harness.trial.checking import Checks, judge
+from seatrial.harness.trial.quiet_check import SLOW_WRITES
 from seatrial.harness.trial.retries import RetryCheck
 from seatrial.harness.trial.run_record import Observations, RunRecord, Wait
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.kv_register import KvWorkload
-from seatrial.harness.workloads.runner import run_final, run_workload
+from seatrial.harness.workloads.load import LoadShape
+from seatrial.harness.workloads.runner import GRACE_S, run_final, run_workload
 from seatrial.history import Assertion, History, Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.wording import plural
@@ -79,6 +83,7 @@ class Traffic:
             records.on_heal.append(self._after_heal)
         self._nodes = nodes
         self._healed = asyncio.Event()
+        self._shape = LoadShape()
         self._retries: RetryCheck | None = None
         self._assertions = assertions
         self._workloads = workloads
@@ -248,7 +253,9 @@ class Traffic:
         self.began_ns = self._records.now_ns()
         for workload in self._workloads:
             rng = self._rng.child(f"workload {workload.name}")
-            load = run_workload(workload, self._endpoints, record=self._records.recorder, rng=rng, stop=self._stop)
+            load = run_workload(
+                workload, self._endpoints, record=self._records.recorder, rng=rng, stop=self._stop, shape=self._shape
+            )
             self._load.append(asyncio.ensure_future(load))
         probes = self._start_retries()
         try:
@@ -259,6 +266,31 @@ class Traffic:
         for probe in probes:
             if not probe.cancelled():
                 probe.result()
+
+    @contextlib.asynccontextmanager
+    async def _following(self, load: Load) -> AsyncIterator[None]:
+        """Give the block the load of an episode. It begins just after acknowledged operations."""
+        if not self._load:
+            yield
+            return
+        await self.progress(RECOVERED_OPERATIONS)
+        try:
+            if load is Load.SINGLE_WRITES:
+                for workload in auditable(self._workloads):
+                    workload.registers.only_single_writes = SLOW_WRITES
+            elif load in (Load.AT_REST, Load.IDLE):
+                self._shape.hold()
+                await self._drained()
+                await asyncio.sleep(IDLE_S if load is Load.IDLE else 0)
+            yield
+        finally:
+            self._shape.resume()
+
+    async def _drained(self) -> None:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + GRACE_S
+        while self._records.recorder.in_flight and loop.time() < deadline:
+            await asyncio.sleep(0.05)
 
     def _after_heal(self) -> None:
         """Move on to new keys, so that no later write repairs what a fault has damaged."""
