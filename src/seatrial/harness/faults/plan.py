@@ -30,7 +30,7 @@ SECOND_US = 1_000_000
 
 
 class Load(StrEnum):
-    """What the clients do in an episode."""
+    """The behavior of the clients in an episode."""
 
     ANY = "any"  # The trial's load shape decides.
     STEADY = "steady"  # They send throughout.
