@@ -212,6 +212,26 @@ def test_each_kind_of_fault_must_take_effect(app: Bench) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.full
+def test_the_evidence_of_an_active_fault_is_read_at_the_check() -> None:
+    stack = contextlib.AsyncExitStack()
+    with asyncio.Runner() as runner:
+        try:
+            cluster = runner.run(stack.enter_async_context(local(nodes=2, options={"durability": "os"})))
+            runner.run(cluster.wait_for_leader(60))
+            app = Bench(cluster, runner.run)
+            runner.run(stack.enter_async_context(cluster.inject("latency", "all", latency_ms=1)))
+            app.feed()
+            app.work(app.copy)
+            assert app.check()[0] == "VALID" and "latency" not in app.answer["reason"]
+            runner.run(cluster.kill(2))
+            runner.run(cluster.kill(1))
+            runner.run(stack.enter_async_context(cluster.inject("bandwidth", "all")))
+            assert [event.bit for event in runner.run(cluster._faults.as_if_healed())] == [True, False]
+        finally:
+            runner.run(stack.aclose())
+
+
 def test_commits_in_an_earlier_topic_of_the_same_name_do_not_count(app: Bench) -> None:
     async def recreate() -> None:
         async with administered(app.cluster.bootstrap_servers) as admin:

@@ -41,7 +41,7 @@ from seatrial.scenario.request_bench import Bench
 from seatrial.scenario.request_exploration import Exploration
 from seatrial.scenario.request_feed import RequestFeed, open_http
 from seatrial.scenario.request_findings import Way
-from seatrial.scenario.request_verdict import check_requests
+from seatrial.scenario.request_verdict import check_requests, with_untested
 from seatrial.scenario.run_records import Records
 from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
 from seatrial.scenario.waiting import WaitTimeout
@@ -204,16 +204,23 @@ class Applications:
         if shape.group is not None and not seen.committed:
             await _require_group(servers, shape.group)
         first_input_ms = min(observer.append_times_ms(observer.sources), default=0)
-        verdict = unless_untested(verdict, self._ineffective_faults(kinds, first_input_ms))
+        verdict = await self._require_effects(verdict, kinds, first_input_ms)
         self._is_checked = True
         faults = self._faults_since(first_input_ms)
         stalls: dict[str, Json] = dict(stood_still(observer.append_times_ms(observer.sinks), faults))
         return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
 
-    def _ineffective_faults(self, kinds: Sequence[str], first_input_ms: int) -> str:
+    async def _require_effects(self, verdict: Verdict, kinds: Sequence[str], first_input_ms: int) -> Verdict:
+        """Turn VALID into UNKNOWN if a kind of fault has had no effect. An active fault's evidence is read now."""
         since_ns = self._records.recorder.since_begin_ns(1000 * first_input_ms) if first_input_ms else self._began_ns
-        faults = faults_since(self._records.faults, since_ns)
-        return ineffective_faults(faults, kinds, self._records.now_ns(), "while the application was working")
+        active = await self._faults.as_if_healed()
+        faults = faults_since([*self._records.faults, *active], since_ns)
+        unread = {event.fault for event in active if event.bit is None} - {event.fault for event in faults if event.bit}
+        faults = [event for event in faults if event.fault not in unread]
+        kinds = [kind for kind in kinds if kind not in unread]
+        problem = ineffective_faults(faults, kinds, self._records.now_ns(), "while the application was working")
+        untested = {f"the effects of {kind}": "it is still active; heal it before the check" for kind in sorted(unread)}
+        return unless_untested(with_untested(verdict, untested) if untested else verdict, problem)
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:
         """Return (start time in ms, description) for each fault that had not been healed by `first_input_ms`.

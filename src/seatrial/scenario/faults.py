@@ -9,7 +9,7 @@ timed by one clock.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Any
@@ -22,6 +22,7 @@ from seatrial.history import FaultEvent
 from seatrial.inputs.fault_traits import Trait
 from seatrial.scenario.run_records import Records
 
+Reader = Callable[[], Awaitable[bool | None]]
 # The names that plans and reports use for the proxies' toxics.
 NAMES: Mapping[str, str] = {
     "hold": "partition",
@@ -43,6 +44,7 @@ class FaultLog:
         self._majority = majority
         self._numbers = 0
         self._open: dict[tuple[str, int], FaultEvent] = {}  # by fault and node
+        self._readers: dict[int, tuple[FaultEvent, Reader | None]] = {}  # of the active faults' evidence, by id
 
     def inject(
         self, fault: str, description: str, targets: tuple[int, ...], traits: Collection[Trait] | None = None
@@ -56,7 +58,20 @@ class FaultLog:
 
     def heal(self, began: FaultEvent, **changes: Any) -> None:
         """Record that a fault was healed. `changes` holds at least `bit`, which says whether the fault took effect."""
+        self._readers.pop(began.id, None)
         self._note(began, type="heal", **changes)
+
+    def read_with(self, began: FaultEvent, reader: Reader | None) -> None:
+        """Set the function that reads an active fault's evidence."""
+        if not (began.has(Trait.STOPS_PROCESS) or began.has(Trait.FREEZES_PROCESS)):  # Their effect is certain.
+            self._readers[began.id] = began, reader
+
+    async def as_if_healed(self) -> list[FaultEvent]:
+        """Return, without recording it, a `heal` event for each active fault, with its effect so far."""
+        return [
+            replace(began, type="heal", time_ns=self._records.now_ns(), bit=await reader() if reader else None)
+            for began, reader in [*self._readers.values()]
+        ]
 
     def heal_as(self, began: FaultEvent, end: Injection | FaultEvent) -> None:
         """Record that a fault was healed, with the description, targets and evidence that it has at its end."""
@@ -90,6 +105,7 @@ class FaultLog:
         try:
             async with context as injection:
                 began = self.inject(fault, injection.description, injection.targets, traits)
+                self.read_with(began, injection._bit_so_far)
                 yield injection
         finally:
             if began:
@@ -125,6 +141,7 @@ class RecordedLinks:
         try:
             async with self._links.applied(kind, attributes, links) as fault:
                 began = self._log.inject(name, description, targets)
+                self._log.read_with(began, fault.has_taken_effect)
                 yield fault
         finally:
             if began:

@@ -64,6 +64,23 @@ def test_lost_writes_name_the_node_its_role_and_the_power_failure():
     )
 
 
+def leading(node, term, seconds):
+    sample = StatusSample(time_ns=0, node=node, group="g", role="leader", term=term)
+    return [replace(sample, time_ns=int(second * SECOND)) for second in seconds]
+
+
+@pytest.mark.parametrize("terms", [(1, 2, 3), (None, None, None)])
+@pytest.mark.parametrize(("successor_s", "role"), [(20.5, "a deposed leader"), (23, "leader")])
+def test_several_nodes_are_described_by_the_role_that_they_share(terms, successor_s, role):
+    statuses = leading(1, terms[0], range(12)) + leading(2, terms[1], [10.5, *range(11, 22)])
+    statuses += leading(3, terms[2], [successor_s])
+    faults = fault(0, "partition", 1, 10) + fault(1, "partition", 2, 20)
+    statuses.sort(key=lambda sample: sample.time_ns)
+    evidence = with_missing_writes(lambda at, node, _: (at, node) in {(11.25, 1), (21.5, 2)}, faults, statuses)
+    (one,) = explain(Durability(), evidence)
+    assert one.sentence.startswith(f"nodes 1 and 2, each as {role}, acknowledged both lost writes during ")
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_the_culprit_is_found_among_other_faults(seed):
     rng = random.Random(seed)

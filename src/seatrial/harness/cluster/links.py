@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import Any, NamedTuple
@@ -53,12 +53,16 @@ class Place:
 
 @dataclass(slots=True)
 class LinkFault:
-    """A fault on some links. `evidence` and `by_link` are complete once it is undone."""
+    """A fault on some links. `evidence` and `by_link` are complete once it is undone.
+
+    `has_taken_effect` reads the evidence while the fault is active, if the network can do that.
+    """
 
     kind: str  # the toxic's type
     links: tuple[Link, ...]
     evidence: dict[str, int] = field(default_factory=dict)
     by_link: dict[str, dict[str, int]] = field(default_factory=dict)
+    has_taken_effect: Callable[[], Awaitable[bool]] | None = field(default=None, repr=False, compare=False)
 
     @property
     def bit(self) -> bool:
@@ -207,6 +211,7 @@ class Links:
             for place in self._places(link)
         ]
         added: list[tuple[Link, Place, str]] = []
+        fault.has_taken_effect = lambda: self._has_taken_effect(added, LinkFault(kind, fault.links))
         between_nodes = [link for link in links if CLIENTS not in link]
         if severs:
             self.cuts.add(between_nodes)
@@ -276,13 +281,20 @@ class Links:
                 if error.status != 404:  # A 404 means that `clean` has removed the toxic, or that adding it failed.
                     raise
 
+        await _all(remove(place, name) for _, place, name in added)
+        await self._collect(added, fault)
+
+    async def _has_taken_effect(self, added: Sequence[tuple[Link, Place, str]], so_far: LinkFault) -> bool:
+        await self._collect(added, so_far)
+        return so_far.bit
+
+    async def _collect(self, added: Sequence[tuple[Link, Place, str]], fault: LinkFault) -> None:
         async def collect(proxy: str) -> None:
             toxics = (await self._client.counters(proxy)).get("toxics", {})
             for link, place, name in added:
                 if place.proxy == proxy:
                     count(fault, link, toxics.get(name, {}))
 
-        await _all(remove(place, name) for _, place, name in added)
         await _all(map(collect, dict.fromkeys(place.proxy for _, place, _ in added)))
 
     async def clean(self) -> None:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import EllipsisType
@@ -70,12 +70,14 @@ class Effect:
         counted: Named counters, such as the number of dropped bytes. If all are zero, the fault had no effect.
         details: Further evidence.
         bit: Whether the fault took effect, or None if that cannot be known. By default, `counted` decides.
+        has_taken_effect: A function that reads the evidence while the fault is active, if `counted` is not current.
     """
 
     description: str = ""
     counted: Counter[str] = field(default_factory=Counter)
     details: dict[str, Any] = field(default_factory=dict)
     bit: bool | EllipsisType | None = ...
+    has_taken_effect: Callable[[], Awaitable[bool]] | None = None
 
 
 @dataclass(slots=True, kw_only=True)
@@ -89,6 +91,14 @@ class Injection:
     targets: tuple[int, ...]
     evidence: dict[str, Any] = field(default_factory=dict)
     bit: bool | None = None
+    _effect: Effect | None = field(default=None, init=False, repr=False, compare=False)
+
+    async def _bit_so_far(self) -> bool | None:
+        """Return whether the active fault has taken effect, or None if that is known only once it is undone."""
+        effect = self._effect
+        if effect is None or any(effect.counted.values()):
+            return True
+        return None if effect.has_taken_effect is None else await effect.has_taken_effect()
 
     def complete(self, effect: Effect | None) -> None:
         """Copy the evidence from `effect` after the fault has been undone.
@@ -209,6 +219,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             injection.description = effect.description
         if names := [name for name, node in cluster.driver.named_nodes.items() if node in targets]:
             injection.description += f" [{', '.join(names)}]"
+        injection._effect = effect
         begun.set_result(effect)
         await over.wait()
         try:

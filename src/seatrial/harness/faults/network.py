@@ -45,6 +45,7 @@ class NetworkFault(Fault):
         description, context = self.begin(cluster, rng, nodes)
         effect = Effect(description=description)
         async with context as fault:
+            effect.has_taken_effect = fault.has_taken_effect
             yield effect
         effect.details = {**fault.evidence, "links": fault.by_link}
         effect.bit = fault.bit
