@@ -56,6 +56,16 @@ def test_only_the_offending_operation_is_marked(tmp_path):
     assert re.findall(r'class="bar ok offending".*?<span>(.*?)</span>', page_of(tmp_path, events)) == ["✗ read → 1"]
 
 
+def test_a_stale_read_is_shown_with_the_write_that_it_returned(tmp_path):
+    steps = [("write", 1), ("write", 2), ("write", 3), ("read", 1)]
+    events = [
+        {"type": kind, "client": number, "f": f, "key": "k", "value": value}
+        for number, (f, value) in enumerate(steps)
+        for kind in ("invoke", "ok")
+    ]
+    assert "write 1" in re.findall(r'class="bar ok".*?<span>(.*?)</span>', page_of(tmp_path, events))
+
+
 @pytest.mark.full
 def test_the_report_has_the_faults_and_log_lines_around_the_first_anomaly(synthetic):
     run = synthetic(seconds=20.0, rate=30.0).write("INVALID")

@@ -72,7 +72,7 @@ def test_the_page_is_whole_html_that_needs_nothing_from_outside(synthetic: Synth
     assert validity in page.text
     assert not re.search(r"https?://|//[a-z]+\.[a-z]+|@import|url\(", path.read_text())
     for link in page.links:
-        assert link.startswith("#") or (run.root / link).is_file(), f"{link} leads nowhere"
+        assert link[1:] in page.ids if link.startswith("#") else (run.root / link).is_file(), f"{link} leads nowhere"
     assert len(page.ids) == len(set(page.ids))
 
 
@@ -109,7 +109,7 @@ def test_every_anomaly_is_shown_with_its_message_and_each_of_its_operations(synt
     ops = {op.index: op for op in run.load_history()}
     for checker in json.loads(run.verdict.read_text())["checkers"]:
         for anomaly in checker["anomalies"]:
-            assert page.text.count(anomaly["message"]) >= 1
+            assert page.text.lower().count(anomaly["message"].lower()) >= 1
             for index in anomaly["ops"]:
                 assert f"client {ops[index].client} " in page.text
     assert page.classes.count("bar") >= 5
@@ -123,7 +123,7 @@ def test_many_anomalies_are_all_listed(synthetic: Synthetic) -> None:
     verdict["checkers"][0]["anomalies"] = found
     run.verdict.write_text(json.dumps(verdict))
     page = Page(render(run))
-    assert all(f"value number {n} is gone" in page.text for n in range(300))
+    assert all(f"value number {n} is gone" in page.text.lower() for n in range(300))
     assert "In all, 301 anomalies were found." in page.text
 
 
@@ -228,6 +228,24 @@ def in_browser(page: Path, profile: Path) -> tuple[str, str]:
     return done.stdout, done.stderr
 
 
+@pytest.mark.slow
+@pytest.mark.external
+def test_the_first_screen_of_a_failure_has_the_debug_command_and_the_timeline_around_it(
+    synthetic: Synthetic, tmp_path: Path
+) -> None:
+    run = synthetic(seconds=20.0, rate=30.0).write("INVALID")
+    changes = {"environment": "exact", "run_directory": "my run", "duration_s": 900}
+    run.verdict.write_text(json.dumps(json.loads(run.verdict.read_text()) | changes))
+    page = render(run)
+    assert "seatrial debug 'my run'" in Page(page).text and "900.00 s" not in Page(page).text
+    measure = "<script>document.title = `top ${timeline.getBoundingClientRect().top}`</script></body>"
+    page.write_text(page.read_text().replace("</body>", measure))
+    document, log = in_browser(page, tmp_path / "profile")
+    assert "CONSOLE" not in log, log
+    assert float(re.findall(r"<title>top ([\d.]+)", document)[0]) < 500
+    assert float(ticks_of(document)[-1].split()[0]) < 10
+
+
 def ticks_of(document: str) -> list[str]:
     return re.findall(r'class="xtick"[^>]*>([^<]*)<', document)
 
@@ -237,7 +255,7 @@ def ticks_of(document: str) -> list[str]:
 def test_a_browser_loads_the_page_without_an_error_and_its_script_draws_the_axis(
     synthetic: Synthetic, tmp_path: Path
 ) -> None:
-    document, log = in_browser(render(synthetic(seconds=10.0, rate=100.0).write("INVALID")), tmp_path / "profile")
+    document, log = in_browser(render(synthetic(seconds=10.0, rate=100.0).write("VALID")), tmp_path / "profile")
     assert "CONSOLE" not in log, log
     assert ticks_of(document)[:3] == ["0 s", "2 s", "4 s"]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import math
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import astuple, replace
 from importlib.resources import files
@@ -42,6 +43,7 @@ from seatrial.harness.report.summary import (
     ordered_checkers,
     plural,
 )
+from seatrial.harness.report.synopsis import replay_command
 from seatrial.harness.report.timeline import (
     TOOK_EFFECT,
     FaultRow,
@@ -54,7 +56,7 @@ from seatrial.harness.report.timeline import (
     node_lanes,
     short_name,
 )
-from seatrial.harness.report.windows import Window, by_event, window_of
+from seatrial.harness.report.windows import Window, by_event, sources_of, window_of
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.history import Json, OpType
 
@@ -65,6 +67,8 @@ WINDOWS_MAX = 40  # further anomalies are listed without a drawing
 LISTED_MAX = 2000
 MESSAGES_OF_FAULTS = 10
 MESSAGES_NS, MESSAGES_BEFORE_NS = 1_000_000_000, 250_000_000
+FOCUS_MARGIN_NS = 3_000_000_000
+FOCUS_SHARE_MAX = 0.7  # A longer interval is not worth zooming in on.
 
 
 def render(run: RunDirectory, verdict: Mapping[str, Json] | None = None, *, to: Path | None = None) -> Path:
@@ -99,7 +103,8 @@ def render_exploration(verdict: Mapping[str, Json]) -> str:
 def render_page(records: RunRecords) -> str:
     """Return the HTML of the page."""
     environment = _environment()
-    environment.filters |= {each.__name__: each for each in (seconds, duration, plain, thousands, short_name)}
+    filters = seconds, duration, plain, thousands, short_name, without_directories
+    environment.filters |= {each.__name__: each for each in filters}
     if not records.has_times:
         environment.filters["seconds"] = lambda position: f"event {position:,}"
     functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural
@@ -113,7 +118,8 @@ def _context(records: RunRecords) -> dict[str, Any]:
     faults = [FaultRow(span, end_ns) for span in records.faults]
     nodes = node_lanes(records.statuses, records.nodes, end_ns)
     acknowledged = sum(operation.outcome is OpType.OK for operation in records.operations)
-    return {
+    anomalies = _anomalies(records, faults)
+    context = {
         "summary": summary,
         "validity": summary.validity,
         "sentence": one_sentence(summary, acknowledged=acknowledged),
@@ -136,7 +142,9 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "strips": [(name, draw_strip(c, bins, end_ns, STRIP_HEIGHT), c) for name, c in bins.strips.items()],
         "chart_height": CHART_HEIGHT,
         "strip_height": STRIP_HEIGHT,
-        "anomalies": _anomalies(records, faults),
+        "anomalies": anomalies,
+        "focus": _focus(records, faults),
+        "commands": _commands(records),
         "first_anomaly_ns": next((anomaly.time_ns for _, anomaly in records.summary.anomalies), None),
         "listed_max": LISTED_MAX,
         "messages": _messages(records, faults),
@@ -153,6 +161,50 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "css": _static("report.css"),
         "js": _static("report.js"),
     }
+    return context | {"sections": _sections(context)}
+
+
+def _sections(context: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the id and the title of each section to which the page's navigation links."""
+    sections = [
+        ("timeline-card", "Timeline", context["has_times"]),
+        ("anomalies", "Anomalies", context["anomalies"]),
+        ("bug-report", "Bug report", context["incident"]),
+        ("faults", "Faults", context["is_run"]),
+        ("messages", "Messages", context["messages"]),
+        ("checkers", "Checkers", context["checkers"]),
+        ("logs", "Logs", context["is_run"]),
+        ("files", "Files", context["is_run"]),
+    ]
+    return [(target, title) for target, title, is_shown in sections if is_shown]
+
+
+def _commands(records: RunRecords) -> list[tuple[str, str]]:
+    """Return the commands of the page's header, each after its label."""
+    summary = records.summary
+    commands = [("Replay", replay_command(summary))] if summary.replay else []
+    if summary.environment == "exact" and summary.anomalies and summary.run_directory:
+        commands.insert(0, ("Debug", shlex.join(["seatrial", "debug", summary.run_directory])))
+    return commands
+
+
+def _focus(records: RunRecords, faults: Sequence[FaultRow]) -> tuple[int, int] | None:
+    """Return the interval that the timeline shows at first, or None for the whole run."""
+    first = next((anomaly for _, anomaly in records.summary.anomalies), None)
+    if first is None or first.time_ns is None:
+        return None
+    times = [first.time_ns]
+    for explanation in records.summary.explanations:
+        if explanation.anomaly == first.name:
+            causes = [fault for fault in faults if fault.id in explanation.faults][:1]
+            times += [explanation.begin_ns, *(time for fault in causes for time in (fault.begin_ns, fault.end_ns))]
+    begin_ns, end_ns = max(0, min(times) - FOCUS_MARGIN_NS), min(records.end_ns, max(times) + FOCUS_MARGIN_NS)
+    return (begin_ns, end_ns) if 0 < end_ns - begin_ns < FOCUS_SHARE_MAX * records.end_ns else None
+
+
+def without_directories(text: str) -> str:
+    """Shorten the absolute path at the beginning of a name to its last part."""
+    return text.rpartition("/")[2] if text.startswith("/") else text
 
 
 def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> list[tuple[str, str, str]]:
@@ -236,8 +288,9 @@ def _anomalies(
     if not found:
         return []
     operations = by_event(records.operations, {op for _, one in found[:WINDOWS_MAX] for op in one.ops})
+    sources = sources_of(operations.values(), records.operations)
     return [
-        (checker, anomaly, window_of(anomaly, operations, faults) if number < WINDOWS_MAX else None)
+        (checker, anomaly, window_of(anomaly, operations, faults, sources) if number < WINDOWS_MAX else None)
         for number, (checker, anomaly) in enumerate(found[:LISTED_MAX])
     ]
 

@@ -43,7 +43,7 @@ def synopsis(summary: RunSummary, *, report: str | None = None, verbose: bool = 
     parts += [*_faults(summary, verbose), *_client_errors(summary, verbose)]
     parts += [Paragraph("note", text, "yellow", keep=2) for text in summary.report_errors]
     if summary.replay:
-        parts.append(Paragraph("replay", summary.replay if verbose else _replay(summary), verbatim=True))
+        parts.append(Paragraph("replay", summary.replay if verbose else replay_command(summary), verbatim=True))
     return parts + ([] if report is None else [Paragraph("report", report, verbatim=True)])
 
 
@@ -179,7 +179,7 @@ def _client_errors(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     return parts
 
 
-def _replay(summary: RunSummary) -> str:
+def replay_command(summary: RunSummary) -> str:
     """Return the replay command. A long one is replaced by the equivalent command that names the stored trial."""
     if len(summary.replay) <= REPLAY_COLUMNS_MAX or not (summary.run_directory and summary.workloads):
         return summary.replay

@@ -1,8 +1,8 @@
 """Computes the smallest window of operations that shows an anomaly, as intervals to draw and as text.
 
-Only the operations that the anomaly names are drawn. The horizontal axis is the *order* of their starts and ends,
-evenly spaced, because operations that together prove an anomaly may be a millisecond or a minute apart. The actual
-times are shown alongside.
+It has the operations that the anomaly names, the write that an offending read returned, and the faults at that time.
+The horizontal axis is the *order* of their starts and ends, evenly spaced, because operations that together prove an
+anomaly may be a millisecond or a minute apart. The actual times are shown alongside.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from seatrial.history import Json, OpType
 OPERATIONS_MAX = 40
 VALUE_MAX = 2000
 LABELLED_MOMENTS_MAX = 14
+FAULT_BARS_MAX = 3
+AFTERMATH_NS = 5_000_000_000
 
 
 class Bar:
@@ -47,11 +49,21 @@ class Bar:
         self.width = max((100.0 if self.open_ended else place[_times(operation)[-1]]) - self.left, 1.5)
 
 
+@dataclass(frozen=True, slots=True)
+class FaultBar:
+    """A fault's interval; `left` and `width` are percent of the window."""
+
+    fault: FaultRow
+    left: float
+    width: float
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Window:
     """The diagram of one anomaly, which shows each operation involved as a bar on a time axis."""
 
     bars: tuple[Bar, ...]
+    fault_bars: tuple[FaultBar, ...]
     moments: Mapping[int, float]  # The labelled times on the axis, with their positions.
     faults: tuple[FaultRow, ...]  # The faults that were active at some point in the window.
     begin_ns: int
@@ -64,30 +76,74 @@ def by_event(operations: Iterable[Operation], wanted: Container[int]) -> dict[in
     return {op.index: o for o in operations for op in (o.invoked, o.completed) if op is not None and op.index in wanted}
 
 
+def sources_of(cited: Iterable[Operation], operations: Iterable[Operation]) -> dict[int, Operation]:
+    """Return the only write of the value that each cited read of a register returned, by the read's invocation."""
+    reads = {read.invoked.index: _value_read(read) for read in cited}
+    writes: dict[tuple[str | None, str] | None, list[Operation]] = {value: [] for value in reads.values() if value}
+    for operation in operations if writes else ():
+        if (written := _value_written(operation)) in writes:
+            writes[written].append(operation)
+    return {index: writes[value][0] for index, value in reads.items() if len(writes.get(value, ())) == 1}
+
+
+def _value_read(operation: Operation) -> tuple[str | None, str] | None:
+    response = operation.completed
+    if response is None or response.type is not OpType.OK or response.f != "read" or response.value is None:
+        return None
+    return operation.invoked.key, repr(response.value)
+
+
+def _value_written(operation: Operation) -> tuple[str | None, str] | None:
+    request = operation.invoked
+    if request.f == "cas" and isinstance(request.value, list) and request.value:
+        return request.key, repr(request.value[-1])
+    return (request.key, repr(request.value)) if request.f == "write" else None
+
+
 def window_of(
-    anomaly: AnomalySummary, operations: Mapping[int, Operation], faults: Sequence[FaultRow]
+    anomaly: AnomalySummary,
+    operations: Mapping[int, Operation],
+    faults: Sequence[FaultRow],
+    sources: Mapping[int, Operation] | None = None,
 ) -> Window | None:
-    """Return the window of an anomaly, or None if it names none of the `operations` (see `by_event`)."""
+    """Return the window of an anomaly, or None if it names none of the `operations` (see `by_event`).
+
+    `sources` is the result of `sources_of`.
+    """
     found = {o.invoked.index: o for event in anomaly.ops if (o := operations.get(event)) is not None}
     named = [found[index] for index in sorted(found)]
     if not named:
         return None
     offenders = {o.invoked.index for o in _offenders(anomaly, named)}
+    found |= {write.invoked.index: write for read in offenders if (write := (sources or {}).get(read))}
+    named = [found[index] for index in sorted(found)]
     drawn = [o for place, o in enumerate(named) if place < OPERATIONS_MAX or o.invoked.index in offenders]
     names = {entry.get("op"): str(entry["transaction"]) for entry in _core(anomaly) if "transaction" in entry}
     times = sorted({time for o in drawn for time in _times(o)})
-    place = {time: 100 * number / len(times) for number, time in enumerate(times)}
     begin, end = times[0], times[-1]
+    injected = [fault for fault in faults if not fault.skipped]
+    active = [fault for fault in injected if fault.begin_ns <= end and fault.end_ns >= begin]
+    earlier = [fault for fault in injected if begin - AFTERMATH_NS <= fault.end_ns < begin]
+    during = [fault for fault in active if any(_is_during(operation, fault) for operation in drawn)]
+    shown = (during or active)[:FAULT_BARS_MAX] or earlier[-1:]
+    times = sorted({*times, *(time for fault in shown for time in (fault.begin_ns, fault.end_ns))})
+    place = {time: 100 * number / len(times) for number, time in enumerate(times)}
     return Window(
         bars=tuple(
             Bar(o, place, names.get(o.invoked.index, ""), offending=o.invoked.index in offenders) for o in drawn
         ),
+        fault_bars=tuple(FaultBar(f, place[f.begin_ns], place[f.end_ns] - place[f.begin_ns]) for f in shown),
         moments=place if len(times) <= LABELLED_MOMENTS_MAX else {},
-        faults=tuple(f for f in faults if not f.skipped and f.begin_ns <= end and f.end_ns >= begin),
+        faults=tuple(active),
         begin_ns=begin,
         end_ns=end,
         omitted=len(named) - len(drawn),
     )
+
+
+def _is_during(operation: Operation, fault: FaultRow) -> bool:
+    times = _times(operation)
+    return fault.begin_ns <= times[-1] and times[0] <= fault.end_ns
 
 
 def _offenders(anomaly: AnomalySummary, named: Sequence[Operation]) -> list[Operation]:

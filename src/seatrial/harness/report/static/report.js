@@ -18,6 +18,7 @@
     timeline.style.setProperty("--from", from);
     timeline.style.setProperty("--to", to);
     for (const [svg, height] of charts) svg.setAttribute("viewBox", `${from * 1000} 0 ${(to - from) * 1000} ${height}`);
+    if (byId("focus-note")) byId("focus-note").hidden = true;
     drawAxis();
   }
 
@@ -33,6 +34,7 @@
       tick.textContent = `${(k * step).toFixed(digits)} s`;
       ticks.push(tick);
     }
+    byId("axis-top")?.replaceChildren(...ticks.map((tick) => tick.cloneNode(true)));
     axis.replaceChildren(...ticks);
   }
 
@@ -116,9 +118,8 @@
     const root = document.documentElement, dark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
     root.dataset.theme = dark ? "light" : "dark";
   });
-  const copy = byId("copy");
-  if (copy) copy.addEventListener("click", async () => {
-    const command = byId("replay");
+  for (const copy of document.querySelectorAll(".copy")) copy.addEventListener("click", async () => {
+    const command = copy.previousElementSibling;
     try {
       await navigator.clipboard.writeText(command.textContent);
     } catch {
@@ -130,7 +131,11 @@
     setTimeout(() => { copy.textContent = "Copy"; }, 1500);
   });
   addEventListener("beforeprint", () => { for (const details of document.querySelectorAll("details")) details.open = true; });
-  const mark = document.querySelector(".log mark");
-  if (mark) mark.parentNode.scrollTop = mark.offsetTop - mark.parentNode.offsetTop - mark.parentNode.clientHeight * 0.75;
-  show(0, 1);
+  for (const mark of document.querySelectorAll(".log mark:first-of-type")) {
+    const log = mark.parentNode;
+    log.closest("details").addEventListener("toggle", () => { log.scrollTop = mark.offsetTop - log.offsetTop - log.clientHeight * 0.75; });
+  }
+  const [focusFrom, focusTo] = (timeline.dataset.focus ?? `0,${data.end}`).split(",");
+  show(focusFrom / data.end, focusTo / data.end);
+  if (byId("focus-note")) byId("focus-note").hidden = false;
 })();
