@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from seatrial.checkers.base import Evidence, Validity
+from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.trial.checking import Checks, judge, verdict_of_exits
+from seatrial.harness.trial.checking import Checks, judge, node_checkers, status_checkers, verdict_of_exits
 from seatrial.harness.trial.earned import Claims
-from seatrial.harness.trial.run_record import Observations, RunRecord
+from seatrial.harness.trial.run_record import Environment, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Assertion, FaultEvent, History, Op, OpType, StatusSample
 
@@ -102,3 +102,35 @@ def test_an_exit_is_a_violation_unless_its_cause_lies_outside(status, log, cause
     assert verdict.validity is validity
     assert reason in verdict.reason
     assert verdict_of_exits([]).validity is Validity.VALID
+
+
+def test_a_warning_about_the_host_is_added_only_to_an_unknown_result():
+    assert "host" not in judged(SOUND, host_warning="nearly full")
+    assert judged(SOUND, host_warning="nearly full", unfinished=["cut short"])["host"] is Validity.UNKNOWN
+    assert "host" not in judged(SOUND, unfinished=["cut short"])
+
+
+def test_everything_that_was_observed_has_a_verdict():
+    audit, engine = (Verdict(checker=name, validity=Validity.VALID) for name in ("audit", "engine"))
+    observed = Observations(claims=Claims(audit=audit), environment=Environment(verdicts=[engine]))
+    result = judge(RunRecord(SOUND, [NodeExited("node 1", 1, "")], observed), Checks())
+    assert [verdict.checker for verdict in result.verdicts] == ["processes", "engine", "audit", "assumptions"]
+    assert result.validity is Validity.INVALID
+
+
+def test_an_anomaly_that_rests_on_a_wait_names_it():
+    statuses = [
+        StatusSample(time_ns=second * SECOND, node=node, group="g", role="up", last_applied=node)
+        for second in range(30)
+        for node in (1, 2)
+    ]
+    record = RunRecord(
+        Evidence(history=History(), statuses=statuses), observed=Observations(wait=Wait(7, "be patient"))
+    )
+    (verdict,) = judge(record, Checks(cluster=node_checkers(StatusTraits(), statuses))).verdicts
+    assert verdict.anomalies[0].message.endswith("(the wait was 7 s: be patient)")
+
+
+def test_only_a_system_with_leaders_is_checked_for_them_during_a_run():
+    assert status_checkers(Driver()) == []
+    assert len(status_checkers(type("Store", (Driver,), {"tells_leader": True})())) == 1

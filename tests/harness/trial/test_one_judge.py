@@ -77,7 +77,7 @@ def through_run_and_check(directory):
 def through_search(directory):
     options = ("--env", "local", "--faults", "kill", "--repeat", "1", "--seed", "1", "--out", "found", "--json")
     done = python(directory, "seatrial", "search", "--system", "store.toml", "--workload", "kv", *options)
-    return done, {finding["name"] for finding in json.loads(done.stdout)["findings"]}
+    return done, {finding["anomaly"] for finding in json.loads(done.stdout)["findings"]}
 
 
 def through_pytest(directory):

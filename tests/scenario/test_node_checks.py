@@ -1,0 +1,177 @@
+"""What a test's checks see of its nodes, with statuses and exits that are given and in virtual time."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from seatrial.checkers.base import Validity
+from seatrial.env import RealClock
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver import Driver, Status
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.node_group import NodeState
+from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.trial.run_record import Wait
+from seatrial.history import Assertion
+from seatrial.scenario import CheckFailed, ScenarioCluster
+from seatrial.sim import simulate
+
+
+class Store(Driver):
+    async def status(self, node):
+        return Status(leader=1)
+
+
+class Given(Cluster):
+    """Two nodes without processes. `state` returns a node's applied index and digest."""
+
+    def __init__(self, state):
+        super().__init__()
+        self.driver, self.nodes, self.unexpected_exits = Store(), (1, 2), []
+        self.state, self.down, self.asserted = state, set(), []
+
+    def node_state(self, node):
+        return NodeState(node=node, state="down" if node in self.down else "running", pid=1, incarnation=1)
+
+    def assertions(self):
+        return self.asserted
+
+    async def _ask(self, node, *, digest):
+        applied, content = self.state(node)
+        role = "leader" if node == 1 else "follower"
+        return (NodeStatus(node=node, group="g", role=role, leader=1, term=1, last_applied=applied, digest=content),)
+
+
+Given.__abstractmethods__ = frozenset()
+
+
+def cluster_with(*exits, env="local", state=lambda node: (1, "a")):
+    cluster = ScenarioCluster(Given(state), SimpleNamespace(clock=RealClock(), env=env), seed=0)
+    cluster._inner.unexpected_exits += exits
+    return cluster
+
+
+def exit_of(who="node 2", status=3, **facts):
+    exited = NodeExited(who, status, "panic")
+    vars(exited).update(facts)
+    return exited
+
+
+def fails(check):
+    try:
+        check()
+    except CheckFailed:
+        return True
+    return False
+
+
+@pytest.mark.parametrize(
+    ("exited", "prepare", "is_crash"),
+    [
+        (exit_of(), None, True),
+        (exit_of(status=-6), None, True),
+        (exit_of(status=1), None, True),
+        (exit_of("the router of node 1"), lambda cluster: cluster.expect_crash(), True),
+        (exit_of(), lambda cluster: cluster.expect_crash(1), True),
+        (exit_of(), lambda cluster: cluster.expect_crash(2), False),
+        (exit_of(), lambda cluster: cluster.expect_crash(), False),
+        (exit_of(), lambda cluster: cluster.may_exit.update([2]), False),
+        (exit_of(), lambda cluster: cluster.member_left(2), False),
+        (exit_of(), lambda cluster: cluster._damaged.add(2), False),
+        (exit_of(status=0), None, False),
+        (exit_of(status=-9), None, False),
+        (exit_of(cause="the host's disk was full"), None, False),
+        (exit_of(starting=True), None, False),
+    ],
+)
+@pytest.mark.parametrize("check", ["demand_no_crash", "demand_at_end"])
+def test_an_exit_is_a_crash_unless_the_test_or_the_host_accounts_for_it(exited, prepare, is_crash, check):
+    cluster = cluster_with(exited)
+    if prepare:
+        prepare(cluster)
+    assert fails(getattr(cluster.node_checks, check)) is cluster.node_checks.have_failed is is_crash
+    assert not fails(getattr(cluster_with(exited, env="sim").node_checks, check))
+
+
+def test_a_crash_that_the_test_has_examined_fails_only_its_checks_and_is_reported_once():
+    cluster = cluster_with(exit_of())
+    assert cluster.crashes()
+    assert not fails(cluster.node_checks.demand_at_end)
+    cluster._inner.unexpected_exits.append(exit_of("node 1"))
+    assert [fails(cluster.node_checks.demand_at_end) for _ in range(2)] == [True, False]
+    assert fails(cluster.check) and fails(cluster.check)
+    assert len(cluster.records.verdicts) == 2
+
+
+def test_an_expected_crash_does_not_reach_the_next_test():
+    cluster = cluster_with(exit_of("node 1"), exit_of())
+    cluster.expect_crash(1)
+    cluster.node_checks.excuse_expected()
+    assert [crash.node for crash in cluster.crashes()] == [2]
+
+
+def test_a_failed_start_is_named_as_the_cause_of_a_failed_test():
+    cluster = cluster_with(exit_of(starting=True))
+    assert [one.validity for one in cluster.node_checks.add_to_failed_test()] == [Validity.INVALID]
+    assert cluster.node_checks.add_to_failed_test() == [] and cluster.node_checks.have_failed
+
+
+@pytest.mark.parametrize(("outcome", "is_failure"), [("held", False), ("failed", True), ("unreadable", True)])
+def test_the_systems_assertions_count_at_the_end(outcome, is_failure):
+    cluster = cluster_with()
+    cluster._inner.asserted.append(Assertion(name="balanced", outcome=outcome, node=1))
+    assert fails(cluster.node_checks.demand_at_end) is cluster.node_checks.have_failed is is_failure
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+@pytest.mark.parametrize(
+    ("state", "setting", "anomalies", "seconds"),
+    [
+        (lambda node: (1, "a"), "", set(), 0),
+        (lambda node: (1, str(node)), "", {"replica-divergence"}, 0),
+        (lambda node: (3 - node, str(node)), "", {"replica-stuck"}, 30),
+        (lambda node: (int(10 * now()) - 50 * node, str(node)), "", set(), 3),
+        (lambda node: (3 - node, str(node)), "fault active", set(), 0),
+        (lambda node: (1, "a"), "node down", set(), 0),
+        (lambda node: (1, str(node)), "node removed", set(), 0),
+    ],
+    ids=["sound", "diverged", "stuck", "busy", "fault active", "node down", "node removed"],
+)
+def test_replicas_are_compared_when_they_can_be(state, setting, anomalies, seconds):
+    async def main(_):
+        cluster = cluster_with(state=state)
+        await cluster.statuses()
+        cluster._inner.down = {2} if setting == "node down" else set()
+        if setting == "node removed":
+            cluster.member_left(2)
+        began, found = now(), set()
+        idle_since_ns = None if setting == "fault active" else cluster.records.now_ns() + 1
+        try:
+            await cluster.node_checks.demand_consistent_statuses(Wait(30, "wait"), idle_since_ns=idle_since_ns)
+        except CheckFailed as failure:
+            found = {anomaly.name for verdict in failure.verdicts for anomaly in verdict.anomalies}
+        assert found == anomalies and seconds <= now() - began < seconds + 2
+        recorded = [verdict.validity for verdict in cluster.records.verdicts]
+        assert Validity.VALID in recorded and Validity.UNKNOWN not in recorded
+
+    simulate(main, seed=1)
+
+
+def test_a_response_that_another_has_overtaken_is_not_recorded():
+    async def main(_):
+        cluster, answers = cluster_with(), iter([(0.2, 1), (0.1, 2)])
+
+        async def ask(node, *, digest):
+            delay, applied = next(answers)
+            await asyncio.sleep(delay)
+            return (NodeStatus(node=node, group="g", role="leader", last_applied=applied),)
+
+        cluster._inner._ask = ask
+        await asyncio.gather(cluster.status(1), cluster.status(1))
+        return [sample.last_applied for sample in cluster.records.statuses]
+
+    assert simulate(main, seed=1).value == [2]
