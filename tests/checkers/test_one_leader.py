@@ -35,8 +35,9 @@ FIRST = leading(1, 2, 100, 5, 6, 6)
         (EARLIER + FIRST + leading(2, 2, 105, 5, 5, 6), False),
         (EARLIER + FIRST + leading(2, 2, 105, 4, 6, 6, commit_index=6), False),
         (EARLIER + FIRST + leading(1, 2, 200, 7, 8, 8, incarnation=2), False),
+        (leading(1, 2, 100, 0, 1, 1, 1) + leading(2, 2, 125, 0, 1, 1), True),
+        (EARLIER + FIRST + leading(2, 2, 105, 5, 6, 6, role="follower"), False),
     ],
-    ids=["at once", "in turn", "constant epoch", "terms", "groups", "no progress", "torn", "backlog", "same node"],
 )
 def test_both_leaders_must_have_made_progress_in_the_term(statuses, is_reported):
     assert [one.name for one in check(statuses).anomalies] == ["two-leaders-in-one-term"] * is_reported
@@ -57,6 +58,10 @@ def test_without_indexes_an_acknowledged_write_is_progress(f, outcome, node, inv
     events = enumerate([(OpType.INVOKE, invoked), (outcome, answered)])
     ops = [Op(index=n, time_ns=time_ns, client=0, type=kind, f=f, node=node) for n, (kind, time_ns) in events]
     assert bool(check(FIRST + leading(2, 2, 105, None, None, None), ops).anomalies) is is_reported
+
+
+def test_a_term_is_reported_once():
+    assert len(check(FIRST + leading(2, 2, 105, 5, 6, 6) + leading(3, 2, 106, 5, 6, 6)).anomalies) == 1
 
 
 def test_a_check_that_could_not_be_made_is_named():

@@ -95,6 +95,8 @@ def test_an_exit_is_a_crash_unless_the_test_or_the_host_accounts_for_it(exited, 
 
 
 def test_a_crash_that_the_test_has_examined_fails_only_its_checks_and_is_reported_once():
+    unseen = cluster_with(exit_of(), exit_of(status=0))
+    assert fails(unseen.node_checks.demand_at_end)
     cluster = cluster_with(exit_of())
     assert cluster.crashes()
     assert not fails(cluster.node_checks.demand_at_end)
@@ -134,12 +136,13 @@ def now():
         (lambda node: (1, "a"), "", set(), 0),
         (lambda node: (1, str(node)), "", {"replica-divergence"}, 0),
         (lambda node: (3 - node, str(node)), "", {"replica-stuck"}, 30),
+        (lambda node: (node, str(node)), "", {"replica-stuck"}, 30),
         (lambda node: (int(10 * now()) - 50 * node, str(node)), "", set(), 3),
         (lambda node: (3 - node, str(node)), "fault active", set(), 0),
         (lambda node: (1, "a"), "node down", set(), 0),
         (lambda node: (1, str(node)), "node removed", set(), 0),
     ],
-    ids=["sound", "diverged", "stuck", "busy", "fault active", "node down", "node removed"],
+    ids=["sound", "diverged", "stuck", "stuck leader", "busy", "fault active", "node down", "node removed"],
 )
 def test_replicas_are_compared_when_they_can_be(state, setting, anomalies, seconds):
     async def main(_):

@@ -1,7 +1,7 @@
 """An idle leader may have an uncommitted tail, but no replica may stay behind what the leader has committed."""
 
 import asyncio
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 import pytest
 
@@ -11,6 +11,7 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.consensus import Consensus
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.history import History, StatusSample
+from seatrial.sim import simulate
 
 
 def group(*replicas, terms=(2, 2)):
@@ -72,3 +73,17 @@ def test_without_a_commit_index_only_later_requests_can_show_a_stuck_leader():
     assert agrees(statuses)
     assert not agrees(statuses, requests_follow=False)
     assert not agrees(group((9, None, None), (7, None, None)))
+
+
+def test_a_tail_is_accepted_once_it_has_stood_still_whatever_other_groups_do():
+    async def main(_):
+        consensus, agreed = Consensus(), []
+        for applied, last in enumerate([8, 8, 9, 9, 9]):
+            other = group((applied,) * 3, (applied,) * 3)
+            tail = group((7, 7, last), (7, 7, last))
+            statuses = {node: [replace(other[node][0], group="a"), *tail[node]] for node in tail}
+            agreed.append(consensus.disagreement(statuses, statuses) is None)
+            await asyncio.sleep(1.5)
+        return agreed
+
+    assert simulate(main, seed=1).value == [False, False, False, False, True]

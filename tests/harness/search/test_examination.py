@@ -1,0 +1,126 @@
+"""What a search concludes from one run, and how it counts the runs."""
+
+from pathlib import Path
+
+import pytest
+
+from seatrial.checkers.base import Evidence
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.search.campaign import Campaign, examination_of
+from seatrial.harness.search.findings import Examination, Symptom, examine, symptoms_of
+from seatrial.harness.trial.earned import Claims, check_assumptions
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.verdict import decided
+from seatrial.history import FaultEvent, History, Op, OpType, to_json
+
+KINDS = ("kill", "pause", "cut")
+PLAN = tuple(
+    {"kind": kind, "target": "one", "at_us": number, "duration_us": 1, "ordered": True, "episode": number}
+    for number, kind in enumerate(KINDS)
+)
+STEPS = [("write", OpType.INVOKE), ("write", OpType.OK), ("read", OpType.INVOKE), ("read", OpType.OK)]
+OPS = [Op(index=n, time_ns=10 * n, client=0, type=kind, f=f, key="kv.0", value=1) for n, (f, kind) in enumerate(STEPS)]
+
+
+def event(number, kind, **facts):
+    return FaultEvent(time_ns=number, type=kind, id=number, fault=KINDS[number], description="", **facts)
+
+
+def stored(directory, events):
+    run = RunDirectory(directory)
+    Trial(plan=PLAN, workloads=("kv",)).save(run.trial)
+    run.history.write_text("".join(to_json(op) + "\n" for op in OPS))
+    run.faults.write_text("".join(to_json(one) + "\n" for one in events))
+    return run
+
+
+@pytest.mark.parametrize("unfinished", [[], ["a node; did not start"]])
+def test_a_fault_without_an_effect_is_the_only_reason_that_is_no_doubt(unfinished, tmp_path):
+    evidence = Evidence(history=History(OPS), faults=[event(0, "inject"), event(0, "heal", bit=False)])
+    verdict = decided([check_assumptions(Claims(kinds={"kill": ""}), evidence, unfinished)], evidence)
+    assert verdict["validity"] == "UNKNOWN"
+    assert examine(stored(tmp_path, evidence.faults), verdict).doubt == "".join(unfinished)
+
+
+@pytest.mark.parametrize(
+    ("verdict", "doubt"),
+    [
+        ({"reason": "no start"}, "no start"),
+        ({"validity": "UNKNOWN", "checkers": [{"validity": "VALID"}]}, "no checker examined anything"),
+        ({"validity": "UNKNOWN", "checkers": [{"checker": "kv", "validity": "UNKNOWN", "reason": "large"}]}, "large"),
+        ({"validity": "VALID", "checkers": []}, ""),
+        ({"validity": "INVALID", "checkers": []}, ""),
+    ],
+)
+def test_any_other_unknown_run_is_a_doubt(verdict, doubt, tmp_path):
+    assert examine(stored(tmp_path, []), verdict).doubt == doubt
+
+
+def test_only_faults_that_were_injected_and_took_effect_are_situations(tmp_path):
+    events = [event(0, "inject"), event(1, "inject", held_site="file:1"), event(1, "heal", bit=True)]
+    run = stored(tmp_path, [*events, event(0, "heal", bit=True), event(2, "skip")])
+    run.node(1).mkdir(parents=True)
+    (run.node(1) / "stderr.log").write_text("elected in term 7\n")
+    examination = examine(run, {"validity": "VALID", "checkers": []})
+    assert examination.situations == ["log elected in term", "overlap kill", "overlap pause kill", "site file:1"]
+    assert examination.rounds == 2
+    run = stored(tmp_path, [event(0, "inject"), event(0, "heal", bit=False)])
+    assert examine(run, {"validity": "VALID", "checkers": []}).situations == ["log elected in term"]
+
+
+def failed(*anomalies, **more):
+    listed = [{"message": "m"} | anomaly for anomaly in anomalies]
+    return {"checkers": [{"validity": "UNKNOWN"}, {"validity": "INVALID", "anomalies": listed}], **more}
+
+
+@pytest.mark.parametrize(("ops", "written_ns"), [([-3, 0, 3, 4], None), ([0, 1, 3], 10)])
+def test_a_symptom_has_the_time_of_the_write_that_it_cites(ops, written_ns):
+    (symptom,) = symptoms_of(failed({"name": "stale", "ops": ops}), History(OPS))
+    assert (symptom.written_ns, symptom.message) == (written_ns, "m")
+
+
+def test_a_lost_write_stands_for_its_consequence_unless_it_is_documented():
+    both = {"name": "lost-write"}, {"name": "nonlinearizable"}
+    documented = [{"anomalies": ["lost-write"], "statement": "by design"}]
+    assert [one.name for one in symptoms_of(failed(*both))] == ["lost-write"]
+    assert len(symptoms_of(failed(*both, documented=documented))) == 2
+
+
+def test_a_crash_is_described_by_its_error():
+    (symptom,) = symptoms_of(failed({"name": "process-crashed", "detail": {"log_tail": "panic: gap"}}))
+    assert symptom.message == "m: panic: gap"
+
+
+def add(campaign, root, *, faults=1, nodes=3, is_usual_size=True, has_started=True, **examined):
+    directory = root / str(campaign.trials)
+    directory.mkdir()
+    verdict = {"seed": campaign.trials, "run_directory": str(directory), "replay": "", "cpu_s": 1.26}
+    if has_started:
+        verdict |= {"checkers": [], "stats": {"ok": 5}, "faults": {"injected": {"kill": faults}, "bit": {"kill": 1}}}
+    verdict["examination"] = Examination(rounds=2, **examined)
+    return campaign.add(Trial(nodes=nodes), verdict, is_usual_size=is_usual_size)
+
+
+def test_a_campaign_adds_up_its_runs(tmp_path):
+    campaign, lost = Campaign(kinds=["kill", "cut"]), Symptom("lost", "lost", "m")
+    assert add(campaign, tmp_path, symptoms=[lost], situations=["site a"]) == [lost]
+    assert add(campaign, tmp_path, symptoms=[lost], situations=["site a", "log b"]) == []
+    add(campaign, tmp_path, situations=["log b"], nodes=5)
+    result = campaign.to_data()
+    assert [result[key] for key in ("trials", "rounds", "operations", "cpu_s")] == [3, 6, 15, 3.8]
+    assert (result["cpu_s_since_new_situation"], result["situations"]["site"], campaign.passed) == (1.3, 1, 1)
+    assert (result["faults"], result["nodes"], campaign.checked[3]) == ({"kill": 3, "cut": 0}, [3, 5], 2)
+    (finding,) = result["findings"]
+    assert (finding["first_cpu_s"], Path(finding["run_directory"]).name) == (1.3, "0")
+
+
+def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(tmp_path):
+    campaign = Campaign(kinds=["kill"])
+    add(campaign, tmp_path, nodes=5, is_usual_size=False)
+    add(campaign, tmp_path, nodes=1, is_usual_size=False, has_started=False, doubt="needs peers")
+    assert (campaign.to_data()["validity"], campaign.unusable) == ("VALID", {1: "needs peers"})
+    assert campaign.to_data("interrupted")["validity"] == "UNKNOWN"
+    add(campaign, tmp_path, nodes=5, is_usual_size=False, has_started=False, doubt="no start")
+    add(campaign, tmp_path, has_started=False, doubt="no start")
+    assert campaign.shortcoming() == "2 of 4 trials had no verdict"
+    assert examination_of({"reason": "timed out"}).doubt == "timed out"
