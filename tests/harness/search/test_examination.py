@@ -8,6 +8,7 @@ from seatrial.checkers.base import Evidence
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, examination_of
 from seatrial.harness.search.findings import Examination, Symptom, examine, symptoms_of
+from seatrial.harness.search.summary import format_summary
 from seatrial.harness.trial.earned import Claims, check_assumptions
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import decided
@@ -73,7 +74,7 @@ def failed(*anomalies, **more):
     return {"checkers": [{"validity": "UNKNOWN"}, {"validity": "INVALID", "anomalies": listed}], **more}
 
 
-@pytest.mark.parametrize(("ops", "written_ns"), [([-3, 0, 3, 4], None), ([0, 1, 3], 10)])
+@pytest.mark.parametrize(("ops", "written_ns"), [([-3, 0, 3, 4], None), ([0, 1, 3], 10), ([1, 9], 10)])
 def test_a_symptom_has_the_time_of_the_write_that_it_cites(ops, written_ns):
     (symptom,) = symptoms_of(failed({"name": "stale", "ops": ops}), History(OPS))
     assert (symptom.written_ns, symptom.message) == (written_ns, "m")
@@ -112,6 +113,14 @@ def test_a_campaign_adds_up_its_runs(tmp_path):
     assert (result["faults"], result["nodes"], campaign.checked[3]) == ({"kill": 3, "cut": 0}, [3, 5], 2)
     (finding,) = result["findings"]
     assert (finding["first_cpu_s"], Path(finding["run_directory"]).name) == (1.3, "0")
+
+
+def test_the_summary_gives_the_explanation_of_a_finding(tmp_path):
+    explanations = [{"anomaly": "lost", "sentence": "node 2 did it"}, {"anomaly": "lost", "sentence": "later"}]
+    campaign = Campaign(kinds=["kill"])
+    add(campaign, tmp_path, symptoms=symptoms_of(failed({"name": "lost"}, {"name": "x"}, explanations=explanations)))
+    lines = format_summary("store", campaign.to_data()).splitlines()
+    assert [line for line in lines if line.startswith("why")] == ["why      node 2 did it"]
 
 
 def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(tmp_path):

@@ -42,6 +42,7 @@ class Group:
         return {
             "anomaly": self.symptom.name,
             "message": self.symptom.message,
+            "explanation": self.symptom.explanation,
             "after": list(self.symptom.after),
             "seeds": sorted(self.seeds),
             "first_cpu_s": round(self.first_cpu_s, 1),

@@ -40,6 +40,7 @@ class Symptom(msgspec.Struct, frozen=True):
         written_ns: The time at which the write that it misses was acknowledged.
         documented: The statement of the system's manual that permits it, or "".
         after: The faults in the round that probably caused it, apart from the `PLAIN_FAULTS`.
+        explanation: What the affected operations have in common, or "".
     """
 
     key: str
@@ -49,6 +50,7 @@ class Symptom(msgspec.Struct, frozen=True):
     written_ns: int | None = None
     documented: str = ""
     after: tuple[str, ...] = ()
+    explanation: str = ""
 
 
 class Examination(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,10 +92,12 @@ def symptoms_of(verdict: Mapping[str, Any], history: History | None = None) -> l
     quoted = [one for one in verdict.get("documented", ()) if not one["statement"].startswith(DOCUMENTED_FAILED)]
     statements = {name: one["statement"] for one in quoted for name in one["anomalies"]}
     failed = [checker for checker in verdict.get("checkers", ()) if checker["validity"] == "INVALID"]
+    sentences = {one["anomaly"]: one["sentence"] for one in reversed(verdict.get("explanations", ()))}
     symptoms: dict[str, Symptom] = {}
     for checker in failed:
         for anomaly in checker["anomalies"] or [{"name": checker["checker"], "message": checker["reason"]}]:
             symptom = _symptom(anomaly, statements.get(anomaly["name"], ""), history)
+            symptom = msgspec.structs.replace(symptom, explanation=sentences.get(symptom.name, ""))
             symptoms.setdefault(symptom.key, symptom)
     if "lost-write" in symptoms and not symptoms["lost-write"].documented:
         symptoms.pop("nonlinearizable", None)  # Every lost write causes it.

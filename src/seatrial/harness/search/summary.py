@@ -42,6 +42,8 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
 def _group(label: str, text: str, group: Mapping[str, Any]) -> Iterator[str]:
     yield ""
     yield _row(label, text[:MESSAGE_CHARACTERS])
+    if group["explanation"]:
+        yield _row("why", group["explanation"][:MESSAGE_CHARACTERS])
     seen = f"in {plural(len(group['seeds']), 'trial')}, first after {group['first_cpu_s']:.0f} CPU s"
     yield _row("seen", f"{seen}; the stored run has {plural(group['faults'], 'fault')}")
     yield "replay".ljust(LABEL_WIDTH) + printable(group["replay"])
