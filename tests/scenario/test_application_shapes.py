@@ -113,7 +113,8 @@ def outcome(has_bug: bool, *anomalies: str) -> tuple[str, set[str]]:
 
 async def create(cluster: ScenarioCluster, names: list[str], **configs: str) -> None:
     async with administered(cluster.bootstrap_servers) as admin:
-        await admin.create_topics([NewTopic(name, 1, 1, topic_configs=configs) for name in names], timeout_ms=60_000)
+        topics = [NewTopic(name, 1, len(cluster.nodes), topic_configs=configs) for name in names]
+        await admin.create_topics(topics, timeout_ms=60_000)
     for name in names:
         await cluster.wait_for_leader(60, group=f"{name}/0")
 

@@ -410,7 +410,7 @@ class ScenarioCluster(RecordedCluster):
     def inject(
         self,
         fault: Fault | str,
-        at: Target | str | int | Collection[int] | Application = Target.ONE,
+        at: Target | str | int | Collection[int] | Application | None = None,
         **settings: Any,
     ) -> AbstractAsyncContextManager[Injection]:
         name = at if isinstance(at, str) else getattr(at, "name", "")

@@ -80,6 +80,7 @@ async def local(
         )
         spawn = spawn_exact if environment == "exact" else spawn_cluster
         inner = await stack.enter_async_context(spawn(spec, boot=boot))
+        inner.survival.begin()
         cluster = ScenarioCluster(inner, LocalOps(inner), seed=seed, journal=journal)
         stack.push_async_callback(cluster.close)
         cluster.variables = await stack.enter_async_context(connection_strings(inner))

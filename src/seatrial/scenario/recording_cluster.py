@@ -25,6 +25,7 @@ from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.base import Fault, Injection, choose_nodes, injected
 from seatrial.harness.faults.plan import build_fault
+from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.targets import Role, Target, parse_target, qualified
 from seatrial.history import StatusSample
 from seatrial.scenario.environment import DAMAGES, Environment, EnvironmentOps
@@ -141,14 +142,14 @@ class RecordedCluster(Cluster):
     # -- any fault
 
     def inject(
-        self, fault: Fault | str, at: Target | str | int | Collection[int] = Target.ONE, **settings: Any
+        self, fault: Fault | str, at: Target | str | int | Collection[int] | None = None, **settings: Any
     ) -> AbstractAsyncContextManager[Injection]:
         """Inject a fault for the duration of a block: `async with cluster.inject("disk-full", "leader"):`.
 
         Args:
             fault: A fault object, a fault's name, or `file.py:Name`.
             at: A node, a collection of nodes, a target name such as "leader", `leader:TOPIC/PARTITION` or
-                `coordinator:GROUP`.
+                `coordinator:GROUP`. The default is one node. For `kill-all` it is all nodes, if they store data.
 
         Returns:
             A context manager that keeps the fault active during its block.
@@ -157,15 +158,20 @@ class RecordedCluster(Cluster):
             ValueError: The fault, target or a setting does not exist.
             NotSupported: This cluster does not support the fault.
         """
-        if isinstance(at, str):
-            at = qualified(at, self.driver.named_nodes)
-        target = (at,) if isinstance(at, int) else parse_target(at) if isinstance(at, str) else tuple(sorted(at))
         if isinstance(fault, str):
             fault = build_fault(fault, settings)
+        if at is None:
+            at = self._default_target(fault)
+        elif isinstance(at, str):
+            at = qualified(at, self.driver.named_nodes)
+        target = (at,) if isinstance(at, int) else parse_target(at) if isinstance(at, str) else tuple(sorted(at))
         if (reason := fault.unavailable(self)) is not None:
             raise NotSupported(reason)
         self._injections += 1
         return self._faults.recorded(fault.name, self._hitting(fault, target, self._injections), fault.traits)
+
+    def _default_target(self, fault: Fault) -> Target:
+        return Target.ALL if isinstance(fault, KillAll) and not self.survival.objection(fault.traits) else Target.ONE
 
     @contextlib.asynccontextmanager
     async def _hitting(

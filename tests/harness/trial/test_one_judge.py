@@ -16,6 +16,7 @@ name = "shared-log"
 command = ["{python}", "-IS", "{store}", "{{node}}", "{{data_dir}}", "{{http_address}}", "{bug}"]
 failover_time = "100ms"
 node_count = 3
+survives_on_all_nodes = ["kill"]
 ports = {{ peer = 7000, http = 8000 }}
 health = {{ url = "http://{{http_address}}/status" }}
 endpoints = {{ http = "http://{{http_address}}", sessions = true }}
@@ -34,8 +35,8 @@ import pytest
 async def test_a_crash_of_all_nodes(cluster):
     async with cluster.traffic(kv=True) as traffic:
         await traffic.progress(more=50, timeout=30)
-        async with cluster.inject("kill-all"):
-            pass
+        async with cluster.inject("kill-all") as crash:
+            assert crash.targets == (1, 2, 3)
         await traffic.progress(more=50, timeout=30)
     await traffic.assert_valid()
 """

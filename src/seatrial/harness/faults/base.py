@@ -93,6 +93,11 @@ class Injection:
     bit: bool | None = None
     _effect: Effect | None = field(default=None, init=False, repr=False, compare=False)
 
+    def _begin(self, effect: Effect | None) -> None:
+        self._effect = effect
+        if effect is not None and effect.description:
+            self.description = effect.description
+
     async def _bit_so_far(self) -> bool | None:
         """Return whether the active fault has taken effect, or None if that is known only once it is undone."""
         effect = self._effect
@@ -215,11 +220,9 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
         except Exception as error:
             begun.set_exception(_as_cluster_error(fault, error))
             return
-        if effect is not None and effect.description:
-            injection.description = effect.description
+        injection._begin(effect)
         if names := [name for name, node in cluster.driver.named_nodes.items() if node in targets]:
             injection.description += f" [{', '.join(names)}]"
-        injection._effect = effect
         begun.set_result(effect)
         await over.wait()
         try:
