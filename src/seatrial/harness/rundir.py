@@ -10,6 +10,7 @@ log-sizes.jsonl  the size of each node's log files over time, which puts log lin
 crashes.json     the processes that crashed, with the end of their logs; only if any did
 observations.json  the other facts that the verdict depends on, such as the results of probes and of the audit
 exact.json       the digests and inputs of an execution with `--env exact`, which a replay is compared with
+coverage.json    the basic blocks that such an execution reached, and those at which it held a thread
 bundle/          the programs and files that such an execution used, unless it was VALID
 network-excerpt.log  its messages around the first anomaly
 paths.json       where the checkout was, if trial.toml names a path in it

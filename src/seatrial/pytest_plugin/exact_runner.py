@@ -69,6 +69,7 @@ def run_outside(
             json.dumps(arguments),
             modules=MODULES,
             texts=[str(config.rootpath), *(path.read_text(errors="replace") for path in files)],
+            own_paths=[config.rootpath, *files],
             recorded=Recording.load(stored) if stored.exists() else None,
         )
     except (CannotRunHere, ValueError) as error:

@@ -13,6 +13,7 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.bundle import ENGINE, Bundle, digest_of, lookup
 from seatrial.harness.exact.execution import Settings, execute
 from seatrial.harness.exact.packing import pack
+from seatrial.harness.exact.sharing import Sharing
 
 ENVIRONMENT = {"PATH": "/usr/bin:/bin"}
 KEY = "-----BEGIN PRIVATE KEY-----\n" + "A" * 64 + "\n-----END PRIVATE KEY-----\n"
@@ -93,7 +94,7 @@ def recorded(script, files, run):
     execution = execute(command, Settings(seed=1, shares=[str(files)], environment=ENVIRONMENT), output=lines.append)
     assert execution.ending == "exited"
     run.mkdir()
-    pack(run, execution, command=command, shares=[str(files)], variables=[])
+    pack(run, execution, command=command, shares=[str(files)], variables=[], sharing=Sharing([files], execution.inputs))
     return lines, execution.digest
 
 
@@ -124,12 +125,14 @@ class TestUnderTheEngine:
     def test_credentials_and_unread_files_stay_on_the_host(self, tmp_path):
         files = tmp_path / "files"
         (files / ".aws").mkdir(parents=True)
-        contents = {".aws/config": "one", ".env": "two", "server.pem": KEY, "unread": "three", "plain": "four"}
+        contents = {".aws/config": "one", ".env": "two", "test.pem": KEY, "unread": "three", "plain": "four"}
         for name, content in contents.items():
             (files / name).write_text(content)
-        first = recorded(f"cd {files}; ls -l; cksum .aws/config .env server.pem plain", files, tmp_path / "run")
+        first = recorded(f"cd {files}; ls -l; cksum .aws/config .env test.pem plain", files, tmp_path / "run")
         stored = {path.name for path in (tmp_path / "run/bundle/objects").iterdir()}
-        assert [name for name, content in contents.items() if digest_of(content.encode()) in stored] == ["plain"]
+        packed = [name for name, content in contents.items() if digest_of(content.encode()) in stored]
+        assert packed == ["test.pem", "plain"]
+        assert digest_of(b"two") not in (tmp_path / "run/bundle/manifest.json").read_text()
         assert f"withheld  {files}/.env\n" in (tmp_path / "run/bundle/contents.txt").read_text()
         assert replayed(tmp_path / "run") == first
         (files / ".env").unlink()

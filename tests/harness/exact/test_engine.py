@@ -36,6 +36,10 @@ CASES = [
     "machine",
     "listeners",
     "spins",
+    "times_of_files",
+    "limits",
+    "robust_mutexes",
+    "discarding",
 ]
 SANITIZED = ("-O0", "-g", "-Werror", "-fsanitize=address,undefined", "-fno-sanitize-recover=all")
 NEEDS_CPUID_FAULT = pytest.mark.skipif(
@@ -70,6 +74,10 @@ def test_a_c_program_behaves_as_on_linux_and_repeats(case, conformance, engine, 
     assert_conforms([conformance, case], engine, tmp_path)
 
 
+def test_every_host_has_the_same_limit_on_open_files_and_the_same_sectors(conformance, engine):
+    assert run([conformance, "fixed_limits"], engine)[1] == "passed\n"
+
+
 def test_a_python_program_behaves_as_on_linux_and_repeats(engine, tmp_path):
     assert_conforms([sys.executable, "-I", "-S", str(PROGRAMS / "conformance.py")], engine, tmp_path)
 
@@ -81,8 +89,10 @@ def test_a_go_program_behaves_as_on_linux_and_repeats(engine, tmp_path):
     assert_conforms([str(tmp_path / "program")], engine, tmp_path)
 
 
-def test_the_engine_has_no_warnings_and_is_clean_under_the_sanitizers(conformance, engine, tmp_path):
+def test_the_engine_has_no_warnings_and_is_clean_under_the_sanitizers(conformance, engine, as_node, tmp_path):
     sanitized = built(SANITIZED)
+    with_breakpoints = [as_node(conformance, "threads", engine=each) for each in (sanitized, engine)]
+    assert with_breakpoints[0] == with_breakpoints[1]
     commands = [[conformance, case] for case in (*CASES, "chance")]
     for command in [*commands, [sys.executable, "-I", "-S", str(PROGRAMS / "conformance.py")]]:
         execution, output = run(command, sanitized, files_out=tmp_path, trace=tmp_path / "trace")

@@ -125,7 +125,7 @@ def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
         shutil.rmtree(tmp_path / "found")
     steps = [f"-ex={step}" for step in re.findall(r"^\(gdb\) (.*)", guide, re.MULTILINE)]
     printed = seatrial(tmp_path, "debug", "found", "--", "-nx", "-batch", *steps).stdout
-    expected = r"\$1 = (\d+)\n\$2 = \1\n.*r\.applyc <- ap.*s\.w\.Trigger.*SIGKILL.*replayed exactly"
+    expected = r"\$1 = (\d+)\n\$2 = \1\n.*r\.applyc <- ap.*s\.w\.Trigger.*ended by signal 9.*replayed exactly"
     assert re.search(expected, printed, re.DOTALL), printed
 
 

@@ -34,7 +34,7 @@ CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate"
 FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link", "any"]
 # A function that describes the syscall that is being held, or returns None if there is none yet.
 HeldCall: TypeAlias = Callable[[], Awaitable[str | None]]
-SITE_KINDS: Final = ("file", "send", "receive", "log", "clock")
+SITE_KINDS: Final = ("file", "send", "receive", "log", "clock", "code")
 # A function that returns the node, the site ("KIND:ID") and the call of the held thread, or None if none is held yet.
 HeldThread: TypeAlias = Callable[[], tuple[int, str, str] | None]
 

@@ -27,6 +27,7 @@ import cramjam
 import msgspec
 
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.exact.sharing import INCLUDE
 from seatrial.sim.shim import cache_directory
 
 DIRECTORY: Final = "bundle"
@@ -47,7 +48,7 @@ Digest: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{64})?\Z")]
 class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One path. A file that the run did not open has no `content`, and is unpacked as zeros.
 
-    A file that is `withheld` holds credentials. Its content is not in the bundle, so the replaying host must have it.
+    A file that is `withheld` may be secret (see `sharing`), so the replaying host must have it.
     """
 
     path: str
@@ -110,6 +111,10 @@ def _is_plain(path: str) -> bool:
 
 def cpu_features() -> list[str]:
     return sorted(CPU_FEATURES.intersection(Path("/proc/cpuinfo").read_text().split()))
+
+
+def can_trap_cpuid() -> bool:
+    return "cpuid_fault" in Path("/proc/cpuinfo").read_text().split()
 
 
 def digest_of(content: bytes | bytearray) -> str:
@@ -208,7 +213,9 @@ class Bundle:
         size = sum(path.stat().st_size for path in (self.directory / OBJECTS).iterdir())
         text = f"packed {stored:,} files ({size / 1e6:.0f} MB), listed in {self.directory / CONTENTS}"
         needed = [entry.path for entry in self.withheld] + [f"${name}" for name in self.manifest.variables]
-        return text + (f"; a replay also needs {', '.join(needed)}, which may be secret" if needed else "")
+        if needed:
+            text += f"; a replay also needs {', '.join(needed)}, which may be secret"
+        return text + (f" ({INCLUDE}=PATH packs a file)" if self.withheld else "")
 
     def require_matching_cpu(self) -> None:
         """Raise CannotRunHere if programs would behave differently on this host's CPU."""
@@ -290,10 +297,10 @@ class Bundle:
 
 
 def is_on_host(entry: Entry) -> bool:
-    """Return whether this host has the same file at the same path."""
+    """Return whether this host has a file at the same path. A bundle of release 0.4.0 also gives its digest."""
     path = Path(entry.path)
     try:
-        return path.is_file() and digest_of(path.read_bytes()) == entry.content
+        return path.is_file() and entry.content in ("", digest_of(path.read_bytes()))
     except OSError:
         return False
 

@@ -18,6 +18,7 @@ from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.links import Links
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.exact import preparation
+from seatrial.harness.exact.blocks.cache import table_directory
 from seatrial.harness.exact.control import Request, control
 from seatrial.harness.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
 from seatrial.harness.exact.lean_transport import LeanTransport
@@ -95,9 +96,11 @@ async def spawn_exact(
     if driver.required_environment:  # The engine does the work of network namespaces.
         driver.required_environment = None
         control(Request.SEPARATE_HOSTS)
+    control(Request.SET_BLOCK_TABLES, 0, os.fsencode(table_directory()))
     control(Request.BEGIN_RECORDING)
     spec = replace(spec, links=False, needs=())
     async with spawn_cluster(spec, boot=boot, driver=driver, kind=ExactCluster) as cluster:
         one_in, longest_ms = Rng(spec.seed).child("stalls").choice(STALLS)
         control(Request.SET_STALLS, 0, one_in, longest_ms * 10**6)
+        control(Request.START_PREEMPTION)
         yield cluster

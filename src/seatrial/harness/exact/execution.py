@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from seatrial.harness.exact.build import built
+from seatrial.harness.exact.coverage import Coverage
 from seatrial.harness.exact.departures import Departures
 
 WORK_DIRECTORY: Final = Path("/seatrial/run")
@@ -38,6 +39,7 @@ class Settings:
         trace: A file that receives the nodes' system calls from `trace_from_ns` on, timed from `trace_origin_ns`.
         capture: A file that receives the network's messages, each cut to `capture_bytes` (see `messages`).
         inspector: The descriptor of a socket on which the engine takes requests at `until_ns` (see `inspector`).
+        disassembler: The descriptor of a socket on which the engine asks for tables of blocks (see `blocks.cache`).
         spin_s: The CPU time after which a thread that makes no system call ends the run.
     """
 
@@ -57,6 +59,7 @@ class Settings:
     capture: Path | None = None
     capture_bytes: int = 1 << 16
     inspector: int | None = None
+    disassembler: int | None = None
     spin_s: int = 60
 
 
@@ -76,6 +79,7 @@ class Execution:
     Attributes:
         ending: "exited", "until", "interrupted" or "failed". In the last case, `failure` says why.
         status: The command's exit status, if it exited.
+        has_begun: Whether the harness has begun the part of the execution that is recorded.
         digest: A hash of all system calls with their arguments, all bytes written, and the final files.
         checkpoints: The digest so far, every 100 ms of virtual time in which a call was made.
         inputs: The host's files and directories that programs opened.
@@ -85,6 +89,7 @@ class Execution:
     ending: str = "failed"
     failure: str = ""
     status: int = 0
+    has_begun: bool = False
     elapsed_ns: int = 0
     calls: int = 0
     digest: str = ""
@@ -93,6 +98,7 @@ class Execution:
     departures: Departures = field(default_factory=Departures)
     error_exits: list[ErrorExit] = field(default_factory=list)
     paths: list[tuple[str, str]] = field(default_factory=list)
+    coverage: Coverage = field(default_factory=Coverage)
 
 
 def execute(
@@ -112,7 +118,7 @@ def execute(
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=errors,
-            pass_fds=[settings.inspector] if settings.inspector else [],
+            pass_fds=[fd for fd in (settings.inspector, settings.disassembler) if fd],
             start_new_session=True,  # Ctrl-C in a debugger must not reach the engine.
         )
         try:
@@ -159,7 +165,9 @@ def _parse(lines: Iterable[str]) -> Execution:
     execution = Execution()
     for line in lines:
         kind, _, rest = line.partition(" ")
-        if kind == "input":
+        if kind in ("reached", "hold", "program", "interpreter"):
+            execution.coverage.add_record(kind, rest)
+        elif kind == "input":
             execution.inputs.append(rest)
         elif kind == "error_exit":
             execution.error_exits.append(ErrorExit(*map(int, rest.split())))
@@ -174,6 +182,7 @@ def _parse(lines: Iterable[str]) -> Execution:
         elif kind == "absent":
             execution.departures.absent.append(rest)
         elif kind == "begin":
+            execution.has_begun = True
             execution.checkpoints.clear()
         elif kind == "failure":
             execution.failure = execution.failure or rest

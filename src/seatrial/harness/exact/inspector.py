@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from seatrial.harness.exact.blocks.symbols import add_go_symbols
+
 PACKET_BYTES: Final = 8192
 CONNECT_TIMEOUT_S: Final = 600  # gdb reads the program's symbols first.
 POLL_S: Final = 0.2
@@ -54,10 +56,29 @@ class Inspector:
     def __init__(self, channel: socket.socket) -> None:
         self._channel = channel
         self.processes: list[Process] = []
+        self._list_processes()
+
+    def _list_processes(self) -> None:
+        self.processes.clear()
         for packet in iter(self._receive, b"end"):
+            if packet == b"done":
+                raise CannotInspect("the node is down at this time, and the engine of release 0.4.0 cannot wait for it")
             node, pid, program, *arguments = os.fsdecode(packet).rstrip("\0").split("\0")
             if not any(Path(argument).stem == "subreaper" for argument in arguments):
                 self.processes.append(Process(int(node), int(pid), program, tuple(arguments)))
+
+    def is_running(self, node: int) -> bool:
+        return any(each.node == node for each in self.processes)
+
+    def await_start(self, node: int) -> None:
+        """Continue the run until the node has started a program other than a wrapper."""
+        while all(each.name in WRAPPERS for each in self.processes if each.node == node):
+            with open(os.devnull) as nothing:  # noqa: PTH123  # Each request comes with a descriptor.
+                socket.send_fds(self._channel, [f"wait {node}".encode()], [nothing.fileno()])
+            try:
+                self._list_processes()
+            except _EngineEnded:
+                raise CannotInspect(f"node {node} is down at this time, and the run does not start it again") from None
 
     def matching(self, node: int | None, wanted: str | None) -> list[Process]:
         """Return a node's processes with this ID or this text in their command, the likeliest server first."""
@@ -80,6 +101,7 @@ class Inspector:
         directory.mkdir(parents=True, exist_ok=True)
         for name, source in (LIBRARIES | {process.name: f"/proc/{process.pid}/exe"}).items():
             self._write(f"copy {source}", directory / name)
+        add_go_symbols(directory / process.name)
         (directory / process.name).chmod(0o755)
         return directory / process.name
 

@@ -11,10 +11,12 @@ from pathlib import Path
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.exact import packing, preparation, surroundings, trust
+from seatrial.harness.exact.blocks.cache import disassembling
 from seatrial.harness.exact.build import built, require_platform, short_digest
-from seatrial.harness.exact.bundle import ENGINE, OBJECTS, Bundle, is_on_host
+from seatrial.harness.exact.bundle import ENGINE, OBJECTS, Bundle
 from seatrial.harness.exact.execution import ORDER, PREPARED, Execution, Settings, execute
 from seatrial.harness.exact.recording import Launch, Recording, fingerprint
+from seatrial.harness.exact.sharing import Sharing
 
 
 class Launcher:
@@ -24,11 +26,19 @@ class Launcher:
         order: What the harness inside finds in the file `ORDER`.
         modules: The modules that it imports. Python compiles any others during each run.
         texts: The paths and contents of the user's files, which may name variables and entries of /tmp.
+        own_paths: The user's files and directory. A bundle may contain the files of their checkouts.
         recorded: The execution to compare with. Its launch is repeated if possible.
     """
 
     def __init__(
-        self, driver: Driver, order: str, *, modules: Sequence[str], texts: Sequence[str], recorded: Recording | None
+        self,
+        driver: Driver,
+        order: str,
+        *,
+        modules: Sequence[str],
+        texts: Sequence[str],
+        own_paths: Sequence[Path] = (),
+        recorded: Recording | None,
     ) -> None:
         built()
         prepared = preparation.prepare(driver)
@@ -37,6 +47,7 @@ class Launcher:
         if type(driver).__module__.startswith("seatrial.systems."):  # It imports the system's client library.
             modules.append(type(driver).__module__)
         self.recorded = recorded
+        self._own_paths = own_paths
         self._variables = surroundings.mentioned_variables(texts)
         if recorded is not None and recorded.launch.can_repeat(order):
             self._launch = recorded.launch
@@ -61,17 +72,28 @@ class Launcher:
         return execution
 
     def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
-        return execute(self._command(arguments), settings, output=output)
+        with disassembling() as channel:
+            return execute(self._command(arguments), replace(settings, disassembler=channel), output=output)
 
     def _command(self, arguments: Sequence[str]) -> list[str]:
         return [self._launch.python, "-P", *arguments]
 
     def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
         """Write the bundle of an execution into a run directory. Raises OSError or ValueError."""
-        command = self._command(arguments)
-        bundle = packing.pack(run, execution, command=command, shares=self._launch.shares, variables=[*self._variables])
+        bundle = packing.pack(
+            run,
+            execution,
+            command=self._command(arguments),
+            shares=self._launch.shares,
+            variables=[*self._variables],
+            sharing=Sharing(self._own_paths, execution.inputs),
+        )
         trust.mark_as_own(bundle, self._launch)
         return bundle
+
+    def file(self, path: str) -> Path | None:
+        """Return the file that programs find at a path."""
+        return Path(path)
 
     def divergence(self, execution: Execution, before_ns: int | None = None) -> str:
         """Describe how the execution, or its part before a time, differs from the recorded one, or return ""."""
@@ -97,7 +119,12 @@ class Launcher:
         launch = self._launch
         inherited = {name: value for name, value in launch.environment.items() if name not in surroundings.FIXED}
         paths = {"the path of Python": launch.python, "the paths of your files": short_digest(launch.order.encode())}
-        return paths | fingerprint(execution.inputs, inherited | self._variables)
+        sharing = Sharing(self._own_paths, execution.inputs)
+
+        def is_secret(name: str) -> bool:
+            return name[1:] in self._variables if name.startswith("$") else not sharing.allows(name)
+
+        return paths | fingerprint(execution.inputs, inherited | self._variables, is_secret)
 
 
 class BundleLauncher(Launcher):
@@ -122,10 +149,13 @@ class BundleLauncher(Launcher):
     def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
         return Bundle.write(run, self._bundle.manifest, self._bundle.directory / OBJECTS)
 
+    def file(self, path: str) -> Path | None:
+        return self._bundle.file(path)
+
     def _inputs(self, execution: Execution) -> dict[str, str]:
         """Return the recorded inputs, except for those that come from this host."""
-        missing = [entry.path for entry in self._bundle.withheld if not is_on_host(entry)]
-        missing += [f"${name}" for name in self._bundle.manifest.variables]
-        of_host = dict.fromkeys(missing, "missing") | fingerprint((), self._variables)
+        missing = [f"${name}" for name in self._bundle.manifest.variables]
+        withheld = [entry.path for entry in self._bundle.withheld]
+        of_host = dict.fromkeys(missing, "missing") | fingerprint(withheld, self._variables, lambda _: True)
         del of_host["the engine"]
         return self.recorded.inputs | of_host

@@ -6,7 +6,6 @@ Contents go to one store in the cache, and bundles hold hard links to it. The ru
 from __future__ import annotations
 
 import os
-import re
 import stat
 import tempfile
 import time
@@ -32,21 +31,11 @@ from seatrial.harness.exact.bundle import (
     require_size,
 )
 from seatrial.harness.exact.execution import Execution, host_mounts
+from seatrial.harness.exact.sharing import Sharing
 from seatrial.sim.shim import cache_directory
 
 COMPRESSION_LEVEL: Final = 1
 UNUSED_S: Final = 24 * 3600  # The store drops a content that no bundle has linked to for this long.
-CREDENTIAL_PATHS: Final = re.compile(
-    r"""/\.(ssh|gnupg|aws|azure|kube|docker|config/(gcloud|gh)|password-store)/
-    | /(\.(netrc|pgpass|my\.cnf|npmrc|pypirc|git-credentials|vault-token|envrc|env(\.[^/]+)?))$
-    | /credentials(\.json|\.toml)?$
-    | /\.git/config$ | /\.m2/settings[^/]*\.xml$ | \.(p12|pfx|jks|keytab)$
-    | ^/etc/(g?shadow|ssl/private/|ssh/ssh_host_)""",
-    re.VERBOSE,
-)
-# The header must be followed by key material, because libraries that parse keys contain it too.
-PRIVATE_KEY: Final = re.compile(rb"PRIVATE KEY( BLOCK)?-----(\s|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type: 4,ENCRYPTED\s)")
-CODE_SUFFIXES: Final = (".py", ".pyc", ".js", ".jar", ".rb")  # Libraries hold keys as examples and for self-tests.
 
 
 class Need(IntEnum):
@@ -58,15 +47,21 @@ class Need(IntEnum):
 
 
 def pack(
-    run: Path, execution: Execution, *, command: Sequence[str], shares: Sequence[str], variables: Sequence[str]
+    run: Path,
+    execution: Execution,
+    *,
+    command: Sequence[str],
+    shares: Sequence[str],
+    variables: Sequence[str],
+    sharing: Sharing,
 ) -> Bundle:
     """Write the bundle of an execution on this host's files into its run directory. Raises OSError or ValueError."""
     mounts = host_mounts(shares)
-    needs = _Needs(mounts)
+    needs = _Needs(mounts, sharing)
     for use, path in execution.paths:
         needs.add(use, path)
     require_size(sum(os.lstat(path).st_size for path, need in needs.by_path.items() if need is Need.CONTENT))
-    packer = _Packer(needs.credentials)
+    packer = _Packer(needs.withheld)
     entries = [packer.entry(path, need) for path, need in sorted(needs.by_path.items())]
     entries.append(Entry(path=str(Path(ENGINE).parent), kind="directory"))
     entries.append(replace(packer.entry(str(built()), Need.CONTENT), path=ENGINE, modified_ns=0))
@@ -85,9 +80,10 @@ def pack(
 class _Needs:
     """The paths of the host that a run depends on, including each directory and link on the way to them."""
 
-    def __init__(self, mounts: Mapping[str, Path]) -> None:
+    def __init__(self, mounts: Mapping[str, Path], sharing: Sharing) -> None:
         self.by_path: dict[str, Need] = {}
-        self.credentials: set[str] = set()
+        self.withheld: set[str] = set()
+        self._sharing = sharing
         self._sources = tuple(f"{source}/" for source in mounts.values())
         for path in mounts:
             self.by_path |= dict.fromkeys(filter(None, lookup(path)), Need.ATTRIBUTES)
@@ -100,8 +96,8 @@ class _Needs:
             return
         if use == "opened":
             self._raise(steps[-1], Need.CONTENT)
-            if any(map(CREDENTIAL_PATHS.search, [path, steps[-1]])):
-                self.credentials.add(steps[-1])
+            if not self._sharing.allows(path):
+                self.withheld.add(steps[-1])
         elif use == "listed":
             with suppress(NotADirectoryError):
                 for child in Path(steps[-1]).iterdir():
@@ -118,10 +114,10 @@ class _Needs:
 class _Packer:
     """Describes paths as entries, and puts their contents into the store."""
 
-    def __init__(self, credentials: set[str]) -> None:
+    def __init__(self, withheld: set[str]) -> None:
         self.store = cache_directory() / "exact" / "objects"
         self.store.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._credentials = credentials
+        self._withheld = withheld
         self._stored: dict[tuple[int, int], str] = {}  # The first path of each inode.
 
     def entry(self, path: str, need: Need) -> Entry:
@@ -141,10 +137,10 @@ class _Packer:
             return replace(entry, mode=mode & ~stat.S_IRUSR)  # The replaying user will own it.
         if need is not Need.CONTENT or not stat.S_ISREG(status.st_mode):
             return entry
+        if path in self._withheld:
+            return replace(entry, kind="withheld")
         content = Path(path).read_bytes()
         entry = replace(entry, size=len(content), content=digest_of(content))
-        if path in self._credentials or _is_private_key(path, content):
-            return replace(entry, kind="withheld")
         self._put(self.store / entry.content, content)
         self._stored[inode] = path
         return entry
@@ -170,8 +166,3 @@ def _name_only(path: str) -> Entry:
     if os.path.islink(path):  # noqa: PTH114  # Unlike those of Path, these functions raise no PermissionError.
         return Entry(path=path, kind="symlink")
     return Entry(path=path, kind="directory" if os.path.isdir(path) else "file")  # noqa: PTH112
-
-
-def _is_private_key(path: str, content: bytes) -> bool:
-    is_code = content.startswith(b"\x7fELF") or path.endswith(CODE_SUFFIXES)
-    return not is_code and PRIVATE_KEY.search(content) is not None

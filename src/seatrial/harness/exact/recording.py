@@ -10,7 +10,7 @@ import os
 import platform
 import re
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, Literal
 
@@ -18,6 +18,7 @@ import msgspec
 
 from seatrial.harness.exact.build import short_digest, source_digest
 from seatrial.harness.exact.execution import ErrorExit, Execution
+from seatrial.harness.exact.sharing import KEYED, keyed_digest
 
 CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.
 HIDDEN: Final = ("__pycache__", ".pytest_cache", ".hypothesis")  # The engine omits these from listings.
@@ -46,6 +47,7 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
         subject: What was run: a digest of the stored trial, or the ID of a test.
         origin_ns: The engine's time at which the history's time is 0.
         inputs: A digest of each file, directory and variable that the run used, and a description of the host.
+        ended_early: Whether the trial could not be finished. Its times then count from the start of the cluster.
     """
 
     format: Literal[1] = 1
@@ -58,6 +60,7 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
     checkpoints: list[tuple[int, str]]
     inputs: dict[str, str]
     error_exits: list[ErrorExit] = []
+    ended_early: bool = False
 
     @classmethod
     def load(cls, path: Path) -> Recording:
@@ -89,7 +92,8 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
         """Say when a run with these inputs left the recorded execution, and which inputs differ."""
         when = f"at {(at_ns - self.origin_ns) / 1e9:.1f} s" if at_ns >= self.origin_ns else "during start-up"
         # A file that this run did not reach is more likely an effect of the divergence than its cause.
-        now = {name: _digest_of(Path(name)) for name in self.inputs.keys() - inputs.keys()} | dict(inputs)
+        unreached = self.inputs.keys() - inputs.keys()
+        now = {name: _digest_of(Path(name), self.inputs[name].startswith(KEYED)) for name in unreached} | dict(inputs)
         changed = [name for name, value in self.inputs.items() if now[name] != value]
         # A directory's listing changes often, and seldom matters.
         changed = [name for name in changed if not Path(name).is_dir()] or changed
@@ -101,8 +105,14 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
         return f"this run is not a replay: it left the recorded execution {when}; {cause}"
 
 
-def fingerprint(paths: Iterable[str], variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the `inputs` of a run on this host that opened these paths and was given these variables."""
+def fingerprint(
+    paths: Iterable[str], variables: Mapping[str, str], is_secret: Callable[[str], bool] = lambda _: False
+) -> dict[str, str]:
+    """Return the `inputs` of a run on this host that opened these paths and was given these variables.
+
+    `is_secret` is called with each path, and with each variable as $NAME.
+    """
+    texts = {f"${name}": os.fsencode(value) for name, value in variables.items()}
     processor = Path("/proc/cpuinfo").read_text().partition("\n\n")[0]
     model, flags = (
         " ".join(re.findall(rf"^{key}\s*: (.*)", processor, re.MULTILINE)) for key in ("model name", "flags")
@@ -111,12 +121,12 @@ def fingerprint(paths: Iterable[str], variables: Mapping[str, str]) -> dict[str,
         "the engine": source_digest(),
         "the kernel": platform.release(),
         "the CPU": f"{model}, features {short_digest(flags.encode())}",
-        **{f"${name}": short_digest(os.fsencode(value)) for name, value in variables.items()},
-        **{os.fsencode(path).decode(errors="replace"): _digest_of(Path(path)) for path in paths},
+        **{name: keyed_digest(text) if is_secret(name) else short_digest(text) for name, text in texts.items()},
+        **{os.fsencode(path).decode(errors="replace"): _digest_of(Path(path), is_secret(path)) for path in paths},
     }
 
 
-def _digest_of(path: Path) -> str:
+def _digest_of(path: Path, is_secret: bool) -> str:
     try:
         if path.is_dir():
             names = sorted(entry.name for entry in path.iterdir() if entry.name not in HIDDEN)
@@ -124,6 +134,7 @@ def _digest_of(path: Path) -> str:
         if not path.is_file():
             return "missing"
         with path.open("rb") as file:
-            return hashlib.file_digest(file, "sha256").hexdigest()[:16]
+            digest = hashlib.file_digest(file, "sha256")
+        return keyed_digest(digest.digest()) if is_secret else digest.hexdigest()[:16]
     except OSError:
         return "unreadable"

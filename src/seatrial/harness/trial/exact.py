@@ -21,7 +21,7 @@ from seatrial.env import RealClock
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact import messages
-from seatrial.harness.exact.bundle import Bundle
+from seatrial.harness.exact.bundle import Bundle, can_trap_cpuid
 from seatrial.harness.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.harness.exact.launcher import BundleLauncher, Launcher
 from seatrial.harness.exact.recording import Recording
@@ -31,6 +31,7 @@ from seatrial.harness.report.summary import load_summary
 from seatrial.harness.rundir import RunDirectory, writing
 from seatrial.harness.trial import exact_inside
 from seatrial.harness.trial.crash_watch import load_crashes
+from seatrial.harness.trial.exact_holds import explanations_of
 from seatrial.harness.trial.exact_inside import MARK, OUTCOME, Message, Order, Outcome
 from seatrial.harness.trial.exact_stored import has_bundled_system, has_recorded_settings, identity_of
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
@@ -38,7 +39,7 @@ from seatrial.harness.trial.phases import Collected, CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
 from seatrial.harness.trial.run_record import Environment
-from seatrial.harness.trial.verdict import amended
+from seatrial.harness.trial.verdict import amended, write_with_report
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
 from seatrial.inputs.plugins import file_of, local_imports
@@ -96,6 +97,7 @@ class ExactRun:
             msgspec.json.encode(order).decode(),
             modules=[exact_inside.__name__],
             texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
+            own_paths=[Path(order.directory), *_users_files(order.trial)],
             recorded=self.recorded,
         )
 
@@ -111,13 +113,10 @@ class ExactRun:
         return Order(trial=trial, directory=str(Path.cwd() if has_relative_paths else WORK_DIRECTORY))
 
     def execute(self, **changes: Any) -> Execution:
-        """Run the trial, with these changes to the engine's settings. Raises CouldNotRun if the engine fails."""
+        """Run the trial, with these changes to the engine's settings."""
         until_ns = int((SPARE_S + SPARE_DURATIONS * self.trial.duration_s) * 1e9)
         settings = Settings(seed=self.trial.seed, files_out=self.run.root, until_ns=until_ns)
-        execution = self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
-        if execution.ending == "failed":
-            raise CouldNotRun(f"--env exact: {execution.failure}")
-        return execution
+        return self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
 
     def _show(self, line: bytes) -> None:
         printed, _, encoded = line.partition(MARK)
@@ -130,6 +129,8 @@ class ExactRun:
 
     def _outcome(self, execution: Execution) -> Outcome:
         path = self.run.root / OUTCOME
+        if execution.ending == "failed":
+            raise CouldNotRun(f"--env exact: {execution.failure}")
         if execution.ending == "until":
             raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
         if not path.exists():
@@ -147,6 +148,7 @@ class ExactRun:
         recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=outcome.origin_ns)
         with writing(self.run.root / RECORDING):
             recording.save(self.run.root / RECORDING)
+            execution.coverage.since(outcome.origin_ns).save(self.run.root)
         more = []
         if self.recorded is not None:
             reason = self.launcher.divergence(execution)
@@ -155,6 +157,8 @@ class ExactRun:
             )
             validity = Validity.UNKNOWN if reason else Validity.VALID
             more.append(Verdict(checker="replay", validity=validity, reason=reason))
+        if languages := " and ".join(execution.coverage.interpreters):
+            self._console.notice(f"in {languages}, threads switch only at system calls, and coverage is not recorded")
         self._console.phase("checking")
         recorder = Recorder(RealClock(), keep=False)
         recorder.events = outcome.events
@@ -171,8 +175,31 @@ class ExactRun:
         environment = Environment(verdicts=more, departures=execution.departures)
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
+    def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
+        """Add the place at which a thread was held at the first anomaly to the verdict and the report."""
+        if verdict["validity"] != "INVALID":
+            return verdict
+        crash = first_crash(self.run)
+        explained = amended(verdict, "the held threads", lambda: explanations_of(self.run, crash, self.launcher.file))
+        if explained == verdict:
+            return verdict
+        with writing(self.run.root):
+            return write_with_report(self.run, explained)
+
+    def store_early_end(self, execution: Execution) -> None:
+        """Store the recording and the bundle of a run that has no verdict, so that it can be debugged."""
+        if not execution.has_begun or (self.run.root / RECORDING).exists():
+            return
+        origin_ns, _ = execution.checkpoints[0]
+        recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=origin_ns)
+        with writing(self.run.root / RECORDING):
+            msgspec.structs.replace(recording, ended_early=True).save(self.run.root / RECORDING)
+        self.pack(execution)
+
     def pack(self, execution: Execution) -> None:
         """Store the bundle. If that fails, the verdict stands."""
+        if self.trial.bundle is False:
+            return
         try:
             bundle = self.launcher.pack(ARGUMENTS, execution, self.run.root)
         except (OSError, ValueError) as error:
@@ -180,6 +207,9 @@ class ExactRun:
             return
         if self.bundle is None:
             self._console.notice(bundle.summary())
+        if execution.coverage.interpreters and not can_trap_cpuid():
+            languages = " and ".join(execution.coverage.interpreters)
+            self._console.notice(f"if native code under {languages} uses rdrand, this run will not replay exactly")
 
 
 def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[str, Json]:
@@ -189,9 +219,14 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
         console.notice("replaying the programs in the bundle; --no-bundle runs this host's instead")
     with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as capture:
         execution = exact.execute(capture=Path(capture.name), capture_bytes=messages.EXCERPT_BYTES)
-        verdict = exact.conclude(execution)
+        try:
+            verdict = exact.conclude(execution)
+        except CouldNotRun:
+            exact.store_early_end(execution)
+            raise
+        verdict = exact.explain_holds(verdict)
         verdict = amended(verdict, "the network excerpt", lambda: _report_messages(run, Path(capture.name)))
-    if verdict["validity"] != "VALID" and prepared.trial.bundle is not False:
+    if verdict["validity"] != "VALID":
         exact.pack(execution)
     return verdict
 

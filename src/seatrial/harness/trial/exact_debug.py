@@ -12,21 +12,25 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from seatrial.exit_status import print_error
 from seatrial.harness.exact import messages
+from seatrial.harness.exact.blocks.symbols import add_go_symbols
 from seatrial.harness.exact.execution import Execution
 from seatrial.harness.exact.inspector import CannotInspect, Inspector, gdb_command, inspecting
 from seatrial.harness.exact.pcap import write_pcap
+from seatrial.harness.exact.recording import Recording
 from seatrial.harness.report.console import Console
 from seatrial.harness.report.summary import load_summary
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.exact import ExactRun, first_crash
 from seatrial.harness.trial.exact_stored import read_trial
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial, parse_duration
+from seatrial.harness.trial.output_directory import new_output
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
@@ -35,6 +39,9 @@ from seatrial.history import OpType
 from seatrial.inputs.terminal import printable_line
 
 CALLS_BEFORE_NS: Final = 10**9  # calls.log holds the system calls of this last stretch.
+CALL_NS: Final = 2500  # calls.log shows when a call ended, 2 us after it began, and rounds that time.
+QUIT_TIMEOUT_S: Final = 5
+ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +64,7 @@ class Moment(NamedTuple):
     time_ns: int
     node: int | None = None
     description: str = ""
+    is_given: bool = False  # The user has given the time, perhaps from calls.log.
 
 
 def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Sequence[object]) -> int:
@@ -69,7 +77,8 @@ def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Seq
     if trial.environment != "exact" or trial.recording is None:
         raise BadTrial("--until needs the trial.toml of a finished run with --env exact")
     try:
-        _Replay(trial, out or fresh_directory(trial), round(until_s * 1e9)).keep_files()
+        with new_output(out, fresh_directory(trial)) as root:
+            _Replay(trial, root, round(until_s * 1e9)).keep_files()
     except CouldNotRun as error:
         return print_error(f"could not run: {error}")
     return 0
@@ -86,14 +95,15 @@ def debug_command(path: Path, options: DebugOptions) -> int:
         raise BadTrial(f"{options.gdb_arguments[0]!r} is an argument for gdb, which --core and --messages do not start")
     moment = find_moment(stored, options.at)
     trial = resolve({}, read_trial(stored.trial, {}, allow_code=options.allow_code))
-    out = options.out or fresh_directory(trial)
     try:
-        if options.core:
-            _write_cores(_Replay(trial, out, moment.time_ns), options)
-        elif options.messages:
-            _Replay(trial, out, moment.time_ns if options.at else None).keep_files()
-        else:
+        if not options.core and not options.messages:
             _debug(trial, moment, options)
+            return 0
+        with new_output(options.out, fresh_directory(trial)) as out:
+            if options.core:
+                _write_cores(_Replay(trial, out, moment.time_ns), options)
+            else:
+                _Replay(trial, out, moment.time_ns if options.at else None).keep_files()
     except (CouldNotRun, CannotInspect) as error:
         return print_error(str(error))
     return 0
@@ -101,9 +111,16 @@ def debug_command(path: Path, options: DebugOptions) -> int:
 
 def find_moment(run: RunDirectory, at: str | None) -> Moment:
     """Interpret `--at`: a time, an operation's number, or None for the first anomaly. Raises BadTrial."""
+    number = (at or "").removeprefix("op").strip()
+    if at is not None and not number.isdecimal():
+        return Moment(round(parse_duration(at) * 1e9), is_given=True)
+    recorded = _recording_of(run)
+    if recorded and recorded.ended_early:
+        if at is not None:
+            raise BadTrial(f"--at {at}: the run ended early, so give a time since the start of the cluster")
+        return _before_early_end(recorded)
     if at is not None:
-        number = at.removeprefix("op").strip()
-        return _invocation(run, int(number)) if number.isdecimal() else Moment(round(parse_duration(at) * 1e9))
+        return _invocation(run, int(number))
     for _, anomaly in load_summary(run.verdict).anomalies:
         if anomaly.ops:
             return _invocation(run, anomaly.ops[0])
@@ -113,6 +130,25 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
     if crash := first_crash(run):
         return Moment(max(crash.started_ns, crash.time_ns - CALLS_BEFORE_NS), crash.node, ", before the first crash")
     return Moment(0)
+
+
+def _recording_of(run: RunDirectory) -> Recording | None:
+    if not (run.root / RECORDING).exists():
+        return None
+    try:
+        return Recording.load(run.root / RECORDING)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _before_early_end(recorded: Recording) -> Moment:
+    """A start script's commands may fail without harm, so a death by a signal is the likelier cause."""
+    if not recorded.error_exits:
+        return Moment(0)
+    signalled = [one for one in recorded.error_exits if one.status < 0 and one.status != -signal.SIGTERM]
+    node, _, started_ns, time_ns = (signalled or recorded.error_exits)[0]
+    begin_ns = min(max(started_ns, time_ns - CALLS_BEFORE_NS), recorded.elapsed_ns - 1)
+    return Moment(max(0, begin_ns - recorded.origin_ns), node, ", before the failure that ended the run")
 
 
 def _invocation(run: RunDirectory, number: int) -> Moment:
@@ -132,8 +168,6 @@ class _Replay:
 
     def __init__(self, trial: Trial, out: Path, stop_ns: int | None, *, quiet: bool = False) -> None:
         run = RunDirectory(out)
-        if run.history.exists():
-            raise BadTrial(f"{out} already holds a run; give another --out")
         self.out = out
         self._stop_ns = stop_ns
         self._console = Console(sys.stderr, quiet=quiet)
@@ -141,6 +175,7 @@ class _Replay:
         recorded = self._exact.recorded
         assert recorded is not None
         self._origin_ns = recorded.origin_ns
+        self._may_fail = recorded.ended_early
         end_ns = recorded.elapsed_ns - recorded.origin_ns
         if stop_ns is not None and stop_ns >= end_ns:
             raise BadTrial(f"cannot stop at {stop_ns / 1e9:g} s: the run ended at {end_ns / 1e9:.3f} s")
@@ -153,6 +188,8 @@ class _Replay:
             execution = self._exact.execute(trace_origin_ns=self._origin_ns, **settings)
         finally:
             self._console.close()
+        if execution.failure and not self._may_fail:
+            raise CouldNotRun(f"--env exact: {execution.failure}")
         if reason := self._exact.launcher.divergence(execution):
             raise CouldNotRun(reason)
         return execution
@@ -204,8 +241,12 @@ def _debug(trial: Trial, moment: Moment, options: DebugOptions) -> None:
         raise BadTrial(f"the run has {trial.nodes} nodes; choose one with --node")
     if not shutil.which("gdb"):
         raise CannotInspect("gdb is not installed; install it, or use --core")
-    with tempfile.TemporaryDirectory(prefix="seatrial-debug-") as scratch:
-        replay = _Replay(trial, options.out or Path(scratch, "run"), moment.time_ns, quiet=True)
+    stop_ns = max(0, moment.time_ns - CALL_NS) if moment.is_given else moment.time_ns
+    with (
+        tempfile.TemporaryDirectory(prefix="seatrial-debug-") as scratch,
+        new_output(options.out, Path(scratch, "run")) as out,
+    ):
+        replay = _Replay(trial, out, stop_ns, quiet=True)
         print(f"replaying to {moment.time_ns / 1e9:.6f} s{printable_line(moment.description)}", flush=True)
         execution = _Session(replay, node or 1, options).run()
     if execution.ending == "until":
@@ -215,7 +256,7 @@ def _debug(trial: Trial, moment: Moment, options: DebugOptions) -> None:
 
 
 class _Session:
-    """A replay with gdb. Ctrl-C belongs to gdb while that runs."""
+    """A replay with gdb. Ctrl-C belongs to gdb while that runs, but SIGTERM and SIGHUP end both."""
 
     def __init__(self, replay: _Replay, node: int, options: DebugOptions) -> None:
         self._replay = replay
@@ -224,7 +265,8 @@ class _Session:
         self._gdb: subprocess.Popen[bytes] | None = None
 
     def run(self) -> Execution:
-        previous = signal.signal(signal.SIGINT, self._interrupt)
+        handled = [number for number in ENDING_SIGNALS if signal.getsignal(number) is not signal.SIG_IGN]
+        previous = {number: signal.signal(number, self._interrupt) for number in handled}
         try:
             with inspecting(self._attach) as channel:
                 execution = self._replay.execute(inspector=channel)
@@ -232,20 +274,35 @@ class _Session:
                 self._gdb.wait()
             return execution
         finally:
-            signal.signal(signal.SIGINT, previous)
-            if self._gdb is not None:
-                self._gdb.terminate()
-                self._gdb.wait()
+            for number, handler in previous.items():
+                signal.signal(number, handler)
+            self._stop_gdb()
 
-    def _interrupt(self, *_: object) -> None:
-        if self._gdb is None or self._gdb.poll() is not None:
+    def _stop_gdb(self) -> None:
+        if self._gdb is None:
+            return
+        self._gdb.terminate()
+        with suppress(subprocess.TimeoutExpired):
+            self._gdb.wait(QUIT_TIMEOUT_S)
+        self._gdb.kill()
+        self._gdb.wait()
+
+    def _interrupt(self, number: int, _: object) -> None:
+        is_debugging = self._gdb is not None and self._gdb.poll() is None
+        if number != signal.SIGINT or not is_debugging:
             raise KeyboardInterrupt
 
     def _attach(self, inspector: Inspector) -> None:
+        if not inspector.is_running(self._node):
+            print(f"node {self._node} is down, so the replay continues to its next start", flush=True)
+            inspector.await_start(self._node)
         process, *others = inspector.matching(self._node, self._options.process)
         print(printable_line(f"node {self._node}, {process}"), flush=True)
         for other in others:
             print(printable_line(f"--process also selects {other}"), flush=True)
         program = inspector.copy_program(process, self._replay.out / "program")
-        command = gdb_command(program, self._replay.sysroot())
+        sysroot = self._replay.sysroot()
+        if self._replay.out in sysroot.parents:  # gdb reads the program from there after a restart.
+            add_go_symbols(sysroot / process.program.lstrip("/"))
+        command = gdb_command(program, sysroot)
         self._gdb = inspector.start_gdb(process, command, self._options.gdb_arguments)

@@ -83,6 +83,8 @@ class _Variations:
                 for number in omitted - self._skipped_before(same_until_ns):
                     Path(scratch, str(number)).touch()
                 execution = exact.execute(more_mounts={OMITTED_FAULTS: Path(scratch)}, **settings)
+            if execution.failure:
+                raise CouldNotRun(f"--env exact: {execution.failure}")
             # A fault is omitted when it is due, which may be well before it would have begun.
             omissions = [event.time_ns for event in self._place.load_faults() if event.reason == "omitted"]
             before_ns = self._origin_ns + min([same_until_ns, *omissions])

@@ -1,6 +1,7 @@
 /* `conformance CASE` exits with 0 and prints the same on Linux and under the engine. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
+#include <elf.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/aio_abi.h>
@@ -16,6 +17,8 @@
 #include <sys/file.h>
 #include <sys/mman.h>
 #include <sys/random.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/sem.h>
 #include <sys/sendfile.h>
 #include <sys/signalfd.h>
@@ -354,6 +357,72 @@ static void spins(void) {
     for (long began = now(); now() - began < 20 * MS;) continue;
 }
 
+static long modified(const char *path) {
+    struct stat status;
+    CHECK(!stat(path, &status));
+    return status.st_mtim.tv_sec * 1000000000 + status.st_mtim.tv_nsec;
+}
+
+#define CHANGES_TIME(path, action) (before = modified(path), usleep(30000), CHECK((action) && modified(path) != before))
+
+static void times_of_files(void) {
+    long before;
+    CHECK(!mkdir("sub", 0700));
+    int fd = open("sub/file", O_RDWR | O_CREAT, 0600);
+    CHANGES_TIME("sub", !link("sub/file", "sub/lock") && !unlink("sub/lock"));
+    CHANGES_TIME("sub", !rename("sub/file", "sub/other"));
+    CHANGES_TIME("sub", creat("sub/new", 0600) >= 0 && !rename("sub/new", "new"));
+    CHECK(!ftruncate(fd, 4096));
+    char *page = mmap(NULL, 4096, PROT_WRITE, MAP_SHARED, fd, 0);
+    CHANGES_TIME("sub/other", (*page = 1) && !msync(page, 4096, MS_ASYNC));
+}
+
+static void limits(void) {
+    struct rlimit limit;
+    int fd = open("file", O_RDWR | O_CREAT, 0600);
+    signal(SIGXFSZ, SIG_IGN);
+    CHECK(!setrlimit(RLIMIT_FSIZE, &(struct rlimit){1000, 1000}) && pwrite(fd, "abc", 3, 998) == 2);
+    FAILS(pwrite(fd, "c", 1, 1000), EFBIG);
+    CHECK(!setrlimit(RLIMIT_NOFILE, &(struct rlimit){10, 20}) && dup2(fd, 9) == 9);
+    FAILS(dup2(fd, 10), EBADF);
+    FAILS(setrlimit(RLIMIT_NOFILE, &(struct rlimit){21, 20}), EINVAL);
+    pid_t child = fork();
+    if (!child) _exit(getrlimit(RLIMIT_NOFILE, &limit) ?: limit.rlim_cur + limit.rlim_max);
+    CHECK(status_of(child) == 30);
+    Elf64_auxv_t entries[64] = {0};
+    prctl(0x41555856 /* PR_GET_AUXV */, entries, sizeof entries, 0, 0);
+    for (Elf64_auxv_t *each = entries; each->a_type; each++)
+        CHECK(each->a_type != AT_SYSINFO_EHDR || !memcmp((void *)each->a_un.a_val, ELFMAG, SELFMAG));
+}
+
+static void *lock_and_end(void *unused) {
+    pthread_mutex_lock(&lock);
+    handled = 1;
+    usleep(50000);
+    return unused;
+}
+
+static void robust_mutexes(void) {
+    pthread_mutexattr_t robust;
+    pthread_mutexattr_init(&robust);
+    pthread_mutexattr_setrobust(&robust, PTHREAD_MUTEX_ROBUST);
+    pthread_mutex_init(&lock, &robust);
+    start(lock_and_end, 0);
+    while (!handled) usleep(1000);
+    CHECK(pthread_mutex_lock(&lock) == EOWNERDEAD);
+}
+
+static void discarding(void) {
+    struct sockaddr_in at = {AF_INET, 0, {htonl(INADDR_LOOPBACK)}};
+    int listener = socket(AF_INET, SOCK_STREAM, 0), sender = socket(AF_INET, SOCK_STREAM, 0);
+    char rest[4] = "";
+    CHECK(!bind(listener, (void *)&at, sizeof at) && !listen(listener, 1));
+    CHECK(!getsockname(listener, (void *)&at, &(socklen_t){sizeof at}) && !connect(sender, (void *)&at, sizeof at));
+    int receiver = accept(listener, NULL, NULL);
+    CHECK(write(sender, "skipped", 7) == 7 && recv(receiver, NULL, 4, MSG_TRUNC) == 4);
+    CHECK(read(receiver, rest, 3) == 3 && !strcmp(rest, "ped"));
+}
+
 /* The remaining cases run only under the engine. */
 
 static void *announce(void *id) {
@@ -372,6 +441,17 @@ static void chance(void) {
     printf("\n%lx %lx %p %d %ld %llu %lu\n", random[0], random[1], malloc(1), getpid(), now(), __rdtsc(), status.st_ino);
 }
 
+/* The host's own limit and file system would decide these. */
+static void fixed_limits(void) {
+    static char block[1024] __attribute__((aligned(512)));
+    CHECK(!setrlimit(RLIMIT_NOFILE, &(struct rlimit){65536, 65536}));
+    int fd = open("file", O_RDWR | O_CREAT | O_DIRECT, 0600);
+    if (fd < 0) return; /* Before Linux 6.6, the engine reports that it lacks O_DIRECT. */
+    FAILS(pwrite(fd, block, 100, 0), EINVAL);
+    FAILS(pwrite(fd, block, 512, 3), EINVAL);
+    CHECK(pwrite(fd, block, 512, 512) == 512);
+}
+
 static void counts_forever(void) {
     while (!handled) counter++;
 }
@@ -384,6 +464,7 @@ int main(int argc, char **argv) {
     setvbuf(stdout, NULL, _IONBF, 0);
     CASE(threads); CASE(thread_exits); CASE(futexes); CASE(signals); CASE(timers); CASE(tcp); CASE(resets); CASE(udp);
     CASE(processes); CASE(files); CASE(fifos); CASE(asynchronous_io); CASE(machine); CASE(spins);
+    CASE(times_of_files); CASE(limits); CASE(robust_mutexes); CASE(discarding); CASE(fixed_limits);
     CASE(listeners); CASE(chance); CASE(counts_forever); CASE(unknown_call); CASE(deadlock);
     return 2;
 }

@@ -8,7 +8,7 @@
 #include <unistd.h>
 #include <x86intrin.h>
 
-enum { SYS_CONTROL = 1000, SET_NEXT_NODE = 2, WORKERS = 3, ROUNDS = 20 };
+enum { WORKERS = 3, ROUNDS = 20 };
 static long total = 1000;
 static volatile int ticks, finished;
 
@@ -38,9 +38,6 @@ static void *spin(void *result) {
 }
 
 int main(int argc, char **argv) {
-    syscall(SYS_CONTROL, SET_NEXT_NODE, 1);
-    if (fork()) return wait(NULL) < 0;
-    if (argc > 2) return execv(argv[2], argv + 2); /* "exec PROGRAM" runs another program as the node. */
     pthread_t workers[WORKERS];
     for (long i = 0; i < WORKERS; i++) pthread_create(&workers[i], NULL, work, (void *)(i + 1));
     usleep(500000);

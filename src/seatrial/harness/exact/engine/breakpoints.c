@@ -24,10 +24,12 @@ static Watchpoint watchpoints[WATCHPOINTS_MAX];
 static size_t breakpoint_count, patch_count, watchpoint_count;
 static bool is_watching;
 
-/* Unlike `poke`, this file can write to code. */
+/* Begin with a new program, in which gdb sets its breakpoints again. Unlike `poke`, this file can write to code. */
 void open_memory(pid_t pid) {
     char path[64];
     snprintf(path, sizeof path, "/proc/%d/mem", pid);
+    close(memory);
+    breakpoint_count = patch_count = watchpoint_count = 0;
     memory = open(path, O_RDWR);
     MUST(memory >= 0);
 }

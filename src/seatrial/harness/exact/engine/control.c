@@ -1,4 +1,5 @@
 /* The system call with which the harness injects faults. control.py is its other side. */
+#include "blocks.h"
 #include "holds.h"
 #include "network.h"
 
@@ -24,6 +25,8 @@ enum {
     ARM_SITES,
     HELD_SITE,
     RELEASE_SITE,
+    SET_BLOCK_TABLES,
+    START_PREEMPTION,
 };
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -64,6 +67,8 @@ long call_control(Thread *t) {
     case ARM_SITES: return arm_sites(args[0], args[1], args[2]);
     case HELD_SITE: return describe_held_site(t, args[0], args[1], args[2]);
     case RELEASE_SITE: return release_site(args[0], args[1]);
+    case SET_BLOCK_TABLES: return set_table_directory(t, args[0]);
+    case START_PREEMPTION: start_preemption(); return 0;
     case SET_LINK:
     case LINK_COUNT:
     case RESET_CONNECTIONS: return control_link(request, node, args);

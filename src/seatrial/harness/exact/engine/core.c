@@ -1,4 +1,5 @@
 /* Core files. The kernel's own would end the process, and go wherever the host's core_pattern says. */
+#include "blocks.h"
 #include "inspection.h"
 #include "portable.h"
 
@@ -75,6 +76,7 @@ static Elf64_Phdr write_mapping(const Thread *t, const Mapping *mapping, int out
         bool is_unused = fread(&state, sizeof state, 1, pagemap) && !(state & PAGE_IN_USE);
         if (is_unused && *mapping->name != '/') continue;
         if (!peek(t, mapping->start + size, page, PAGE_SIZE)) break;
+        if (mapping->access[2] == 'x') hide_breakpoints(t->process, mapping->start + size, page, PAGE_SIZE);
         if (memcmp(page, zeros, PAGE_SIZE)) write_at(out, page, PAGE_SIZE, offset + size);
     }
     fclose(pagemap);

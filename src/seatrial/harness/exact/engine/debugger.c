@@ -4,6 +4,10 @@
 #define INSTRUCTION_POINTER offsetof(struct user_regs_struct, rip)
 
 static pid_t debugged;
+static int debugged_node;
+static char program[PATH_BYTES];
+static bool awaits_restart, has_new_program;
+static int last_status;
 static Resumption wanted;
 static u64 step_start; /* Where the stepped thread was, or 0 if it was in a system call. */
 static u64 step_end;   /* The breakpoint that ends the running thread's step, or 0. */
@@ -25,10 +29,23 @@ static void stop_for_gdb(const Thread *t, int signal, const char *reason) {
     obey(resumption);
 }
 
-void attach_debugger(const Thread *leader, int connection) {
-    debugged = leader->process->pid;
+static void read_program(const Thread *t, char *path) {
+    char link[64];
+    snprintf(link, sizeof link, "/proc/%d/exe", t->tid);
+    ssize_t size = readlink(link, path, PATH_BYTES - 1);
+    path[MAX(size, 0)] = 0;
+}
+
+static void follow(const Thread *t) {
+    debugged = t->process->pid;
+    debugged_node = t->process->node;
+    read_program(t, program);
     open_memory(debugged);
-    Resumption resumption = greet_gdb(leader, connection);
+}
+
+void attach_debugger(const Thread *t, int connection) {
+    follow(t);
+    Resumption resumption = greet_gdb(t, connection);
     obey(resumption);
 }
 
@@ -50,7 +67,11 @@ static u64 breakpoint_for_step(const Thread *t) {
 
 /* Let any thread run its own code. `is_debuggers_stop` must see its next stop. */
 void continue_thread(const Thread *t, int signal) {
-    if (debugged && gdb_interrupts()) stop_for_gdb(find_thread(wanted.only) ?: find_thread(debugged), SIGINT, "");
+    if (has_new_program && t->tid == debugged) {
+        has_new_program = false;
+        obey(report_exec(t, program));
+    }
+    if (debugged && !has_new_program && gdb_interrupts()) stop_for_gdb(find_thread(wanted.only) ?: find_thread(debugged), SIGINT, "");
     /* The engine has completed a call or an instruction for the thread. */
     if (t->tid == wanted.stepped && position_of(t) != step_start) stop_for_gdb(t, SIGTRAP, "");
     bool steps = t->tid == wanted.stepped;
@@ -103,9 +124,34 @@ void show_signal(const Thread *t, int signal) {
     if (crashes & SIGNAL_BIT(signal) && is_observed(t)) stop_for_gdb(t, signal, "");
 }
 
-/* End the session if this is the debugged process. The run continues. */
+/* If this is the debugged process, gdb waits for its successor. */
 void show_exit(pid_t pid, int status) {
     if (pid != debugged) return;
-    report_exit(status);
     obey((Resumption){.detached = true});
+    report_downtime(status);
+    awaits_restart = true;
+    last_status = status;
+}
+
+static bool is_restart(const Thread *t) {
+    char path[PATH_BYTES];
+    if (!awaits_restart || t->process->node != debugged_node || t->process->is_subreaper) return false;
+    read_program(t, path);
+    return !strcmp(basename(path), basename(program)); /* An upgrade has another directory. */
+}
+
+/* Called after each exec. gdb learns of it when the thread is about to run. */
+void show_exec(const Thread *t) {
+    if (t->process->pid != debugged && !is_restart(t)) return;
+    awaits_restart = false;
+    has_new_program = true;
+    obey((Resumption){0});
+    follow(t);
+}
+
+/* Called at the end of the run. */
+void end_debugging(void) {
+    if (!awaits_restart) return;
+    awaits_restart = false;
+    report_exit(last_status);
 }

@@ -5,6 +5,7 @@
 #include <sys/mman.h>
 #include <sys/sysmacros.h>
 
+#define SECTOR_BYTES 512
 #define SYNC_NS_MIN (200 * MICROSECOND)
 #define SYNC_NS_SPREAD (1800 * MICROSECOND)
 #define NO_APPEND 0x20 /* RWF_NOAPPEND */
@@ -119,6 +120,8 @@ long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int optio
     MUST(!fstat(fd, &status));
     off_t start = offset < 0 ? lseek(fd, 0, SEEK_CUR) : offset;
     if (flags & O_APPEND) start = status.st_size;
+    if (flags & O_DIRECT && (start | data.iov_len) % SECTOR_BYTES) return -EINVAL; /* A tmpfs would accept it. */
+    TRY(limit_write(t, start, &data.iov_len));
     Change *change = before_change(node, fd, start, data.iov_len);
     long written = or_error(pwritev2(fd, &data, 1, offset, options));
     if (written == -ENOSPC) fail("the run's files no longer fit in memory");
@@ -154,7 +157,8 @@ long call_sync_all(Thread *t) {
     return 0;
 }
 
-/* Return whether the range of an msync has a shared mapping of a file on the disk. With `sync`, sync those files. */
+/* Return whether the range of an msync has a shared mapping of a file on the disk. With `sync`, sync those files.
+ * The engine does not see writes to a mapping, so the time of a writable one's file changes here. */
 static bool visit_mapped_files(const Thread *t, bool sync) {
     char path[64], line[PATH_BYTES + 128], access[8];
     const u64 *args = t->call.args;
@@ -169,9 +173,11 @@ static bool visit_mapped_files(const Thread *t, bool sync) {
         if (sscanf(line, "%lx-%lx %7s %*s %x:%x %lu %n", &start, &end, access, &major, &minor, &number, &name) != 6)
             continue;
         if (end <= args[0] || start >= args[0] + args[1]) continue;
+        struct stat file = {.st_dev = makedev(major, minor), .st_ino = number};
+        if (!sync && access[1] == 'w' && access[3] == 's' && file.st_dev == private_device) touch(t, &file);
         if (access[3] != 's' || !disk_has_path(t->process->node, line + name)) continue;
         found = true;
-        if (sync) sync_file(t->process->node, inode_of(makedev(major, minor), number), t->call.sync_began);
+        if (sync) sync_file(t->process->node, inode_of(file.st_dev, file.st_ino), t->call.sync_began);
     }
     fclose(maps);
     return found;
@@ -181,7 +187,7 @@ static bool visit_mapped_files(const Thread *t, bool sync) {
 long call_msync(Thread *t) {
     if (!t->call.sync_began) {
         TRY(native(t));
-        if (!(t->call.args[2] & MS_SYNC) || !visit_mapped_files(t, false)) return 0;
+        if (!visit_mapped_files(t, false) || !(t->call.args[2] & MS_SYNC)) return 0;
     }
     TRY(await_sync(t, true));
     visit_mapped_files(t, true);

@@ -18,6 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ptrace.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -67,12 +68,22 @@ enum {
 typedef enum { INTERRUPTS, RESTARTS, WAITS } OnSignal;
 
 typedef struct {
+    struct rlimit files, file_size;
+} Limits;
+
+typedef struct {
     pid_t pid;
     int pidfd, node;
     u64 cpu_time;
     int job_signal; /* The last SIGSTOP or SIGCONT, until the parent has waited for it. */
     bool paused;
     bool leader_first; /* Linux offers a process's signal to the main thread first. */
+    bool is_subreaper; /* The harness has started it, as the parent of a node's program. */
+    struct Program *image; /* Its program, if that has breakpoints (blocks.h). */
+    const struct Code *code;
+    u64 hold_debt_until;
+    u64 exec_time; /* When it began its current program, or 0 if it runs the harness's. */
+    Limits limits;
 } Process;
 
 /* The end of a named pipe that a thread has opened. `inode` is 0 if there is none. */
@@ -117,6 +128,7 @@ typedef struct Thread {
     u64 stalled_until, clear_tid, yields, cpu_time;
     u64 empty_polls;    /* The number of its latest calls that polled and found nothing. */
     u64 last_file_call; /* A hash of its latest file operation. */
+    struct Block *held_at;  /* The block at which its latest turn has ended, if any. */
     struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count;
 } Thread;
@@ -127,7 +139,8 @@ typedef long Handler(Thread *t);
 
 /* main.c */
 typedef struct {
-    u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, capture_bytes, inspector;
+    u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, capture_bytes;
+    u64 inspector, disassembler; /* Sockets to the caller, or 0. */
     const char *report, *trace, *capture, *import, *export;
     char **shares, **sources, **command;
     size_t share_count;
@@ -136,7 +149,8 @@ extern Options options;
 extern volatile sig_atomic_t stop_requested;
 
 /* inspector.c */
-void reach_stop(void);
+void reach_stop(const Thread *next);
+void note_node_start(const Thread *t);
 
 /* containers.c */
 typedef struct {
@@ -149,7 +163,8 @@ void *map_get(const Map *map, u64 device, u64 inode);
 void map_put(Map *map, u64 device, u64 inode, void *value);
 
 /* random.c */
-typedef enum { SCHEDULE, ENTROPY, NETWORK, DISK, STREAMS } Stream;
+typedef enum { SCHEDULE, ENTROPY, NETWORK, DISK, PREEMPTION, STREAMS } Stream;
+u64 mix(u64 hash, u64 word);
 void seed_streams(u64 seed);
 u64 draw(Stream stream, u64 bound);
 void fill_random(void *data, size_t size);
@@ -197,6 +212,7 @@ void resume(Thread *t);
 void complete_call(Thread *t, long result);
 long native(Thread *t);
 long native_as(Thread *t, long number, u64 a, u64 b, u64 c, u64 d);
+void report_error(const Process *process, int code);
 void rewind_call(Thread *t);
 u64 swap_signal_mask(Thread *t, u64 mask);
 void start_watchdog(void);
@@ -268,6 +284,7 @@ Handler call_alarm, call_setitimer, call_getitimer, call_timer_create, call_time
 /* futex.c and locks.c */
 long wake_futex(const Process *process, u64 address, long count, uint32_t bits, bool is_shared);
 void wake_shared_futexes(int node);
+void wake_robust_futexes(int node);
 Handler call_futex, call_flock, call_fcntl, call_semop;
 
 /* polling.c */
@@ -296,10 +313,17 @@ Handler call_clone, call_execve, call_exit, call_wait, call_set_tid_address, cal
 Handler call_times, call_getrusage, call_getcpu, call_sched_getaffinity, call_sysinfo, call_statfs, call_getpriority,
     call_uname;
 
+/* limits.c */
+extern const Limits first_limits;
+bool allow_open_files(pid_t pid, rlim_t soft);
+long limit_write(Thread *t, u64 start, size_t *size);
+Handler call_limit;
+
 /* instructions.c */
 void allow_own_cpuid(bool allowed);
 typedef enum { NOT_EMULATED, READ_CPUID, READ_COUNTER } Emulated;
 Emulated emulate_instruction(Thread *t);
+void emulate_replaced(const Thread *t, u64 address, const unsigned char *code);
 
 /* transfer.c */
 u64 socket_timeout(int fd, bool writing);
@@ -319,6 +343,7 @@ bool stat_descriptor(const Thread *t, int fd, struct stat *status);
 void note_input(const char *path, const struct stat *status);
 Inode *inode_of(dev_t device, ino_t number);
 void touch(const Thread *t, const struct stat *status);
+void touch_parent(const Thread *t, const char *path);
 long open_proc(Thread *t, const char *path, int flags);
 bool disk_has_path(int node, const char *path);
 bool disk_has_file(int node, int fd);

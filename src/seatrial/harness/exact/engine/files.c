@@ -85,7 +85,9 @@ static long create_file(Thread *t) {
     long fd = native(t);
     if (fd < 0 || !stat_descriptor(t, fd, &status)) return fd;
     touch(t, &status);
-    if (descriptor_path(t, fd, path) && disk_has_path(t->process->node, path)) keep_rename(t->process->node);
+    if (!descriptor_path(t, fd, path)) return fd;
+    if (disk_has_path(t->process->node, path)) keep_rename(t->process->node);
+    touch_parent(t, path);
     return fd;
 }
 

@@ -40,6 +40,15 @@ void wake_shared_futexes(int node) {
     }
 }
 
+/* It also does so when only a thread ends. */
+void wake_robust_futexes(int node) {
+    EACH_THREAD(t) {
+        uint32_t value;
+        if (t->dead || !t->call.futex || !t->call.futex_shared || t->process->node != node) continue;
+        if (peek(t, t->call.futex, &value, sizeof value) && value & FUTEX_OWNER_DIED) wake(t);
+    }
+}
+
 static long wait_on_futex(Thread *t, bool absolute) {
     Call *call = &t->call;
     u64 *args = call->args, time;

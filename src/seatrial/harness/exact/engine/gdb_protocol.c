@@ -1,4 +1,5 @@
 /* gdb's remote serial protocol, in all-stop mode. See the appendix of that name in gdb's manual. */
+#include "blocks.h"
 #include "debugger.h"
 #include "inspection.h"
 
@@ -114,8 +115,9 @@ static void reply_memory(const char *range) {
     u64 address, wanted;
     if (sscanf(range, "%lx,%lx", &address, &wanted) != 2) return reply(REFUSED);
     ssize_t size = read_memory(address, data, MIN(wanted, sizeof data));
-    if (size > 0) reply_hex(data, size);
-    else reply(REFUSED);
+    if (size <= 0) return reply(REFUSED);
+    hide_breakpoints(stopped->process, address, data, size);
+    reply_hex(data, size);
 }
 
 /* Send the part of an object that a qXfer request asks for. */
@@ -166,7 +168,8 @@ static void reply_to_monitor(const char *command) {
 }
 
 static void answer_query(const char *query) {
-    static const char features[] = "QStartNoAckMode+;qXfer:auxv:read+;qXfer:threads:read+;swbreak+;vContSupported+";
+    static const char features[] =
+        "QStartNoAckMode+;qXfer:auxv:read+;qXfer:threads:read+;swbreak+;vContSupported+;exec-events+";
     if (starts_with(query, "qSupported")) reply("PacketSize=%x;%s", PACKET_BYTES, features);
     else if (starts_with(query, "qXfer:auxv:read:")) reply_auxiliary_vector(query);
     else if (starts_with(query, "qXfer:threads:read:")) reply_threads(query);
@@ -265,6 +268,27 @@ static int gdb_signal(int signal) {
 Resumption report_stop(const Thread *t, int signal, const char *reason) {
     reply("T%02x%sthread:%x;", gdb_signal(signal), reason, t->tid);
     return serve(t);
+}
+
+static char *append_hex(char *end, const char *text) {
+    for (; *text; text++) end += sprintf(end, "%02x", (unsigned char)*text);
+    return end;
+}
+
+Resumption report_exec(const Thread *t, const char *path) {
+    char packet[PACKET_BYTES], *end = append_hex(stpcpy(packet, "T05exec:"), path);
+    end += sprintf(end, ";thread:%x;", t->tid);
+    send_packet(packet, end - packet);
+    return serve(t);
+}
+
+/* Print a line in gdb, for which the process still runs. */
+void report_downtime(int status) {
+    char how[64], text[200], packet[2 * sizeof text + 1] = "O";
+    if (WIFEXITED(status)) snprintf(how, sizeof how, "with status %d", WEXITSTATUS(status));
+    else snprintf(how, sizeof how, "by signal %d (%s)", WTERMSIG(status), strsignal(WTERMSIG(status)));
+    snprintf(text, sizeof text, "[The process ended %s at %.6f s. Waiting for a restart.]\n", how, history_seconds());
+    send_packet(packet, append_hex(packet + 1, text) - packet);
 }
 
 void report_exit(int status) {

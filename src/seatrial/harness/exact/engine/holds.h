@@ -22,3 +22,5 @@ long describe_held_site(const Thread *t, u64 id, u64 address, u64 size);
 long release_site(u64 id, u64 delay);
 bool stops_at_clock(int node);
 void visit_site(Thread *t);
+bool watches_code(int node);
+bool hold_in_code(Thread *t, uint32_t key, uint32_t offset, bool is_chosen);

@@ -5,6 +5,7 @@
  *   copy PATH   Write a file of the sandbox to it.
  *   core PID    Write a core file to it.
  *   gdb PID     Serve gdb on it, and continue the run.
+ *   wait NODE   Continue until the node starts a program, and then list the processes again.
  *
  * The first two are answered with "done". The run ends if the socket is closed instead.
  */
@@ -73,10 +74,20 @@ static Thread *named_thread(const char *number) {
     return t;
 }
 
-void reach_stop(void) {
+static int awaited_node;
+
+/* Called after each exec. */
+void note_node_start(const Thread *t) {
+    if (!awaited_node || t->process->node != awaited_node || t->process->is_subreaper) return;
+    awaited_node = 0;
+    options.until = NOW;
+}
+
+/* `next` is the thread that is about to run, if any. */
+void reach_stop(const Thread *next) {
     if (!options.inspector) finish("until", 0);
     EACH_THREAD(t) {
-        if (t->process->node && t->tid == t->process->pid) announce(t->process);
+        if (t->process->exec_time && t->tid == t->process->pid) announce(t->process);
     }
     send_packet("end", 3);
     for (;;) {
@@ -84,7 +95,14 @@ void reach_stop(void) {
         int fd = receive_request(request, sizeof request);
         if (!strncmp(request, "gdb ", 4)) {
             options.until = NEVER;
-            attach_debugger(named_thread(request + 4), fd);
+            const Thread *leader = named_thread(request + 4);
+            attach_debugger(next && next->process == leader->process ? next : leader, fd);
+            return;
+        }
+        if (!strncmp(request, "wait ", 5)) {
+            options.until = NEVER;
+            awaited_node = atoi(request + 5);
+            close(fd);
             return;
         }
         if (!strncmp(request, "core ", 5)) write_core(named_thread(request + 5), fd);

@@ -1,4 +1,5 @@
-/* The instructions that would reveal the host. Each is disabled, so it raises SIGSEGV and the engine answers it. */
+/* The instructions that would reveal the host. Each is disabled, so it raises SIGSEGV and the engine answers it.
+ * Where the CPU cannot disable one, a node's program has a breakpoint in its place (blocks.h). */
 #include "engine.h"
 
 #include <asm/prctl.h>
@@ -7,6 +8,11 @@
 #define BIT(number) (1u << (number))
 #define APIC_ID_BITS 0xff000000u
 #define AVX512_BITS 0xdc230000u /* F, DQ, IFMA, PF, ER, CD, BW and VL */
+#define OPERAND_16_BITS 0x66
+#define REX_B 1
+#define REX_W 8
+#define CARRY_FLAG 1
+#define ARITHMETIC_FLAGS 0x8d5ul
 
 static const unsigned char CPUID[] = {0x0f, 0xa2}, RDTSC[] = {0x0f, 0x31}, RDTSCP[] = {0x0f, 0x01, 0xf9};
 
@@ -45,6 +51,34 @@ static void answer_rdtsc(const Thread *t, struct user_regs_struct *regs) {
     u64 cycles = time_of(t->process->node, CLOCK_MONOTONIC);
     regs->rax = (uint32_t)cycles;
     regs->rdx = cycles >> 32;
+}
+
+/* Execute rdrand or rdseed, and return its size. It has optional prefixes, two bytes of opcode, and the register. */
+static size_t answer_random(struct user_regs_struct *r, const unsigned char *code) {
+    unsigned long long *registers[] = {&r->rax, &r->rcx, &r->rdx, &r->rbx, &r->rsp, &r->rbp, &r->rsi, &r->rdi,
+                                       &r->r8,  &r->r9,  &r->r10, &r->r11, &r->r12, &r->r13, &r->r14, &r->r15};
+    size_t prefixes = code[0] == OPERAND_16_BITS;
+    unsigned rex = code[prefixes] == 0x0f ? 0 : code[prefixes];
+    if (rex) prefixes++;
+    unsigned long long *target = registers[(code[prefixes + 2] & 7) | (rex & REX_B ? 8 : 0)];
+    u64 value;
+    fill_random(&value, sizeof value);
+    if (rex & REX_W) *target = value;
+    else if (code[0] == OPERAND_16_BITS) *target = (*target & ~0xfffful) | (uint16_t)value;
+    else *target = (uint32_t)value;
+    r->eflags = (r->eflags & ~ARITHMETIC_FLAGS) | CARRY_FLAG;
+    return prefixes + 3;
+}
+
+/* Execute the instruction `code`, in whose place the thread has reached a breakpoint. */
+void emulate_replaced(const Thread *t, u64 address, const unsigned char *code) {
+    struct user_regs_struct regs;
+    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs)) return;
+    size_t size = sizeof CPUID;
+    if (memcmp(code, CPUID, size)) size = answer_random(&regs, code);
+    else answer_cpuid(&regs);
+    regs.rip = address + size;
+    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
 }
 
 static bool is_next(const Thread *t, u64 address, const unsigned char *code, size_t size) {

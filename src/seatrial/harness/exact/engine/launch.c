@@ -1,4 +1,5 @@
 /* Starts the first program, and prepares each new program image. */
+#include "blocks.h"
 #include "portable.h"
 
 #include <asm/prctl.h>
@@ -12,7 +13,6 @@
 
 #define CODE_SEGMENT_64 0x33
 #define SYSCALL_INSTRUCTION 0x050f
-#define OPEN_FILES 4096
 #define THREADS 4096
 #define STACK_BYTES (8 << 20)
 #define LOAD(field) BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field))
@@ -30,6 +30,8 @@
 static struct sock_filter filter[] = {
     LOAD(arch), IF_EQUAL(AUDIT_ARCH_X86_64, 1, 0), RETURN(SECCOMP_RET_ERRNO | ENOSYS),
     LOAD(nr),
+    IF_EQUAL(SYS_mmap, 0, 4),
+    LOAD(args[2]), IF_EQUAL(PROT_READ | PROT_EXEC, 0, 1), RETURN(SECCOMP_RET_TRACE), LOAD(nr),
     ALLOW_IF_SMALL(mmap, args[1]), ALLOW_IF_SMALL(mremap, args[2]),
     ALLOW(munmap), ALLOW(mprotect), ALLOW(madvise), ALLOW(brk),
     ALLOW(rt_sigprocmask), ALLOW(rt_sigaction), ALLOW(rt_sigreturn), ALLOW(sigaltstack),
@@ -52,7 +54,7 @@ static bool reset_process(void) {
     for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
     return !sigprocmask(SIG_SETMASK, &none, NULL) && setsid() > 0 && dup2(open("/dev/null", O_RDONLY), 0) == 0 &&
            dup2(open(OUTPUT_FILE, O_WRONLY | O_APPEND), 1) == 1 && dup2(1, 2) == 2 &&
-           !syscall(SYS_close_range, 3, ~0u, 0) && set_limit(RLIMIT_NOFILE, OPEN_FILES) &&
+           !syscall(SYS_close_range, 3, ~0u, 0) && allow_open_files(0, first_limits.files.rlim_cur) &&
            set_limit(RLIMIT_STACK, STACK_BYTES) && set_limit(RLIMIT_CORE, 0) && personality(ADDR_NO_RANDOMIZE) >= 0;
 }
 
@@ -73,18 +75,23 @@ static bool hide_cpu_features(void) {
     };
     for (size_t i = 0; i < LENGTH(variables); i++)
         if (setenv(variables[i][0], variables[i][1], 1)) return false;
-    return !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0);
+    return true;
+}
+
+/* The check for leaks needs ptrace, which a traced process cannot use on itself. */
+static bool configure_sanitizers(void) {
+    return !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0) && !setenv("LSAN_OPTIONS", "detect_leaks=0", 0);
 }
 
 static _Noreturn void become_program(int gate) {
     char go;
     struct sock_fprog program = {LENGTH(filter), filter};
     fix_other_limits();
-    if (read(gate, &go, 1) == 1 && reset_process() && hide_cpu_features() &&
+    if (read(gate, &go, 1) == 1 && reset_process() && hide_cpu_features() && configure_sanitizers() &&
         !prctl(PR_SET_TSC, PR_TSC_SIGSEGV) && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
         syscall(SYS_execve, options.command[0], options.command, environ);
-    dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack and 4096 open files): %s\n", strerror(errno));
+    dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack): %s\n", strerror(errno));
     _exit(ENGINE_FAILED);
 }
 
@@ -174,6 +181,7 @@ void prepare_image(Thread *t) {
     note_mapped_inputs(t);
     inject_setup(t);
     rewrite_stack(t);
+    instrument_image(t);
     drop_timers(t->process, true);
     t->clear_tid = 0;
     EACH_THREAD(other) {

@@ -51,6 +51,7 @@ static u64 whole_pages(u64 size) {
 
 static void place_new(const Thread *t, struct user_regs_struct *regs) {
     const u64 *args = t->call.args;
+    if (whole_pages(args[1]) < LARGE_MAPPING) return;
     if (args[3] & (MAP_FIXED | MAP_FIXED_NOREPLACE | MAP_32BIT | MAP_HUGETLB)) return;
     u64 address = find_room(t, args[0] & PAGE_MASK, whole_pages(args[1]));
     if (!address) return;

@@ -2,6 +2,7 @@
 #include "engine.h"
 
 #include <getopt.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 
@@ -53,6 +54,7 @@ static void parse(int argc, char **argv) {
         {"capture", 1, NULL, 'c'},
         {"capture_bytes", 1, NULL, 'C'},
         {"inspector", 1, NULL, 'I'},
+        {"disassembler", 1, NULL, 'D'},
         {NULL, 0, NULL, 0},
     };
     options.shares = resize(NULL, argc, sizeof *options.shares);
@@ -77,6 +79,7 @@ static void parse(int argc, char **argv) {
         case 'c': options.capture = optarg; break;
         case 'C': options.capture_bytes = number(optarg); break;
         case 'I': options.inspector = number(optarg); break;
+        case 'D': options.disassembler = number(optarg); break;
         default: usage();
         }
     }
@@ -108,6 +111,14 @@ static void stay_on_one_core(void) {
     }
 }
 
+/* Otherwise every switch to the engine writes CR4, which is slow in a virtual machine. From here on, the engine cannot
+ * read a real clock through the vDSO, as AddressSanitizer does. */
+static void disable_own_counter(void) {
+#ifndef __SANITIZE_ADDRESS__
+    prctl(PR_SET_TSC, PR_TSC_SIGSEGV);
+#endif
+}
+
 int main(int argc, char **argv) {
     parse(argc, argv);
     open_report();
@@ -117,6 +128,7 @@ int main(int argc, char **argv) {
     signal(SIGPIPE, SIG_IGN);
     launch();
     allow_own_cpuid(false);
+    disable_own_counter();
     start_watchdog();
     schedule();
 }

@@ -22,11 +22,23 @@ void touch(const Thread *t, const struct stat *status) {
     if (!t->process->node) keep_changes(inode); /* What the harness writes is durable. */
 }
 
+/* Called when the entry at an absolute path has been added, removed or replaced. */
+void touch_parent(const Thread *t, const char *path) {
+    char parent[PATH_BYTES];
+    struct stat status;
+    const char *slash = strrchr(path, '/');
+    if (!slash) return;
+    snprintf(parent, sizeof parent, "%.*s/", (int)(slash - path), path);
+    if (stat(parent, &status)) return;
+    touch(t, &status);
+    inode_of(status.st_dev, status.st_ino)->size = status.st_size;
+}
+
 static void normalize(const Thread *t, struct stat *status) {
     Inode *inode = inode_of(status->st_dev, status->st_ino);
     bool is_private = status->st_dev == private_device;
     if (S_ISDIR(status->st_mode)) {
-        /* The size of a directory in a tmpfs counts its entries. */
+        /* The size of a directory in a tmpfs counts its entries. This notices those that `mknod` and `bind` add. */
         if (is_private && inode->size != (u64)status->st_size) touch(t, status);
         inode->size = status->st_size;
         status->st_size = PAGE_SIZE;

@@ -28,12 +28,13 @@ static bool resolve_changed_entry(const Thread *t, char *path) {
 
 /* mkdir, rmdir, link, symlink, unlink, and their forms with a directory */
 long call_change_name(Thread *t) {
-    char path[PATH_BYTES];
+    char path[PATH_BYTES] = "";
     int node = t->process->node;
     bool is_elsewhere = resolve_changed_entry(t, path) && !disk_has_path(node, path);
-    long result = native(t);
-    if (!result && !is_elsewhere) keep_rename(node);
-    return result;
+    TRY(native(t));
+    if (!is_elsewhere) keep_rename(node);
+    touch_parent(t, path);
+    return 0;
 }
 
 static bool is_file_or_absent(const char *path) {
@@ -41,13 +42,8 @@ static bool is_file_or_absent(const char *path) {
     return lstat(path, &status) || S_ISREG(status.st_mode);
 }
 
-/* rename, renameat and renameat2 */
-long call_rename(Thread *t) {
-    char from[PATH_BYTES] = "", to[PATH_BYTES] = "";
+static long rename_entry(Thread *t, const char *from, const char *to, bool is_resolved) {
     int node = t->process->node;
-    bool has_directories = t->call.number != SYS_rename;
-    bool is_resolved = resolve_entry(t, has_directories ? 1 : 0, has_directories, from);
-    is_resolved &= resolve_entry(t, has_directories ? 3 : 1, has_directories, to);
     int names_on_disk = disk_has_path(node, from) + disk_has_path(node, to);
     if (is_resolved && !names_on_disk) return native(t);
     keep_rename(node);
@@ -57,4 +53,16 @@ long call_rename(Thread *t) {
     if (result) close(replaced);
     else after_rename(node, from, to, replaced);
     return result;
+}
+
+/* rename, renameat and renameat2 */
+long call_rename(Thread *t) {
+    char from[PATH_BYTES] = "", to[PATH_BYTES] = "";
+    bool has_directories = t->call.number != SYS_rename;
+    bool is_resolved = resolve_entry(t, has_directories ? 1 : 0, has_directories, from);
+    is_resolved &= resolve_entry(t, has_directories ? 3 : 1, has_directories, to);
+    TRY(rename_entry(t, from, to, is_resolved));
+    touch_parent(t, from);
+    touch_parent(t, to);
+    return 0;
 }

@@ -8,3 +8,8 @@ unsigned _ZNSt13random_device9_M_getvalEv(void) {
     __asm__ volatile("syscall" : "+a"(call) : "D"(&value), "S"(sizeof value), "d"(0) : "rcx", "r11", "memory");
     return value;
 }
+
+/* AddressSanitizer expects to be the first library. A system's own ASAN_OPTIONS replace those of launch.c. */
+const char *__asan_default_options(void) {
+    return "verify_asan_link_order=0";
+}

@@ -105,6 +105,7 @@ long call_prctl(Thread *t) {
     int option = t->call.args[0];
     if (option == PR_SET_TSC) unsupported(t, "PR_SET_TSC");
     if (option == 0x53564d41) return -EINVAL; /* PR_SET_VMA, which only some kernels have. */
+    if (option == 0x41555856) return -EINVAL; /* PR_GET_AUXV, which is newer than Linux 6.1, names the kernel's vDSO. */
     if (option == PR_SET_SECCOMP || option == PR_GET_SECCOMP) return lack(t, "seccomp", -EINVAL);
     return option == PR_SET_DUMPABLE ? 0 : native(t); /* The engine must keep its access to the process. */
 }

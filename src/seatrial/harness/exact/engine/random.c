@@ -11,6 +11,11 @@ static u64 split_mix(u64 *state) {
     return z ^ z >> 31;
 }
 
+u64 mix(u64 hash, u64 word) {
+    hash = (hash ^ word) * 0x9e3779b97f4a7c15 + 1;
+    return hash ^ hash >> 29;
+}
+
 void seed_streams(u64 seed) {
     for (int i = 0; i < STREAMS; i++) streams[i] = split_mix(&seed);
 }

@@ -3,6 +3,8 @@
  * The digest covers the time, thread, number, arguments and result of each call, every byte written, and the final
  * files. What a program reads was either written during the run, or is an input.
  */
+#include "blocks.h"
+#include "debugger.h"
 #include "inspection.h"
 #include "portable.h"
 
@@ -40,8 +42,7 @@ void digest(const void *data, size_t size) {
     for (size_t at = 0; at < size; at += sizeof(u64)) {
         u64 word = 0;
         memcpy(&word, (const char *)data + at, MIN(sizeof word, size - at));
-        hash = (hash ^ word) * 0x9e3779b97f4a7c15 + 1;
-        hash ^= hash >> 29;
+        hash = mix(hash, word);
     }
 }
 
@@ -74,7 +75,9 @@ void record_call(const Thread *t, const Call *call, long result) {
 /* End the run. `how` is "exited", "until", "interrupted" or "failed". */
 _Noreturn void finish(const char *how, int status) {
     signal(SIGALRM, SIG_IGN);
+    end_debugging();
     if (!strcmp(how, "exited")) digest_final_files();
+    report_reached_blocks();
     if (!export_files()) {
         report("failure cannot copy the run's files to %s: %s", options.export, strerror(errno));
         how = "failed";

@@ -9,7 +9,9 @@
  * 5. If the harness has enabled stalls, a node's thread sometimes loses the CPU for a random time. That opens the
  *    windows of races, which instant computation would close.
  * 6. A rule or a watched site can hold a thread before a call (holds.h). Its process's other threads run on.
+ * 7. A thread can also be held between two calls, at a basic block (preemption.c).
  */
+#include "blocks.h"
 #include "holds.h"
 #include "network.h"
 
@@ -93,6 +95,7 @@ static void take_turn(Thread *t) {
     if (turn != FULL_TURN) shared->budget = draw(SCHEDULE, CLOCK_READS_PER_SHORT_TURN);
     show_clock(node);
     shared->clock_sites = stops_at_clock(node);
+    choose_blocks(t);
     u64 began = NOW;
     resume(t);
     t->cpu_time += CALL_NS + NOW - began;
@@ -151,7 +154,6 @@ static Thread *pick(pid_t last, u64 *next) {
 
 static void handle_events(void) {
     if (stop_requested) finish("interrupted", 0);
-    if (NOW >= options.until) reach_stop();
     if (NOW >= options.branch_at) { /* The same past continues with another future. */
         seed_streams(draw(SCHEDULE, NEVER) + options.branch_seed);
         options.branch_at = NEVER;
@@ -169,6 +171,8 @@ _Noreturn void schedule(void) {
         handle_events();
         u64 next = MIN(next_timer, MIN(next_segment, next_datagram));
         Thread *t = pick(last, &next);
+        /* A call that is about to complete comes first, so that a debugger shows its thread. */
+        if (NOW >= options.until && (t || next > NOW + 2 * CALL_NS)) reach_stop(t);
         if (t) {
             last = t->tid;
             step(t);
@@ -176,7 +180,7 @@ _Noreturn void schedule(void) {
         } else if (next == NEVER) {
             fail("deadlock: every thread waits without a timeout");
         } else {
-            NOW = MAX(NOW, MIN(next, options.until));
+            NOW = MAX(NOW, NOW < options.until ? MIN(next, options.until) : next);
         }
     }
 }

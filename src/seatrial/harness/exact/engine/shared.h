@@ -2,7 +2,7 @@
 #pragma once
 #include <stdint.h>
 
-#define VDSO_ADDRESS 0x6f0000000000ul
+#define VDSO_ADDRESS 0x7e9000000000ul /* ThreadSanitizer allows few ranges of addresses. */
 #define VDSO_SIZE 0x8000ul
 #define SHARED_ADDRESS (VDSO_ADDRESS + VDSO_SIZE)
 #define SHARED_SIZE 4096ul

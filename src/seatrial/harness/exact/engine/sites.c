@@ -8,7 +8,10 @@
  * often as a frequent one. The gain of each kind adapts until most watches hold a thread. Visits count from the first
  * watch on. With high chances, the first sites of a long path would take every hold. So each watch also draws a limit
  * for the chance, which falls with the number of known sites.
+ *
+ * A basic block is a site too, but preemption.c chooses among those.
  */
+#include "blocks.h"
 #include "holds.h"
 
 #include <ctype.h>
@@ -24,7 +27,8 @@
 #define GAIN_MAX (1000 * MILLION)
 #define RARITY_MIN 3 /* At most one visit in this many holds a thread. */
 
-typedef enum { FILE_SITE, SEND_SITE, RECEIVE_SITE, LOG_SITE, CLOCK_SITE, NO_SITE } Kind; /* as in `SITE_KINDS` */
+/* The order is that of `SITE_KINDS`. */
+typedef enum { FILE_SITE, SEND_SITE, RECEIVE_SITE, LOG_SITE, CLOCK_SITE, CODE_SITE, NO_SITE } Kind;
 
 typedef struct {
     u64 visits, holds;
@@ -60,6 +64,7 @@ long arm_sites(u64 nodes, u64 kind, u64 key) {
     watches[id] = (Watch){.nodes = nodes, .kind = kind, .key = key, .chance_max = MILLION / rarity};
     watches_used = MAX(watches_used, id + 1);
     for (Kind each = 0; each < NO_SITE; each++) periods[each] += each != CLOCK_SITE || kind == CLOCK_SITE;
+    if (kind == CODE_SITE && key) arm_by_key(key);
     return id;
 }
 
@@ -93,11 +98,6 @@ static Watch *find_watch(int node, Kind kind) {
 /* A clock read costs a stop, so it is a site only while it is watched. */
 bool stops_at_clock(int node) {
     return find_watch(node, CLOCK_SITE);
-}
-
-static u64 mix(u64 hash, u64 word) {
-    hash = (hash ^ word) * 0x9e3779b97f4a7c15 + 1;
-    return hash ^ hash >> 29;
 }
 
 /* Return a hash of the return addresses in a chain of frames, or 0 if there is no such chain. */
@@ -171,6 +171,22 @@ static Kind classify(const Thread *t, char *text) {
     }
     if (!is_socket(operation.path)) return NO_SITE;
     return number == SYS_write ? classify_send(args[2], text) : SEND_SITE;
+}
+
+bool watches_code(int node) {
+    return find_watch(node, CODE_SITE);
+}
+
+/* Called at a block. Return whether a watch now holds the thread, which it does if the block has its key. A watch
+ * without a key takes the first chosen block. */
+bool hold_in_code(Thread *t, uint32_t key, uint32_t offset, bool is_chosen) {
+    int node = t->process->node;
+    Watch *watch = find_watch(node, CODE_SITE);
+    if (!watch || !(watch->key ? watch->key == key : is_chosen)) return false;
+    watch->held = t->tid;
+    t->call.held_until = NEVER;
+    snprintf(watch->text, sizeof watch->text, "%d %08x the block at %#x", node, key, offset);
+    return true;
 }
 
 static Site *find_site(Kind kind, uint32_t key) {

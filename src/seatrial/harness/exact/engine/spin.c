@@ -4,6 +4,7 @@
  * another thread, and the number of rounds does not matter. It is then parked in the least state of its cycle, which
  * does not depend on when the timer fired. Any other thread continues until it reaches the limit on CPU time.
  */
+#include "blocks.h"
 #include "debugger.h"
 
 #include <sys/time.h>
@@ -49,6 +50,7 @@ void check_progress(Thread *t, u64 ticks) {
     } else if (ticks == 2) {
         cpu_at_start = cpu_time(t->process);
     } else if (ticks > 2 && cpu_time(t->process) > cpu_at_start + options.spin_seconds * SECOND) {
+        report_error(t->process, -SIGXCPU);
         fail("%s has computed for %lu s without a system call; if it spins until another thread acts, it cannot run "
              "under the engine",
              program_name(t), options.spin_seconds);
@@ -62,10 +64,18 @@ static void read_state(const Thread *t, State *state) {
     peek(t, state->regs.rsp - RED_ZONE_BYTES, state->stack, sizeof state->stack);
 }
 
-/* The instructions syscall and pushf would show the trap flag to the program. */
+/* The instructions syscall and pushf would show the trap flag to the program. A breakpoint would pass for a step. */
 static bool reveals_stepping(const Thread *t, u64 address) {
     unsigned char code[2];
-    return !peek(t, address, code, sizeof code) || (code[0] == 0x0f && code[1] == 0x05) || code[0] == 0x9c;
+    if (!peek(t, address, code, sizeof code)) return true;
+    return (code[0] == 0x0f && code[1] == 0x05) || code[0] == 0x9c || code[0] == INT3;
+}
+
+/* An interrupt can overtake the signal of a breakpoint. */
+static bool has_passed_breakpoint(const Thread *t) {
+    unsigned char code;
+    u64 position = ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rip), 0);
+    return peek(t, position - 1, &code, 1) && code == INT3;
 }
 
 static int find_cycle(Thread *t, u64 limit) {
@@ -73,7 +83,7 @@ static int find_cycle(Thread *t, u64 limit) {
     bool cyclic = false;
     for (u64 steps = 0; steps < (cyclic ? 2 * limit : limit); steps++) {
         read_state(t, &state);
-        if (reveals_stepping(t, state.regs.rip) || is_armed_at(state.regs.rip)) break;
+        if (reveals_stepping(t, state.regs.rip)) break;
         if (steps <= SETTLING_STEPS) {
             first = least = state;
         } else {
@@ -116,5 +126,6 @@ int probe(Thread *t, u64 *ticks) {
         ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
         return next_stop(t, false);
     }
+    if (pending_signals(t, false) & SIGNAL_BIT(SIGTRAP) && has_passed_breakpoint(t)) return 0;
     return step_through(t, MIN(*ticks * STEPS_PER_TICK, STEPS_MAX));
 }

@@ -12,6 +12,7 @@ Thread *add_thread(pid_t tid, Process *process, int node) {
         process = allocate(sizeof *process);
         *process = (Process){.pid = tid, .pidfd = syscall(SYS_pidfd_open, tid, 0), .node = node};
         MUST(process->pidfd >= 0);
+        process->limits = first_limits;
         map_put(&start_times, 0, tid, (void *)time_of(node, CLOCK_MONOTONIC));
     }
     if (!root) root = tid;
@@ -80,6 +81,7 @@ static void announce_death(const Process *process) {
 static void release_waiters(Thread *dead) {
     unwatch(dead);
     if (dead->clear_tid) wake_futex(dead->process, dead->clear_tid, INT32_MAX, ~0u, false);
+    wake_robust_futexes(dead->process->node);
     size_t others = 0;
     EACH_THREAD(t) {
         if (t->vfork_child == dead->tid) t->vfork_child = 0;

@@ -2,6 +2,7 @@
  *
  * A request fails only if its thread has just been killed. The next wait reports that, so results are not checked here.
  */
+#include "blocks.h"
 #include "debugger.h"
 #include "inspection.h"
 #include "portable.h"
@@ -10,8 +11,6 @@
 #define SPIN_SLEEP_NS (5 * MILLISECOND)
 
 static pid_t early_child; /* A new thread whose first stop was reported before its parent's. */
-
-static Map exec_times; /* By process. */
 
 static int event_of(int stop) {
     return stop < 0 ? 0 : stop >> 8;
@@ -31,12 +30,15 @@ static bool is_ordinary(const Thread *t) {
 }
 
 /* A debugger starts shortly before a crash, but not before the program that crashed. */
+void report_error(const Process *process, int code) {
+    if (process->node) report("error_exit %d %d %lu %lu", process->node, code, process->exec_time, NOW);
+}
+
 static void report_error_exit(pid_t pid, int status) {
     const Thread *t = find_thread(pid);
-    if (!t || !t->process->node || pid != t->process->pid) return;
+    if (!t || pid != t->process->pid) return;
     int code = WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
-    if (!code || code == -SIGKILL) return;
-    report("error_exit %d %d %lu %lu", t->process->node, code, (u64)map_get(&exec_times, 0, pid), NOW);
+    if (code && code != -SIGKILL) report_error(t->process, code);
 }
 
 /* Return the thread's next stop, or EXITED. With `may_be_overdue`, return OVERDUE if it runs for a whole tick. */
@@ -125,7 +127,8 @@ static int run_to_stop(Thread *t, int signal, u64 *ticks) {
     return stop;
 }
 
-/* The scheduler and the digest do not see these calls. They stop only so that a run can be replayed elsewhere. */
+/* The scheduler and the digest do not see these calls. They stop so that a run can be replayed elsewhere, and
+ * so that new code gets its breakpoints. */
 static bool is_quiet(long number) {
     return number == SYS_access || number == SYS_mmap || number == SYS_mremap;
 }
@@ -135,18 +138,28 @@ static void run_quietly(Thread *t) {
     if (t->call.number != SYS_access) place_mapping(t, &regs);
     ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
     long result = native(t);
+    if (t->call.number == SYS_mmap && result > 0) instrument_mapping(t, result);
     complete_call(t, result);
     t->in_call = false;
 }
 
-/* Run the thread's own code until it makes a call, exits, or is found to spin. */
+static void park(Thread *t) {
+    t->stalled_until = NOW + SPIN_SLEEP_NS;
+    end_preemptions(t->process->node);
+}
+
+/* Run the thread's own code until it makes a call, exits, is held at a block, or is found to spin. */
 void resume(Thread *t) {
     u64 ticks = 0;
     t->signalled = false;
+    t->held_at = NULL;
     for (int signal = 0; !t->dead;) {
         int stop = run_to_stop(t, signal, &ticks);
-        if (stop == SPINNING) t->stalled_until = NOW + SPIN_SLEEP_NS;
+        if (stop == SPINNING) park(t);
         if (stop == SPINNING || stop == EXITED) return;
+        Visit visit = stop == SIGTRAP ? visit_block(t) : NO_BLOCK;
+        if (visit == HELD_AT_BLOCK) return;
+        if (visit == PASSED_BLOCK) stop = 0;
         if (t->in_call) note_paths_of_call(t);
         if (t->in_call && is_quiet(t->call.number)) run_quietly(t);
         if (t->in_call) {
@@ -173,7 +186,14 @@ static void adopt_child(Thread *t, int event) {
     u64 flags = t->call.number == SYS_clone ? t->call.args[0] : 0;
     MUST(!ptrace(PTRACE_GETEVENTMSG, t->tid, 0, &tid));
     Thread *child = add_thread(tid, flags & CLONE_THREAD ? t->process : NULL, t->next_node ?: t->process->node);
-    if (!(flags & CLONE_THREAD)) t->next_node = 0;
+    if (!(flags & CLONE_THREAD)) {
+        child->process->is_subreaper = t->next_node;
+        child->process->image = t->process->image;
+        child->process->code = t->process->code;
+        child->process->exec_time = t->process->exec_time;
+        child->process->limits = t->process->limits;
+        t->next_node = 0;
+    }
     next_stop(child, false);
     if (flags & CLONE_CHILD_CLEARTID) child->clear_tid = t->call.args[3];
     if (event == PTRACE_EVENT_VFORK) t->vfork_child = tid;
@@ -196,9 +216,10 @@ long native(Thread *t) {
     }
     if (!replaced) return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
     ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
-    show_exit(t->tid, 0); /* gdb knows only the previous program. */
-    map_put(&exec_times, 0, t->tid, (void *)(NOW + 1));
+    if (t->process->node) t->process->exec_time = NOW + 1;
     prepare_image(t);
+    show_exec(t);
+    note_node_start(t);
     return 0;
 }
 

@@ -125,6 +125,7 @@ static long receive_udp(Thread *t, Transfer *x, char *data, size_t size) {
 
 static long on_unix_socket(Transfer *x, char *data, size_t size) {
     int flags = x->flags | MSG_DONTWAIT;
+    if (x->socket) flags &= ~MSG_TRUNC;
     if (x->socket) flags &= ~MSG_WAITALL; /* It consumes the pending error of a Unix socket, but not that of TCP. */
     if (x->writing) return or_error(send(x->fd, data, size, flags));
     struct msghdr message = {.msg_iov = &(struct iovec){data, size}, .msg_iovlen = 1};
@@ -240,6 +241,10 @@ static long in_thread(Thread *t, const Transfer *x) {
     return result == -EAGAIN && may_block(x) ? wait_on_socket(t, x->fd, x->writing) : result;
 }
 
+static bool discards(const Transfer *x) {
+    return x->flags & MSG_TRUNC && x->socket && x->socket->type == SOCK_STREAM;
+}
+
 static long attempt(Thread *t, Transfer *x) {
     bool is_file = S_ISREG(x->status.st_mode);
     size_t left = total_size(x), size = is_file ? left : MIN(left, STREAM_BYTES_MAX);
@@ -251,7 +256,7 @@ static long attempt(Thread *t, Transfer *x) {
     if (done < 0) return done;
     io_happened |= !is_file;
     if (x->writing) digest_written(data, done);
-    else if (!move_bytes(t, x, data, MIN((size_t)done, size))) return -EFAULT;
+    else if (!discards(x) && !move_bytes(t, x, data, MIN((size_t)done, size))) return -EFAULT;
     return done;
 }
 

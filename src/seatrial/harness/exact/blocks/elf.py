@@ -1,0 +1,190 @@
+"""Reads the parts of an x86-64 ELF file that say where its functions are.
+
+A general library needs tens of seconds for the symbols and unwind tables of a large program.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Final, NamedTuple
+
+IDENTITY: Final = b"\x7fELF\x02\x01"  # 64 bits, little-endian
+HEADER: Final = struct.Struct("<18xH20xQ10xHHH")
+SECTION: Final = struct.Struct("<IIQQQQI20x")
+SYMBOL: Final = struct.Struct("<IBxHQQ")
+RELOCATION: Final = struct.Struct("<QIIq")
+DYNAMIC_ENTRY: Final = struct.Struct("<qQ")
+EM_X86_64: Final = 62
+SHT_RELA, SHT_NOBITS = 4, 8
+SHF_ALLOC, SHF_EXECINSTR = 2, 4
+STT_FUNC: Final = 2
+DT_SONAME, DT_TEXTREL = 14, 22
+SLOT_RELOCATIONS: Final = (6, 7)  # R_X86_64_GLOB_DAT and R_X86_64_JUMP_SLOT
+# The encodings of pointers in .eh_frame. The low half of the byte gives the format.
+POINTER_FORMATS: Final = {0x00: "Q", 0x03: "I", 0x04: "Q", 0x0B: "i", 0x0C: "q"}
+PC_RELATIVE: Final = 0x10
+# What reading a damaged file raises.
+MALFORMED: Final = (ValueError, LookupError, struct.error)
+
+
+class Section(NamedTuple):
+    name: str
+    type: int
+    flags: int
+    address: int
+    offset: int
+    size: int
+    link: int
+
+
+class Symbol(NamedTuple):
+    name: str
+    address: int
+    size: int
+    is_defined_function: bool
+
+
+class Function(NamedTuple):
+    """A range of code. A stripped program has no names."""
+
+    start: int
+    end: int
+    name: str = ""
+
+
+class Elf:
+    """A program or a shared library. Raises one of `MALFORMED` if the content is neither."""
+
+    def __init__(self, content: bytes) -> None:
+        machine, table, entry_size, count, names_index = HEADER.unpack_from(content)
+        if not content.startswith(IDENTITY) or machine != EM_X86_64:
+            raise ValueError("it is not an ELF file for x86-64")
+        self.content = content
+        raw = [SECTION.unpack_from(content, table + index * entry_size) for index in range(count)]
+        names = raw[names_index][4]
+        self.sections = [Section(self.string_at(names + name), *rest) for name, *rest in raw]
+        self.code_sections = [each for each in self.sections if each.flags & SHF_EXECINSTR and each.type != SHT_NOBITS]
+
+    def string_at(self, offset: int) -> str:
+        return self.content[offset : self.content.index(0, offset)].decode(errors="replace")
+
+    def section(self, name: str) -> Section | None:
+        return next((each for each in self.sections if each.name == name), None)
+
+    def data_of(self, section: Section | None) -> bytes:
+        if section is None or section.type == SHT_NOBITS:
+            return b""
+        return self.content[section.offset : section.offset + section.size]
+
+    def code_section_at(self, address: int) -> Section | None:
+        return next((each for each in self.code_sections if 0 <= address - each.address < each.size), None)
+
+    def offset_of(self, address: int) -> int:
+        """Return the position of an instruction in the file."""
+        section = self.code_section_at(address)
+        if section is None:
+            raise ValueError(f"there is no code at {address:#x}")
+        return section.offset + address - section.address
+
+    def address_of(self, offset: int) -> int:
+        """Return the address of the instruction at a position in the file, as symbols and debuggers give it."""
+        for section in self.code_sections:
+            if 0 <= offset - section.offset < section.size:
+                return section.address + offset - section.offset
+        raise ValueError(f"there is no code at the offset {offset:#x}")
+
+    def code_of(self, function: Function) -> bytes:
+        start = self.offset_of(function.start)
+        return self.content[start : start + function.end - function.start]
+
+    @property
+    def has_debug_information(self) -> bool:
+        return any(each.name in (".debug_line", ".zdebug_line") for each in self.sections)
+
+    @cached_property
+    def dynamic_symbols(self) -> list[Symbol]:
+        return self._symbols_in(self.section(".dynsym"))
+
+    @cached_property
+    def symbols(self) -> list[Symbol]:
+        return self._symbols_in(self.section(".symtab")) + self.dynamic_symbols
+
+    def _symbols_in(self, table: Section | None) -> list[Symbol]:
+        if table is None:
+            return []
+        names = self.sections[table.link].offset
+        return [
+            Symbol(self.string_at(names + name), address, size, info & 0xF == STT_FUNC and section != 0)
+            for name, info, section, address, size in SYMBOL.iter_unpack(self.data_of(table))
+        ]
+
+    @cached_property
+    def _dynamic_entries(self) -> dict[int, int]:
+        return dict(DYNAMIC_ENTRY.iter_unpack(self.data_of(self.section(".dynamic"))))
+
+    @property
+    def library_name(self) -> str:
+        names = self.section(".dynstr")
+        if names is None or DT_SONAME not in self._dynamic_entries:
+            return ""
+        return self.string_at(names.offset + self._dynamic_entries[DT_SONAME])
+
+    @property
+    def has_relocated_code(self) -> bool:
+        return DT_TEXTREL in self._dynamic_entries
+
+    def imports(self) -> dict[int, str]:
+        """Return the name of the symbol for each slot that the loader fills with an address."""
+        slots = {}
+        for section in self.sections:
+            if section.type != SHT_RELA or not section.flags & SHF_ALLOC:
+                continue
+            for address, kind, symbol, _ in RELOCATION.iter_unpack(self.data_of(section)):
+                if kind in SLOT_RELOCATIONS:
+                    slots[address] = self.dynamic_symbols[symbol].name
+        return slots
+
+    def unwound_ranges(self) -> Iterator[Function]:
+        """Yield the ranges that have unwind information, which stripping keeps."""
+        section = self.section(".eh_frame")
+        data = self.data_of(section)
+        encodings: dict[int, int | None] = {}
+        at = 0
+        while section and at + 8 <= len(data):
+            length, parent = struct.unpack_from("<II", data, at)
+            if length in (0, 0xFFFFFFFF):
+                return
+            if not parent:
+                encodings[at] = _pointer_encoding(data[at + 8 : at + 4 + length])
+            elif (encoding := encodings[at + 4 - parent]) is not None:
+                start, size = struct.unpack_from(f"<2{POINTER_FORMATS[encoding & 0xF]}", data, at + 8)
+                start += section.address + at + 8 if encoding & PC_RELATIVE else 0
+                yield Function(start, start + size)
+            at += 4 + length
+
+
+def read_varint(data: bytes, at: int) -> tuple[int, int]:
+    """Return an unsigned LEB128 number, and the position after it."""
+    value = shift = 0
+    while True:
+        value |= (data[at] & 0x7F) << shift
+        at, shift = at + 1, shift + 7
+        if data[at - 1] < 0x80:
+            return value, at
+
+
+def _pointer_encoding(entry: bytes) -> int | None:
+    """Return how a CIE's ranges are encoded, or None for a signal trampoline, whose range starts before its code."""
+    augmentation = entry[1 : entry.index(0, 1)]
+    if not augmentation.startswith(b"z") or b"S" in augmentation:
+        return None
+    at = len(augmentation) + 2
+    for _ in range(4):  # Skip two alignments, the return register and the size of the augmentation's data.
+        _, at = read_varint(entry, at)
+    for letter in augmentation[1:].decode():
+        if letter == "R":
+            return entry[at] if entry[at] & 0xF in POINTER_FORMATS else None
+        at += 1 + (struct.calcsize(POINTER_FORMATS[entry[at] & 0xF]) if letter == "P" else 0)
+    return None

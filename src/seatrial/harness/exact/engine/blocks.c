@@ -1,0 +1,188 @@
+/* Writes the breakpoints into the nodes' processes, and handles a thread that reaches one. */
+#include "blocks.h"
+#include "portable.h"
+
+#include <sys/mman.h>
+
+#define INSTRUCTION_POINTER offsetof(struct user_regs_struct, rip)
+
+/* Return the index of the first entry at or after an offset. */
+static size_t first_from(const Program *program, u64 offset) {
+    size_t low = 0, high = program->count;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        if (program->table->entries[middle].offset < offset) low = middle + 1;
+        else high = middle;
+    }
+    return low;
+}
+
+static const Code *code_at(const Process *process, u64 address) {
+    const Code *code = process->code;
+    while (code && (address < code->start || address >= code->end)) code = code->next;
+    return code;
+}
+
+static u64 address_in(const Code *code, const Entry *entry) {
+    return code->start + entry->offset - code->offset;
+}
+
+static int open_of_thread(const Thread *t, const char *name, int flags) {
+    char path[64];
+    snprintf(path, sizeof path, "/proc/%d/%s", t->tid, name);
+    return open(path, flags);
+}
+
+/* Pages without a breakpoint are not written, so processes still share them. */
+static void arm_mapping(const Thread *t, const Code *code) {
+    const Program *program = code->program;
+    const Entry *entries = program->table->entries;
+    size_t next = first_from(program, code->offset), end = first_from(program, code->offset + code->end - code->start);
+    if (next == end) return;
+    int memory = open_of_thread(t, "mem", O_RDWR);
+    while (next < end) {
+        unsigned char page[PAGE_SIZE];
+        u64 start = address_in(code, &entries[next]) & PAGE_MASK;
+        MUST(pread(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
+        for (; next < end && address_in(code, &entries[next]) < start + PAGE_SIZE; next++)
+            if (!program->blocks[next].disarmed) page[entries[next].offset % PAGE_SIZE] = INT3;
+        MUST(pwrite(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
+    }
+    close(memory);
+}
+
+static void add_code(Thread *t, Program *program, u64 start, u64 end, u64 offset) {
+    Code *code = allocate(sizeof *code);
+    *code = (Code){t->process->code, start, end, offset, program};
+    t->process->code = code;
+    arm_mapping(t, code);
+}
+
+static Program *program_at(const char *source, const char *path) {
+    int file = open(source, O_RDONLY);
+    if (file < 0) return NULL;
+    Program *program = find_program(file, path);
+    close(file);
+    return program;
+}
+
+/* The blocks of an interpreter say little about the program that it runs, and it assumes that its code is unchanged. */
+static bool is_interpreter(const Thread *t, Program *program) {
+    if (!*program->table->runtime) return false;
+    if (t->process->is_subreaper || program->is_announced) return true;
+    program->is_announced = true;
+    report("interpreter %.15s", program->table->runtime);
+    return true;
+}
+
+/* Called after exec, which has mapped the program and its loader. */
+void instrument_image(Thread *t) {
+    Process *process = t->process;
+    process->code = NULL;
+    process->image = NULL;
+    if (!process->node || !has_tables()) return;
+    char link[64], path[PATH_BYTES] = {0};
+    snprintf(link, sizeof link, "/proc/%d/exe", t->tid);
+    MUST(readlink(link, path, sizeof path - 1) > 0);
+    Program *image = program_at(link, path);
+    if (!image || is_interpreter(t, image)) return;
+    process->image = image;
+    FILE *maps = open_of_process(t->tid, "maps");
+    for (Mapping each; next_mapping(maps, &each);) {
+        if (strcmp(each.access, "r-xp") || *each.name != '/') continue;
+        Program *program = strcmp(each.name, path) ? program_at(each.name, each.name) : image;
+        if (program) add_code(t, program, each.start, each.end, each.offset);
+    }
+    fclose(maps);
+}
+
+/* Called after an mmap, with which a loader may have added a library's code. */
+void instrument_mapping(Thread *t, u64 start) {
+    const u64 *args = t->call.args;
+    bool is_private_file = (args[3] & (MAP_TYPE | MAP_ANONYMOUS)) == MAP_PRIVATE;
+    if (!t->process->image || !is_private_file || (int)args[2] != (PROT_READ | PROT_EXEC)) return;
+    char path[PATH_BYTES];
+    if (!descriptor_path(t, args[4], path) || !strcmp(path, PRELOAD_FILE)) return;
+    int file = borrow(t, args[4]);
+    Program *program = find_program(file, path);
+    close(file);
+    if (program) add_code(t, program, start, start + args[1], args[5]);
+}
+
+/* Replace the first byte of a block, unless the program has unmapped or changed the code there. */
+static bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned char before, unsigned char after) {
+    union {
+        long word;
+        unsigned char bytes[sizeof(long)];
+    } memory;
+    u64 start = address & ~(sizeof(long) - 1); /* An aligned word is within one page. */
+    size_t at = address - start;
+    errno = 0;
+    memory.word = ptrace(PTRACE_PEEKTEXT, t->tid, start, 0);
+    if (errno || memory.bytes[at] != before) return false;
+    for (size_t i = at + 1; i < sizeof memory && after == INT3; i++)
+        if (memory.bytes[i] != entry->code[i - at] && memory.bytes[i] != INT3) return false;
+    memory.bytes[at] = after;
+    return before == after || !ptrace(PTRACE_POKETEXT, t->tid, start, memory.word);
+}
+
+/* Put the block's breakpoint back into every process that has its code. */
+void rearm(Block *block) {
+    const Entry *entry = entry_of(block);
+    block->disarmed = false;
+    EACH_THREAD(t) {
+        if (t->tid != t->process->pid) continue;
+        for (const Code *code = t->process->code; code; code = code->next) {
+            u64 address = address_in(code, entry);
+            if (code->program != block->program || code_at(t->process, address) != code) continue;
+            replace_byte(t, address, entry, *entry->code, INT3);
+        }
+    }
+}
+
+static Block *block_at(const Process *process, u64 address) {
+    const Code *code = code_at(process, address);
+    if (!code) return NULL;
+    Program *program = code->program;
+    size_t index = first_from(program, code->offset + address - code->start);
+    if (index == program->count || address_in(code, &program->table->entries[index]) != address) return NULL;
+    program->blocks[index].program = program;
+    return &program->blocks[index];
+}
+
+static void count_visit(Block *block) {
+    if (!block->visits) block->first_visit = NOW;
+    if (block->visits < UINT32_MAX) block->visits++;
+}
+
+/* Called at a SIGTRAP. Unless the result is NO_BLOCK, the program must not receive the signal. */
+Visit visit_block(Thread *t) {
+    if (!t->process->code) return NO_BLOCK;
+    u64 address = ptrace(PTRACE_PEEKUSER, t->tid, INSTRUCTION_POINTER, 0) - 1;
+    Block *block = block_at(t->process, address);
+    if (!block) return NO_BLOCK;
+    const Entry *entry = entry_of(block);
+    bool is_emulated = entry->traits & EMULATED;
+    if (!replace_byte(t, address, entry, INT3, is_emulated ? INT3 : *entry->code)) return NO_BLOCK;
+    if (is_emulated) {
+        count_visit(block);
+        emulate_replaced(t, address, entry->code);
+        return PASSED_BLOCK;
+    }
+    ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, address);
+    if (!block->disarmed) { /* Otherwise another process was first. */
+        block->disarmed = true;
+        count_visit(block);
+        queue_block(block);
+    }
+    return preempt(t, block) ? HELD_AT_BLOCK : PASSED_BLOCK;
+}
+
+/* Restore the program's own code in a copy of its memory. */
+void hide_breakpoints(const Process *process, u64 address, void *data, size_t size) {
+    unsigned char *bytes = data;
+    for (size_t i = 0; i < size; i++) {
+        const Block *block = bytes[i] == INT3 ? block_at(process, address + i) : NULL;
+        if (block) bytes[i] = *entry_of(block)->code;
+    }
+}

@@ -1,0 +1,73 @@
+/* Breakpoints on the basic blocks of the nodes' programs. They record coverage, and let a thread be held anywhere.
+ *
+ * 1. A breakpoint is removed when a thread reaches it, so code runs at full speed until it is armed again.
+ * 2. The blocks of a program come from a table in the cache, which blocks/tables.py writes and a bundle contains.
+ * 3. The harness's own processes have no breakpoints.
+ */
+#pragma once
+#include "engine.h"
+
+#define INT3 0xcc
+
+/* These three definitions are those of blocks/tables.py. */
+enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4 };
+
+typedef struct {
+    uint32_t offset, traits; /* The offset is in the file. */
+    unsigned char code[8];
+} Entry;
+
+typedef struct {
+    char runtime[16]; /* The name of the language, if the program is an interpreter. */
+    Entry entries[];
+} Table;
+
+typedef struct Block {
+    u64 first_visit;
+    struct Program *program;
+    uint32_t visits; /* Each arming adds at most one. */
+    bool disarmed;
+    bool stalls_others; /* Another thread has spun while one was held here. */
+} Block;
+
+typedef struct Program {
+    struct Program *next;
+    int number;
+    const Table *table;
+    Block *blocks; /* One for each entry. */
+    size_t count;
+    bool is_announced;
+} Program;
+
+/* A mapping of a program. A list is never changed, so a child shares its parent's. The newest mapping is first. */
+typedef struct Code {
+    const struct Code *next;
+    u64 start, end, offset;
+    Program *program;
+} Code;
+
+static inline const Entry *entry_of(const Block *block) {
+    return &block->program->table->entries[block - block->program->blocks];
+}
+
+/* block_tables.c */
+long set_table_directory(const Thread *t, u64 address);
+bool has_tables(void);
+Program *find_program(int file, const char *path);
+void report_reached_blocks(void);
+
+/* blocks.c */
+typedef enum { NO_BLOCK, PASSED_BLOCK, HELD_AT_BLOCK } Visit;
+void instrument_image(Thread *t);
+void instrument_mapping(Thread *t, u64 start);
+void rearm(Block *block);
+Visit visit_block(Thread *t);
+void hide_breakpoints(const Process *process, u64 address, void *data, size_t size);
+
+/* preemption.c */
+void start_preemption(void);
+void choose_blocks(const Thread *t);
+void arm_by_key(uint32_t key);
+void queue_block(Block *block);
+bool preempt(Thread *t, Block *block);
+void end_preemptions(int node);

@@ -1,0 +1,21 @@
+/* Runs a command as node 1 under the engine: as_node TABLES preempt|watch PROGRAM [ARGUMENT]... */
+#define _GNU_SOURCE
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+static int in_child(void) {
+    int status;
+    pid_t child = fork();
+    if (!child) return 1;
+    waitpid(child, &status, 0);
+    _exit(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+}
+
+int main(int argc, char **argv) {
+    syscall(1000, SET_BLOCK_TABLES, 0, argv[1]);
+    if (!strcmp(argv[2], "preempt")) syscall(1000, START_PREEMPTION, 0);
+    syscall(1000, SET_NEXT_NODE, 1);
+    if (in_child() && in_child()) execvp(argv[3], argv + 3);
+    return 127;
+}
