@@ -16,9 +16,11 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.status import StatusByNode
+from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.trial.checking import Checks, cause_outside, judge, node_checkers
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.run_record import Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.sanitizers import verdicts_of_sanitizers
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.recording_cluster import RecordedCluster
 
@@ -120,10 +122,12 @@ class NodeChecks:
     def _failures(self, exits: Sequence[NodeExited]) -> list[Verdict]:
         cluster = self._cluster
         assertions = cluster.assertions()
+        inner = self._inner
+        reports = verdicts_of_sanitizers(inner.run, inner.nodes) if isinstance(inner, ProcessCluster) else []
         if not exits and not assertions:
-            return []
+            return reports
         record = RunRecord(cluster.records.evidence(cluster.nodes, assertions), exits or None)
-        verdicts = judge(record, Checks()).verdicts
+        verdicts = [*judge(record, Checks()).verdicts, *reports]
         return [one for one in verdicts if one.validity is Validity.INVALID or one.checker == Assertions.name]
 
     def _unreported(self, exits: Sequence[NodeExited]) -> list[Verdict]:

@@ -41,6 +41,7 @@ from seatrial.harness.trial.probes import Probes
 from seatrial.harness.trial.quiet_check import convergence_timeout
 from seatrial.harness.trial.recovery import LONGER_WAIT
 from seatrial.harness.trial.run_record import Environment, Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.sanitizers import with_sanitizers
 from seatrial.harness.trial.sizing import omitted_obligations, with_generated
 from seatrial.harness.trial.verdict import (
     amended,
@@ -180,7 +181,7 @@ def conclude(
         claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
         unfinished=collected.unfinished,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
-        environment=environment or Environment(),
+        environment=with_sanitizers(environment or Environment(), run, cluster.nodes),
         host_warning=nearly_full(run) or "",
     )
     if collected.crashes or run.crashes.exists():
