@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from seatrial.harness import registry
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.search.findings import PLAIN_FAULTS, logged_exceptions, symptoms_of
+from seatrial.harness.search.findings import THREAD_DIED, logged_exceptions, symptoms_of
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared
@@ -43,6 +43,7 @@ LOST = "lost|nonlinearizable"
 DIVERGED = "replica-divergence"
 AHEAD = "a higher revision"  # One replica of etcd differs from the others in this way.
 BEHIND = "a lower revision"
+PLAIN_FAULTS = {"kill", "isolate", "cut", "latency", "reset", "pause", "transfer-leadership"}
 CRASHES = {"kill", "kill-all", "power-failure", "restart", "terminate"}
 LOGGED = "NullPointerException.* hdr "  # No checker reports this, so the run can be VALID.
 
@@ -102,7 +103,7 @@ def trials_of(bug: Bug, method: str) -> Callable[[int], Trial]:
 def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
     """Return the names of a run's anomalies that the system does not document, and of a logged exception."""
     names = {symptom.name for symptom in symptoms_of(verdict) if not symptom.documented}
-    names |= {symptom.key for symptom in logged_exceptions(run)}
+    names |= {symptom.key.removeprefix(f"{THREAD_DIED} ") for symptom in logged_exceptions(run)}
     if DIVERGED in names and (revision := odd_revision(verdict)):
         # A divergence ends the run, so the last episode has caused it.
         kinds = {"crashes" if kind in CRASHES else kind for kind in last_faults(run)}

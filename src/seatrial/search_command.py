@@ -27,17 +27,24 @@ def search(
     env: Annotated[str | None, Option(help="exact, local or netns. Default: exact where it is available.")] = None,
     convergence_timeout: Annotated[str | None, Option(help="The wait for replicas, as in `seatrial run`.")] = None,
     seed: Annotated[int | None, Option(help="The seed of the first trial. Default: a new seed.")] = None,
-    budget: Annotated[str | None, Option(help="Start new trials for this long. Default: 10m without --repeat.")] = None,
+    budget: Annotated[
+        str | None, Option(help="Start new trials for this much wall time. Default: 10m without --repeat.")
+    ] = None,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
     jobs: Annotated[int, Option(help="The number of concurrent trials.")] = 1,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
+    findings: Annotated[
+        Path | None,
+        Option(help="The findings.toml of an earlier search. Its trials run first, and accepted findings do not fail."),
+    ] = None,
+    junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
     json: Json = False,
 ) -> int:
     """Search for bugs without a plan.
 
-    Each round sends a few requests, injects faults and checks the replicas. Findings are grouped by symptom, shrunk and
-    stored as trials. The exit status is 1 if there is a finding.
+    Each round sends a few requests, injects faults and checks the replicas. Findings are shrunk, grouped by cause and
+    stored as trials. The exit status is 1 if there is a finding that is not accepted.
 
     Example:
 
@@ -52,4 +59,5 @@ def search(
     if budget is None and repeat is None:
         budget = "10m"
     repeats = Repeats(runs=repeat, budget_s=None if budget is None else parse_duration(budget), jobs=jobs, on=on)
-    return search_command(Space.of(changes, system_binary, upgrade_from), repeats, out=out, json=json)
+    space = Space.of(changes, system_binary, upgrade_from)
+    return search_command(space, repeats, out=out, json=json, findings_file=findings, junit_file=junit)

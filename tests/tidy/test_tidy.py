@@ -68,7 +68,7 @@ MAY_IMPORT = {
     "harness.spawn": "harness.cluster harness.local harness.node harness.packages harness.proxy "
     "harness.registry harness.rundir harness.systems",
     "harness.search": "harness.cluster harness.exact harness.faults harness.record_file "
-    "harness.registry harness.rundir harness.trial checkers",
+    "harness.registry harness.report harness.rundir harness.trial checkers",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "
     "harness.systems harness.workloads.lean_http checkers.base sim.shim",

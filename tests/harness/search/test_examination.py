@@ -7,7 +7,7 @@ import pytest
 from seatrial.checkers.base import Evidence
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, examination_of
-from seatrial.harness.search.findings import Examination, Symptom, examine, symptoms_of
+from seatrial.harness.search.findings import Examination, Failure, Symptom, examine, symptoms_of
 from seatrial.harness.search.summary import format_summary
 from seatrial.harness.trial.earned import Claims, check_assumptions
 from seatrial.harness.trial.model import Trial
@@ -95,7 +95,7 @@ def test_a_crash_is_described_by_its_error():
 def add(campaign, root, *, faults=1, nodes=3, is_usual_size=True, has_started=True, **examined):
     directory = root / str(campaign.trials)
     directory.mkdir()
-    verdict = {"seed": campaign.trials, "run_directory": str(directory), "replay": "", "cpu_s": 1.26}
+    verdict = {"validity": "VALID", "run_directory": str(directory), "replay": "", "cpu_s": 1.26}
     if has_started:
         verdict |= {"checkers": [], "stats": {"ok": 5}, "faults": {"injected": {"kill": faults}, "bit": {"kill": 1}}}
     verdict["examination"] = Examination(rounds=2, **examined)
@@ -103,9 +103,9 @@ def add(campaign, root, *, faults=1, nodes=3, is_usual_size=True, has_started=Tr
 
 
 def test_a_campaign_adds_up_its_runs(tmp_path):
-    campaign, lost = Campaign(kinds=["kill", "cut"]), Symptom("lost", "lost", "m")
-    assert add(campaign, tmp_path, symptoms=[lost], situations=["site a"]) == [lost]
-    assert add(campaign, tmp_path, symptoms=[lost], situations=["site a", "log b"]) == []
+    campaign, lost = Campaign(kinds=["kill", "cut"]), Failure(symptoms=[Symptom("lost", "lost", "m")])
+    assert [one.failure for one in add(campaign, tmp_path, failures=[lost], situations=["site a"])] == [lost]
+    assert add(campaign, tmp_path, failures=[lost], situations=["site a", "log b"]) == []
     add(campaign, tmp_path, situations=["log b"], nodes=5)
     result = campaign.to_data()
     assert [result[key] for key in ("trials", "rounds", "operations", "cpu_s")] == [3, 6, 15, 3.8]
@@ -118,9 +118,10 @@ def test_a_campaign_adds_up_its_runs(tmp_path):
 def test_the_summary_gives_the_explanation_of_a_finding(tmp_path):
     explanations = [{"anomaly": "lost", "sentence": "node 2 did it"}, {"anomaly": "lost", "sentence": "later"}]
     campaign = Campaign(kinds=["kill"])
-    add(campaign, tmp_path, symptoms=symptoms_of(failed({"name": "lost"}, {"name": "x"}, explanations=explanations)))
+    verdict = failed({"name": "lost"}, {"name": "x"}, explanations=explanations, validity="INVALID")
+    add(campaign, tmp_path, failures=examine(stored(tmp_path, []), verdict).failures)
     lines = format_summary("store", campaign.to_data()).splitlines()
-    assert [line for line in lines if line.startswith("why")] == ["why      node 2 did it"]
+    assert [line.strip() for line in lines[2:5]] == ["finding  lost (also x)", "m", "node 2 did it"]
 
 
 def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(tmp_path):

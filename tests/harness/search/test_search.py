@@ -10,21 +10,19 @@ from seatrial.cli import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import Setting
-from seatrial.harness.faults.plan import Choice, FaultPlan
+from seatrial.harness.faults.episodes import Episode, Setting
+from seatrial.harness.faults.plan import Choice, FaultPlan, PlannedFault
 from seatrial.harness.faults.shapes import STEP_WEIGHTS
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.findings import Examination, Symptom, attributed, logged_exceptions, symptoms_of
+from seatrial.harness.search.findings import Examination, Failure, logged_exceptions, symptoms_of
 from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.shrinking import candidates, rounds_until
 from seatrial.harness.search.summary import format_summary
 from seatrial.harness.search.trials import ROUNDS, Space, exact_obstacle
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
-from seatrial.history import FaultEvent
 
 ETCD = {"system": "etcd", "environment": "exact"}
 
@@ -91,7 +89,7 @@ def test_bad_options_are_rejected(options, message, capsys):
     assert message in capsys.readouterr().err
 
 
-def add(campaign, root, *anomalies, faults=5, documented="", **examined):
+def add(campaign, root, *anomalies, faults=5, documented=(), **examined):
     """Add a run with these anomalies, each a name or the log of a crash."""
     directory = root / str(campaign.trials)
     directory.mkdir()
@@ -100,25 +98,27 @@ def add(campaign, root, *anomalies, faults=5, documented="", **examined):
         for one in anomalies
     ]
     verdict = {
-        "seed": campaign.trials,
+        "validity": "INVALID" if found else "VALID",
         "run_directory": str(directory),
         "replay": f"replay {directory.name}",
         "stats": {"ok": 1},
         "faults": {"injected": {"kill": faults}, "bit": {"kill": faults}},
         "checkers": [{"validity": "INVALID" if found else "VALID", "anomalies": found}],
-        "documented": [{"anomalies": ["lost"], "statement": documented}],
     }
-    campaign.add(Trial(), verdict | {"examination": Examination(symptoms=symptoms_of(verdict), **examined)})
+    rounds = [Episode(faults=[PlannedFault(at_us=0, duration_us=1, kind="kill", target=(1,))])] * faults
+    failures = [Failure(symptoms=[symptom], rounds=rounds) for symptom in symptoms_of(verdict)]
+    examination = Examination(failures=failures, documented=list(documented), **examined)
+    campaign.add(Trial(seed=campaign.trials), verdict | {"examination": examination})
     return campaign.to_data()
 
 
-def test_findings_are_grouped_by_symptom_and_the_shortest_run_is_kept(tmp_path):
+def test_crashes_are_grouped_by_their_errors_and_the_shortest_run_is_kept(tmp_path):
     campaign = Campaign(kinds=["kill"])
     add(campaign, tmp_path, "12:01 panic: index 7 is out of range")
     add(campaign, tmp_path, "13:55 panic: index 912 is out of range", faults=2)
     add(campaign, tmp_path, "panic: bad checksum \x1b[2J", "lost")
     result = add(campaign, tmp_path, "lost", faults=9)
-    assert [finding["seeds"] for finding in result["findings"]] == [[0, 1], [2], [2, 3]]
+    assert [finding["seeds"] for finding in result["findings"]] == [[2, 3], [0, 1], [2]]
     assert sorted(path.name for path in tmp_path.iterdir()) == ["1", "2"]
     text = format_summary("store", result)
     assert text.startswith("INVALID  store: 3 findings") and "\x1b" not in text
@@ -151,9 +151,14 @@ def test_every_shape_is_a_valid_episode_of_the_requested_faults():
 
 def test_documented_behavior_is_skipped_but_does_not_earn_valid(tmp_path):
     campaign = Campaign(kinds=["kill"])
-    assert add(campaign, tmp_path, "lost", documented="by design")["validity"] == "UNKNOWN"
+    assert add(campaign, tmp_path, documented=["by design"])["validity"] == "UNKNOWN"
     assert add(campaign, tmp_path)["validity"] == "VALID"
-    assert add(campaign, tmp_path, "lost", documented=f"{DOCUMENTED_FAILED}: KeyError")["validity"] == "INVALID"
+    checkers = [{"validity": "INVALID", "anomalies": [{"name": "lost", "message": "m"}]}]
+    for statement, permits in ("by design", True), (f"{DOCUMENTED_FAILED}: KeyError", False):
+        (symptom,) = symptoms_of(
+            {"checkers": checkers, "documented": [{"anomalies": ["lost"], "statement": statement}]}
+        )
+        assert bool(symptom.documented) == permits
 
 
 @pytest.mark.parametrize(
@@ -163,36 +168,6 @@ def test_documented_behavior_is_skipped_but_does_not_earn_valid(tmp_path):
 def test_a_search_that_tested_too_little_is_unknown(required, run, reason, tmp_path):
     result = add(Campaign(kinds=["kill", "pause"], required=required), tmp_path, **run)
     assert result["validity"] == "UNKNOWN" and reason in result["reason"]
-
-
-def test_shrinking_first_tries_the_round_before_the_anomaly_at_the_same_site():
-    fault = {"kind": "kill", "target": "trigger", "duration_us": 1, "when": {"site": "file"}, "ordered": True}
-    plan = FaultPlan.from_data([fault | {"at_us": 10 * n, "episode": n} for n in range(3)])
-    triggers = [{"trigger": f"a thread of node 1 was held at: site file:0000000{n}, write"} for n in range(3)]
-    events = [
-        FaultEvent(time_ns=10 * n, type="inject", id=n, fault="kill", description="", evidence=trigger)
-        for n, trigger in enumerate(triggers)
-    ]
-    for symptom in Symptom("", "", "", time_ns=15), Symptom("", "", "", time_ns=99, written_ns=5):
-        first = next(candidates(rounds_until(plan, events, symptom)))
-        assert {fault.when.site for (fault,) in first} == {"file:00000001"}
-
-
-def test_one_anomaly_after_different_special_faults_gives_different_findings():
-    rounds = [["kill"], ["cut"], ["power-failure"], ["maintenance", "kill"], ["maintenance", "power-failure"]]
-    plan = FaultPlan.from_data(
-        [
-            {"kind": kind, "target": "one", "at_us": 10 * n, "duration_us": 1, "ordered": True, "episode": n}
-            for n, kinds in enumerate(rounds)
-            for kind in kinds
-        ]
-    )
-    events = [
-        FaultEvent(time_ns=fault.at_us, type="inject", id=n, fault=fault.kind, description="")
-        for n, fault in enumerate(plan.faults)
-    ]
-    keys = [attributed(Symptom("lost", "lost", "", time_ns=10 * n + 5), plan, events).key for n in range(-1, 5)]
-    assert keys == ["lost", "lost", "lost", "lost power-failure", "lost maintenance", "lost maintenance"]
 
 
 @pytest.fixture
@@ -223,3 +198,21 @@ def test_the_sound_twin_has_no_finding(ledger, result_of):
     result = result_of("search", *ledger("sound"), "--faults", "kill", "--repeat", 1)
     assert result["validity"] == "VALID", result
     assert result["rounds"] == ROUNDS and result["situations"]["site"] > 0
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.usefixtures("engine")
+def test_a_store_that_never_serves_again_is_a_finding_that_can_be_accepted(ledger, result_of, tmp_path):
+    options = *ledger("wedged"), "--faults", "kill", "--repeat", 1, "--convergence-timeout", "2s"
+    result = result_of("search", *options, "--out", "first", "--junit", "first.xml")
+    (finding,) = result["findings"]
+    assert (finding["title"], finding["faults"]) == ("no-recovery after kill", 1)
+    assert "node 1 logs: the journal is locked" in finding["story"]
+    assert "<failure" in (tmp_path / "first.xml").read_text()
+    assert "no-recovery after kill" in (tmp_path / result["report"]).read_text()
+    stored = (tmp_path / result["findings_file"]).read_text()
+    (tmp_path / "known.toml").write_text(stored.replace('accepted = ""', 'accepted = "a fix is planned"'))
+    result = result_of("search", *options, "--findings", "known.toml")
+    assert (result["validity"], [one["accepted"] for one in result["accepted"]]) == ("VALID", ["a fix is planned"])

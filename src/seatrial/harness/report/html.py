@@ -15,6 +15,7 @@ from importlib.resources import files
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import jinja2
 import msgspec
@@ -98,6 +99,17 @@ def _environment() -> jinja2.Environment:
 def render_exploration(verdict: Mapping[str, Json]) -> str:
     """Return the page for a verdict of `seatrial explore`."""
     return _environment().get_template("exploration.html.j2").render(verdict=verdict, css=_static("report.css"))
+
+
+def render_search(system: str, result: Mapping[str, Json], root: Path) -> str:
+    """Return the page for the result of `seatrial search`. It links to the reports of the runs below `root`."""
+
+    def link(group: Mapping[str, Json]) -> str:
+        report = RunDirectory(Path(group["run_directory"])).report
+        return quote(str(report.relative_to(root))) if report.is_file() else ""
+
+    template = _environment().get_template("search.html.j2")
+    return template.render(system=system, result=result, link=link, plural=plural, css=_static("report.css"))
 
 
 def render_page(records: RunRecords) -> str:

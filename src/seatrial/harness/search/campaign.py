@@ -1,59 +1,89 @@
-"""Collects the results of a search's trials: its findings by symptom, its doubts and its coverage.
+"""Collects the results of a search's trials: its findings by cause, its doubts and its coverage.
 
-Invariant: the directory of the shortest run with each symptom or doubt is kept, and all others are deleted.
+Invariant: the directory of the smallest run with each cause or doubt is kept, and all others are deleted.
 """
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.harness.search.findings import Examination, Symptom, template_of
+from msgspec import structs
+
+from seatrial.harness.faults.shapes import STEP_WEIGHTS
+from seatrial.harness.search.causes import Cause, story_of
+from seatrial.harness.search.findings import Examination, Failure, Harm, Symptom
+from seatrial.harness.search.log_lines import template_of
+from seatrial.harness.search.shrinking import size_of
+from seatrial.harness.search.stored_findings import StoredFinding
 from seatrial.harness.trial.model import Trial
 
 FORMAT: Final = 1
 SITUATIONS: Final = {"site": "call sites", "overlap": "combinations of faults", "log": "log messages"}
+KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
+
+
+@dataclass(frozen=True, slots=True)
+class Example:
+    """A run that is kept."""
+
+    trial: Trial
+    directory: Path
+    replay: str
+    faults: int
+    has_anomaly: bool
+
+    @classmethod
+    def of(cls, trial: Trial, verdict: Mapping[str, Any]) -> Example:
+        faults = sum(verdict.get("faults", {}).get("injected", {}).values())
+        return cls(trial, Path(verdict["run_directory"]), verdict["replay"], faults, verdict["validity"] == "INVALID")
 
 
 @dataclass(slots=True, kw_only=True)
 class Group:
-    """The trials that had one symptom. The last four fields describe the shortest of them."""
+    """The trials that had one symptom, and the shortest of them."""
 
     first_cpu_s: float  # the CPU time of the search until the end of the first
     seeds: list[int] = field(default_factory=list)
     symptom: Symptom
-    directory: Path
-    replay: str
-    faults: int
-
-    def consider(self, symptom: Symptom, verdict: Mapping[str, Any]) -> None:
-        """Make a run the group's example if it has fewer faults."""
-        if fault_count(verdict) < self.faults:
-            self.symptom = symptom
-            self.directory = Path(verdict["run_directory"])
-            self.replay = verdict["replay"]
-            self.faults = fault_count(verdict)
+    example: Example
 
     def to_data(self) -> dict[str, Any]:
         return {
             "anomaly": self.symptom.name,
             "message": self.symptom.message,
-            "explanation": self.symptom.explanation,
-            "after": list(self.symptom.after),
+            "after": [],
             "seeds": sorted(self.seeds),
             "first_cpu_s": round(self.first_cpu_s, 1),
-            "faults": self.faults,
-            "run_directory": str(self.directory),
-            "replay": self.replay,
+            "faults": self.example.faults,
+            "run_directory": str(self.example.directory),
+            "replay": self.example.replay,
         }
 
 
-def fault_count(verdict: Mapping[str, Any]) -> int:
-    return sum(verdict.get("faults", {}).get("injected", {}).values())
+@dataclass(slots=True, kw_only=True, eq=False)
+class Finding:
+    """The trials that had one cause, and the smallest run with it."""
+
+    first_cpu_s: float
+    seeds: list[int]
+    failure: Failure
+    example: Example
+    needs_shrinking: bool = True
+    is_minimal: bool = False
+
+    def take(self, failure: Failure, example: Example) -> bool:
+        """Make a run with the same cause the example if it is smaller, and return whether it is."""
+        is_smaller = size_of(failure.rounds) < size_of(self.failure.rounds)
+        if is_smaller:
+            self.failure = failure
+            self.example = example
+        return is_smaller
 
 
 def examination_of(verdict: Mapping[str, Any]) -> Examination:
@@ -67,6 +97,8 @@ class Campaign:
 
     kinds: Collection[str]
     required: Collection[str] = ()
+    stored: Sequence[StoredFinding] = ()  # from earlier searches
+    retried: list[StoredFinding] = field(default_factory=list)  # those of them whose trials have run
     trials: int = 0
     passed: int = 0
     rounds: int = 0
@@ -74,63 +106,132 @@ class Campaign:
     cpu_s: float = 0.0
     novel_cpu_s: float = 0.0  # when the last new situation was reached
     situations: set[str] = field(default_factory=set)
+    progress: list[tuple[float, int]] = field(default_factory=list)  # the CPU time and situations after each trial
+    routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing rounds
     effective: Counter[str] = field(default_factory=Counter)
     checked: Counter[int] = field(default_factory=Counter)  # the trials that reached the checkers, by number of nodes
     unusable: dict[int, str] = field(default_factory=dict)  # the numbers of nodes with which the system did not start
     documented: Counter[str] = field(default_factory=Counter)
-    findings: dict[str, Group] = field(default_factory=dict)
+    findings: list[Finding] = field(default_factory=list)
     doubts: dict[str, Group] = field(default_factory=dict)
     exceptions: dict[str, Group] = field(default_factory=dict)
     _directories: set[Path] = field(default_factory=set)
 
-    def add(self, trial: Trial, verdict: Mapping[str, Any], *, is_usual_size: bool = True) -> list[Symptom]:
-        """Count a trial, and return its symptoms that are new."""
+    def add(self, trial: Trial, verdict: Mapping[str, Any], *, is_usual_size: bool = True) -> list[Finding]:
+        """Count a trial, and return the findings that may be new."""
         examination = examination_of(verdict)
+        example = Example.of(trial, verdict)
         self._count(trial, verdict, examination)
-        self.documented.update({one.documented for one in examination.symptoms if one.documented})
-        symptoms = [one for one in examination.symptoms if not one.documented]
-        new = [one for one in symptoms if one.key not in self.findings]
-        for symptom in symptoms:
-            self._group(self.findings, symptom, verdict)
+        self.documented.update(examination.documented)
+        known = len(self.findings)
+        for failure in examination.failures:
+            self._add_failure(failure, example).seeds.append(trial.seed)
         for symptom in examination.exceptions:
-            self._group(self.exceptions, symptom, verdict)
+            self._group(self.exceptions, symptom, example)
         if not (is_usual_size or self.checked[trial.nodes]):
             self.unusable[trial.nodes] = examination.doubt
         elif examination.doubt:
-            self._group(self.doubts, Symptom(template_of(examination.doubt), "unknown", examination.doubt), verdict)
-        self.prune(Path(verdict["run_directory"]))
-        return new
+            self._group(self.doubts, Symptom(template_of(examination.doubt), "unknown", examination.doubt), example)
+        self._prune(example.directory)
+        return self.findings[known:]
+
+    def add_attempt(self, finding: Finding, trial: Trial, verdict: Mapping[str, Any]) -> bool:
+        """Count a run that tried to shrink a finding, and return whether it did. Another cause replaces nothing."""
+        examination = examination_of(verdict)
+        example = Example.of(trial, verdict)
+        self.cpu_s += verdict.get("cpu_s", 0.0)
+        self.routine.update(examination.routine)
+        is_shrunk = False
+        for failure in examination.failures:
+            if not self.cause_of(finding).contradicts(Cause.of(failure, self.routine)):
+                is_shrunk |= finding.take(failure, example)
+            elif not (other := self._add_failure(failure, example)).seeds:
+                other.seeds.append(trial.seed)
+                self.settle(other, is_minimal=False)
+        self._prune(example.directory)
+        return is_shrunk
+
+    def settle(self, finding: Finding, *, is_minimal: bool) -> None:
+        """End the shrinking of a finding, and merge it into an earlier one with the same cause."""
+        finding.needs_shrinking = False
+        finding.is_minimal = is_minimal
+        cause = self.cause_of(finding)
+        for other in self.findings:
+            if other is finding or other.needs_shrinking or not self.cause_of(other).resembles(cause):
+                continue
+            if self._is_accepted(other) != self._is_accepted(finding):  # A resemblance must not hide a new bug.
+                continue
+            other.seeds = sorted({*other.seeds, *finding.seeds})
+            if other.take(finding.failure, finding.example):
+                other.is_minimal = is_minimal
+            self.findings.remove(finding)
+            self._prune(finding.example.directory)
+            return
+
+    def cause_of(self, finding: Finding) -> Cause:
+        return Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
+
+    def stored_as(self, finding: Finding) -> StoredFinding | None:
+        """Return the entry of an earlier search that has the finding's cause, if there is one."""
+        cause = self.cause_of(finding)
+        for stored in self.stored:
+            unusual = tuple(template for template in stored.cause.log if template not in self.routine)
+            if structs.replace(stored.cause, log=unusual).explains(cause):
+                return stored
+        return None
+
+    def _is_accepted(self, finding: Finding) -> bool:
+        stored = self.stored_as(finding)
+        return bool(stored and stored.accepted)
+
+    def has_seen(self, stored: StoredFinding) -> bool:
+        return any(self.stored_as(finding) is stored for finding in self.findings)
+
+    def avoided(self) -> set[str]:
+        """Return the kinds of fault that the next trial should omit: the least useful one of each frequent cause."""
+        weights = {fault.name: weight for fault, weight in STEP_WEIGHTS.items()}
+        frequent = [one for one in self.findings if len(one.seeds) > KNOWN_SHARE_MAX * self.trials]
+        causes = [self.cause_of(finding) for finding in frequent]
+        return {min(cause.faults, key=lambda kind: weights.get(kind, 0)) for cause in causes if cause.faults}
+
+    def _add_failure(self, failure: Failure, example: Example) -> Finding:
+        cause = Cause.of(failure, self.routine)
+        for finding in self.findings:
+            if self.cause_of(finding).explains(cause):
+                if not finding.is_minimal:
+                    finding.take(failure, example)
+                return finding
+        finding = Finding(first_cpu_s=self.cpu_s, seeds=[], failure=failure, example=example)
+        finding.needs_shrinking = not self._is_accepted(finding)
+        self.findings.append(finding)
+        return finding
 
     def _count(self, trial: Trial, verdict: Mapping[str, Any], examination: Examination) -> None:
         self.trials += 1
-        self.passed += not (examination.symptoms or examination.doubt)
+        self.passed += not (examination.failures or examination.documented or examination.doubt)
         self.rounds += examination.rounds
         self.cpu_s += verdict.get("cpu_s", 0.0)
         if not self.situations.issuperset(examination.situations):
             self.situations.update(examination.situations)
             self.novel_cpu_s = self.cpu_s
+        self.progress.append((round(self.cpu_s, 1), len(self.situations)))
+        self.routine.update(examination.routine)
         if "checkers" in verdict:
             self.checked[trial.nodes] += 1
             self.operations += verdict["stats"]["ok"]
             self.effective += Counter(verdict["faults"]["bit"])
 
-    def _group(self, groups: dict[str, Group], symptom: Symptom, verdict: Mapping[str, Any]) -> None:
-        if symptom.key not in groups:
-            groups[symptom.key] = Group(
-                first_cpu_s=self.cpu_s,
-                symptom=symptom,
-                directory=Path(verdict["run_directory"]),
-                replay=verdict["replay"],
-                faults=fault_count(verdict),
-            )
-        groups[symptom.key].seeds.append(verdict["seed"])
-        groups[symptom.key].consider(symptom, verdict)
+    def _group(self, groups: dict[str, Group], symptom: Symptom, example: Example) -> None:
+        group = groups.setdefault(symptom.key, Group(first_cpu_s=self.cpu_s, symptom=symptom, example=example))
+        group.seeds.append(example.trial.seed)
+        if example.faults < group.example.faults:
+            group.symptom = symptom
+            group.example = example
 
-    def prune(self, newest: Path) -> None:
-        """Delete this run directory and the earlier ones, unless they are the example of a group."""
-        kept = {
-            group.directory for group in (*self.findings.values(), *self.doubts.values(), *self.exceptions.values())
-        }
+    def _prune(self, newest: Path) -> None:
+        """Delete this run directory and the earlier ones, unless they are examples."""
+        kept = {finding.example.directory for finding in self.findings}
+        kept |= {group.example.directory for group in (*self.doubts.values(), *self.exceptions.values())}
         for directory in {*self._directories, newest} - kept:
             shutil.rmtree(directory, ignore_errors=True)
         self._directories = kept
@@ -145,16 +246,48 @@ class Campaign:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
         return "" if self.effective else "no fault took effect"
 
+    def title_of(self, finding: Finding) -> str:
+        faults = " and ".join(self.cause_of(finding).faults)
+        return finding.failure.symptom.name + (f" after {faults}" if faults else "")
+
+    def to_store(self, base: Trial) -> list[StoredFinding]:
+        """Return the entries of earlier searches, and one for each new finding."""
+        new = [finding for finding in self.findings if self.stored_as(finding) is None]
+        added = [StoredFinding.of(self.title_of(one), self.cause_of(one), one.example.trial, base) for one in new]
+        return [*self.stored, *added]
+
+    def _described(self, finding: Finding) -> dict[str, Any]:
+        example, failure, cause = finding.example, finding.failure, self.cause_of(finding)
+        stored = self.stored_as(finding)
+        group = Group(first_cpu_s=finding.first_cpu_s, seeds=finding.seeds, symptom=failure.symptom, example=example)
+        can_debug = example.has_anomaly and example.trial.environment == "exact"
+        return group.to_data() | {
+            "title": self.title_of(finding),
+            "harm": str(cause.harm),
+            "after": list(cause.faults),
+            "is_minimal": finding.is_minimal,
+            "is_new": stored is None,
+            "accepted": stored.accepted if stored else "",
+            "also": sorted({symptom.name for symptom in failure.symptoms} - {failure.symptom.name}),
+            "story": story_of(failure, self.routine, is_minimal=finding.is_minimal),
+            "debug": shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
+        }
+
     def to_data(self, problem: str = "") -> dict[str, Any]:
         """Return the content of search.json. `problem` is the reason why the search ended early, if it did."""
         reason = problem or self.shortcoming()
         without_finding = "UNKNOWN" if reason else "VALID"
         situations = Counter(situation.partition(" ")[0] for situation in self.situations)
+        by_harm = sorted(self.findings, key=lambda finding: list(Harm).index(finding.failure.symptom.harm))
+        seen = [self._described(finding) for finding in by_harm]
+        findings = [one for one in seen if not one["accepted"]]
         return {
             "format": FORMAT,
-            "validity": "INVALID" if self.findings else without_finding,
+            "validity": "INVALID" if findings else without_finding,
             "reason": reason,
-            "findings": [group.to_data() for group in self.findings.values()],
+            "findings": findings,
+            "accepted": [one for one in seen if one["accepted"]],
+            "no_longer_seen": [stored.title for stored in self.retried if not self.has_seen(stored)],
             "unknown": [group.to_data() for group in self.doubts.values()],
             "exceptions": [group.to_data() for group in self.exceptions.values()],
             "documented": dict(self.documented),
@@ -164,6 +297,7 @@ class Campaign:
             "cpu_s": round(self.cpu_s, 1),
             "cpu_s_since_new_situation": round(self.cpu_s - self.novel_cpu_s, 1),
             "situations": {kind: situations[kind] for kind in SITUATIONS},
+            "progress": self.progress,
             "nodes": sorted(self.checked),
             "unusable_nodes": {str(nodes): why for nodes, why in self.unusable.items()},
             "faults": {kind: self.effective[kind] for kind in self.kinds},

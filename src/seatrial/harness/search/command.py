@@ -7,132 +7,190 @@ from __future__ import annotations
 
 import json as json_library
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from itertools import cycle
+from itertools import count, takewhile
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import structs
 
+from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object
 from seatrial.harness import registry as systems
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.faults.episodes import Episode
-from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.rundir import RunDirectory, write_whole
-from seatrial.harness.search.campaign import Campaign, Group, examination_of
-from seatrial.harness.search.findings import examine, has_exceptions
+from seatrial.harness.faults.process import Kill
+from seatrial.harness.report.html import render_search
+from seatrial.harness.rundir import write_whole
+from seatrial.harness.search.campaign import Campaign, Finding
+from seatrial.harness.search.findings import examine, is_worth_keeping
 from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.shrinking import candidates, rounds_until
-from seatrial.harness.search.summary import format_progress, format_summary
+from seatrial.harness.search.shrinking import candidates, has_storm, is_short
+from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
+from seatrial.harness.search.summary import format_junit, format_progress, format_summary
 from seatrial.harness.search.trials import Space, with_plan
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.output_directory import new_output
 from seatrial.harness.trial.repeat import TRIES, Job, Repeats, Verdict, run_jobs
-from seatrial.harness.trial.run_command import fresh_directory
+from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.inputs.terminal import printable
 
 RESULT: Final = "search.json"
-SHRINK_RUNS: Final = 8  # for each finding
-SHRINK_SHARE: Final = 0.25  # After the budget, shrinking may start runs for this share of it.
+OVERVIEW: Final = "report.html"
+FINDINGS: Final = "findings.toml"
+UNFINISHED: Final = "the search has not finished"
+SHRINK_RUNS_MIN: Final = 4  # for each finding
+SHRINK_RUNS_MAX: Final = 12
+SHRINK_SHARE: Final = 0.25  # A finding gets more than the fewest runs only while shrinking has used less of the budget.
 
 
-def search_command(space: Space, repeats: Repeats, *, out: Path | None, json: bool) -> int:
+def search_command(
+    space: Space,
+    repeats: Repeats,
+    *,
+    out: Path | None,
+    json: bool,
+    findings_file: Path | None = None,
+    junit_file: Path | None = None,
+) -> int:
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
+    require_place_for_junit(junit_file)
+    stored = [] if findings_file is None else load_findings(findings_file, space.base)
     with new_output(out, fresh_directory(space.base)) as root:
-        return _search_in(root, space, repeats, json=json)
-
-
-def _search_in(root: Path, space: Space, repeats: Repeats, *, json: bool) -> int:
-    base = space.base
-    search = _Search(space, repeats, root)
-    try:
-        if repeats.on is None:  # A download or a build must not use up the budget.
-            systems.prepare(space.driver)
-        _note(f"searching with --env {base.environment} --seed {base.seed}, in {root}")
-        if space.why_not_exact:
-            _note(f"not with --env exact: {space.why_not_exact}")
-        problem = search.find()
-        search.shrink()
-    except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
-        problem = str(error) or INTERRUPTED
-    result = (error_object(problem) if problem else {}) | search.save(problem)
-    system = f"{space.driver.name} {base.version or ''}".strip()
-    print(json_library.dumps(result) if json else format_summary(system, result))
+        result = _search_in(root, space, repeats, stored)
+    if junit_file is not None:
+        junit_file.write_bytes(format_junit(result))
+    print(json_library.dumps(result) if json else format_summary(_name_of(space), result))
     return EXIT_STATUS[result["validity"]]
 
 
+def _name_of(space: Space) -> str:
+    return f"{space.driver.name} {space.base.version or ''}".strip()
+
+
+def _search_in(root: Path, space: Space, repeats: Repeats, stored: Sequence[StoredFinding]) -> dict[str, Any]:
+    search = _Search(space, repeats, root, stored)
+    try:
+        if repeats.on is None:  # A download or a build must not use up the budget.
+            systems.prepare(space.driver)
+        _note(f"searching with --env {space.base.environment} --seed {space.base.seed}, in {root}")
+        if space.why_not_exact:
+            _note(f"not with --env exact: {space.why_not_exact}")
+        problem = search.run()
+    except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
+        problem = str(error) or INTERRUPTED
+    return (error_object(problem) if problem else {}) | search.save(problem)
+
+
 class _Search:
-    def __init__(self, space: Space, repeats: Repeats, root: Path) -> None:
+    def __init__(self, space: Space, repeats: Repeats, root: Path, stored: Sequence[StoredFinding]) -> None:
         self._space = space
         self._repeats = repeats
         self._root = root
-        self._campaign = Campaign(kinds=space.kinds, required=space.kinds if "faults" in space.fixed else ())
-        self._next_seed = space.base.seed
-        self._failed: dict[Path, Trial] = {}  # the INVALID trials, by run directory
+        required = space.kinds if "faults" in space.fixed else ()
+        self._campaign = Campaign(kinds=space.kinds, required=required, stored=stored)
+        self._clock = RealClock()
+        self._shrinking_s = 0.0
+        self._retries = count(1)
 
     def save(self, problem: str) -> dict[str, Any]:
         base = self._space.base
         result = self._campaign.to_data(problem)
         result |= {"system": base.system, "environment": base.environment, "seed": base.seed}
+        result |= {"why_not_exact": self._space.why_not_exact, "report": str(self._root / OVERVIEW)}
+        result["findings_file"] = ""
+        if entries := self._campaign.to_store(base):
+            write_whole(self._root / FINDINGS, encode_findings(entries))
+            result["findings_file"] = str(self._root / FINDINGS)
         write_whole(self._root / RESULT, json_library.dumps(result, indent=1) + "\n")
+        write_whole(self._root / OVERVIEW, render_search(_name_of(self._space), result, self._root))
         return result
 
-    def find(self) -> str:
-        """Run trials until the budget is spent. Return why the search ended earlier, or ""."""
+    def run(self) -> str:
+        """Run trials until the budget is spent, and shrink each finding at once. Return why it ended earlier, or ""."""
+        seeds = self._repeats.seeds(self._space.base.seed)
+        for stored in self._campaign.stored:
+            self._try_again(stored)
+        while True:
+            for finding in self._unshrunk():
+                self._shrink(finding)
+            if problem := self._find(seeds):
+                return problem
+            if not self._unshrunk():
+                return ""
+
+    def _unshrunk(self) -> list[Finding]:
+        return [finding for finding in self._campaign.findings if finding.needs_shrinking]
+
+    def _try_again(self, stored: StoredFinding) -> None:
+        """Run the trials of an earlier search's finding until it recurs."""
+        _note(f"trying the stored finding: {stored.title}")
+        for trial in takewhile(lambda _: not self._campaign.has_seen(stored), stored.trials(self._space.base)):
+            self._add(trial, self._run_one(trial))
+        self._campaign.retried.append(stored)
+
+    def _find(self, seeds: Iterator[int]) -> str:
+        """Run trials until one has a finding that may be new. Return why the search cannot continue, or ""."""
         campaign = self._campaign
-        for job, verdict in self._run(self._jobs(), self._repeats):
-            for symptom in campaign.add(job.trial, verdict, is_usual_size=job.trial.nodes == self._space.base.nodes):
-                _note(f"found {symptom.name} with seed {job.seed}")
-            _note(format_progress(self.save("the search has not finished")))
+        for job, verdict in run_jobs(self._jobs(seeds), self._repeats, self._root):
+            self._add(job.trial, verdict)
             if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
                 remedy = "; try --env local" if job.trial.environment == "exact" else ""
                 return f"none of the first trials could be completed{remedy}"
         return ""
 
-    def _run(self, jobs: Iterable[Job], repeats: Repeats) -> Iterator[tuple[Job, Verdict]]:
-        for job, verdict in run_jobs(jobs, repeats, self._root):
-            if verdict["validity"] == "INVALID":
-                self._failed[Path(verdict["run_directory"])] = job.trial
-            yield job, verdict
+    def _jobs(self, seeds: Iterator[int]) -> Iterator[Job]:
+        campaign = self._campaign
+        while not self._unshrunk() and (seed := next(seeds, None)) is not None:
+            trial = self._space.trial(seed, unusable=campaign.unusable, avoided=campaign.avoided())
+            yield Job(trial, seed, examine, is_worth_keeping)
 
-    def _jobs(self) -> Iterator[Job]:
-        for seed in self._repeats.seeds(self._next_seed):
-            self._next_seed = seed + 1
-            yield Job(self._space.trial(seed, unusable=self._campaign.unusable), seed, examine, has_exceptions)
+    def _add(self, trial: Trial, verdict: Verdict) -> None:
+        for finding in self._campaign.add(trial, verdict, is_usual_size=trial.nodes == self._space.base.nodes):
+            _note(f"found {finding.failure.symptom.name} with seed {trial.seed}")
+        _note(format_progress(self.save(UNFINISHED)))
 
-    def shrink(self) -> None:
-        """Try to replace the example of each finding by a smaller run."""
-        groups = self._campaign.findings.values()
-        runs = min(SHRINK_RUNS, self._repeats.runs or SHRINK_RUNS)
-        for group in groups:
-            budget_s = self._repeats.budget_s and self._repeats.budget_s * SHRINK_SHARE / len(groups)
-            seeds = replace(self._repeats, runs=runs, budget_s=budget_s).seeds(self._next_seed)
-            self._next_seed += SHRINK_RUNS
-            _note(f"shrinking {group.symptom.name} from {group.faults} faults")
-            while self._shrink_once(group, seeds):
-                _note(f"found it again with {group.faults}")
+    def _run_one(self, trial: Trial) -> Verdict:
+        """Run a trial in a directory of its own, because another run may have had the same seed."""
+        place = self._root / f"retry-{next(self._retries)}"
+        place.mkdir()
+        job = Job(trial, trial.seed, examine, is_worth_keeping)
+        ((_, verdict),) = run_jobs([job], replace(self._repeats, jobs=1), place)
+        return verdict
 
-    def _shrink_once(self, group: Group, seeds: Iterator[int]) -> bool:
-        run = RunDirectory(group.directory)
-        trial = self._failed[group.directory]
-        rounds = rounds_until(FaultPlan.from_data(trial.plan), run.load_faults(), group.symptom)
-        smaller = [one for one in candidates(rounds) if sum(map(len, one)) < group.faults]
-        for candidate, seed in zip(cycle(smaller), seeds, strict=False):
-            job = Job(
-                with_plan(structs.replace(trial, seed=seed), plan_of(list(map(Episode.of, candidate)))), seed, examine
-            )
-            ((_, verdict),) = self._run([job], replace(self._repeats, jobs=1))
-            for symptom in examination_of(verdict).symptoms:
-                if symptom.key in self._campaign.findings and not symptom.documented:
-                    self._campaign.findings[symptom.key].consider(symptom, verdict)
-            self._campaign.prune(Path(verdict["run_directory"]))
-            self.save("the search has not finished")
-            if group.directory != run.root:
-                return True
-        return False
+    def _shrink(self, finding: Finding) -> None:
+        """Replace the finding's example by smaller runs with the same cause, and then group it with the others."""
+        _note(f"shrinking {finding.failure.symptom.name} from {finding.example.faults} faults")
+        tried: list[Trial] = []
+        while (trial := self._next_candidate(finding, tried)) and self._may_shrink(len(tried)):
+            tried.append(trial)
+            began_us = self._clock.now_us()
+            if self._campaign.add_attempt(finding, trial, self._run_one(trial)):
+                _note(f"found it again with {finding.example.faults}")
+            self._shrinking_s += (self._clock.now_us() - began_us) / 1e6
+            self.save(UNFINISHED)
+        rounds = finding.failure.rounds
+        is_exhausted = trial is None and is_short(rounds)
+        # A storm draws its faults, so one that passes without a rule does not show that the rule is needed.
+        self._campaign.settle(finding, is_minimal=is_exhausted and not has_storm(rounds))
+        for place in self._root.glob("retry-*"):
+            with suppress(OSError):  # It holds an example.
+                place.rmdir()
+
+    def _next_candidate(self, finding: Finding, tried: Sequence[Trial]) -> Trial | None:
+        """Return a smaller trial that has not run. The candidates of a long plan get a second seed."""
+        trial, rounds = finding.example.trial, finding.failure.rounds
+        plans = [plan_of(one) for one in candidates(rounds, may_kill=Kill.name in self._space.kinds)]
+        seeds = [trial.seed] if is_short(rounds) else [trial.seed, trial.seed + 1]
+        smaller = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)
+        return next((one for one in smaller if one not in tried), None)
+
+    def _may_shrink(self, runs: int) -> bool:
+        budget_s = self._repeats.budget_s
+        has_time = budget_s is None or self._shrinking_s < SHRINK_SHARE * budget_s
+        return runs < (SHRINK_RUNS_MAX if has_time else SHRINK_RUNS_MIN)
 
 
 def _note(text: str) -> None:

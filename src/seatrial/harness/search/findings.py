@@ -1,46 +1,69 @@
-"""Examines one run of a search: its symptoms, its reason for UNKNOWN, and the situations that it reached."""
+"""Examines one run of a search: its failures, its reason for UNKNOWN, and the situations that it reached."""
 
 from __future__ import annotations
 
-import re
+import math
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
+from dataclasses import replace
+from enum import StrEnum
 from typing import Any, Final
 
 import msgspec
 
 from seatrial.checkers.access import access_of
+from seatrial.checkers.base import Evidence
 from seatrial.harness.cluster.logs import LINE_MAX, complaint_in, message_of
+from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.faults.shapes import STEP_WEIGHTS
+from seatrial.harness.faults.targets import Target
 from seatrial.harness.record_file import FileHistory, RecordFile
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.search.rounds import TRIAL_SHARES
-from seatrial.harness.trial.earned import reasons_apart_from_faults
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
-from seatrial.history import FaultEvent, History, Op, OpType
-
-PLAIN_FAULTS: Final = frozenset(fault.name for fault in STEP_WEIGHTS if fault not in TRIAL_SHARES)
-LOG_LINES_MAX: Final = 50_000  # of one file
-TEMPLATE_WORDS: Final = 10
-# The exceptions of Java, Python and Go that no failure of the network or a disk should cause.
-PROGRAMMING_ERROR: Final = re.compile(
-    r"\b(?:(?:NullPointer|(?:Array|String)?IndexOutOfBounds|ConcurrentModification|ClassCast|NoSuchElement)Exception"
-    r"|(?:Assertion|Attribute|Index|Key|Type|UnboundLocal)Error)\b(?=:|$)|\bruntime error(?=: )"
+from seatrial.harness.search.log_lines import (
+    LogLine,
+    first_of_each_template,
+    programming_errors,
+    read_logs,
+    template_of,
 )
-_WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
+from seatrial.harness.trial.earned import harness_kept_up, reasons_apart_from_faults
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.run_record import Observations
+from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
+from seatrial.history import FaultEvent, History, Op, OpType, Standstill, load_records
+
+DIVERGENCE: Final = "replica-divergence"
+NO_RECOVERY: Final = "no-recovery"
+THREAD_DIED: Final = "thread-died"
+NEW_LINES_MAX: Final = 200  # of one failure
+RANDOM_TARGETS: Final = (Target.ONE, Target.MINORITY, Target.HALF, Target.MAJORITY, Target.TRIGGER)
+
+
+class Harm(StrEnum):
+    """The effect of a failure on users. The worst is listed first."""
+
+    DATA = "wrong data"
+    CRASH = "crash"
+    OUTAGE = "outage"
+
+
+HARMS: Final = {
+    "process-crashed": Harm.CRASH,
+    THREAD_DIED: Harm.CRASH,
+    NO_RECOVERY: Harm.OUTAGE,
+    "replica-stuck": Harm.OUTAGE,
+    "replica-behind": Harm.OUTAGE,
+    "unavailable": Harm.OUTAGE,
+}
 
 
 class Symptom(msgspec.Struct, frozen=True):
-    """One kind of anomaly in a run. Findings with the same `key` are grouped.
+    """One kind of anomaly in a run.
 
     Attributes:
+        key: Its name, and the template of the error line of a crash.
         time_ns: The time at which the anomaly was seen, if it has one.
         written_ns: The time at which the write that it misses was acknowledged.
         documented: The statement of the system's manual that permits it, or "".
-        after: The faults in the round that probably caused it, apart from the `PLAIN_FAULTS`.
-        explanation: What the affected operations have in common, or "".
     """
 
     key: str
@@ -49,41 +72,88 @@ class Symptom(msgspec.Struct, frozen=True):
     time_ns: int | None = None
     written_ns: int | None = None
     documented: str = ""
-    after: tuple[str, ...] = ()
+
+    @property
+    def harm(self) -> Harm:
+        return HARMS.get(self.name, Harm.DATA)
+
+    @property
+    def error(self) -> str:
+        """The template of the error line that identifies it, or ""."""
+        return self.key.removeprefix(self.name).strip()
+
+
+class Failure(msgspec.Struct, frozen=True, kw_only=True):
+    """The symptoms of one run that probably have one cause. The first is the closest to it.
+
+    Attributes:
+        rounds: The rounds up to the one that showed it, with the nodes and sites that the run chose.
+        events: The injections of those rounds' faults, by round.
+        lines: The kinds of log line that first appeared in the last of those rounds, or later, by their templates.
+        explanation: What the run's verdict says about the affected operations, or "".
+    """
+
+    symptoms: Sequence[Symptom]
+    rounds: Sequence[Episode] = ()
+    events: Sequence[Sequence[FaultEvent]] = ()
+    lines: Mapping[str, LogLine] = {}
     explanation: str = ""
+
+    @property
+    def symptom(self) -> Symptom:
+        return self.symptoms[0]
 
 
 class Examination(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of one run that a search uses. `doubt` is its reason for UNKNOWN, or "".
+    """The results of one run that a search uses.
 
-    `exceptions` are the programming errors that nodes have logged. They do not affect the verdict.
+    Attributes:
+        documented: The statements of the system's manual that permit its other anomalies.
+        doubt: Its reason for UNKNOWN, or "".
+        routine: The templates of the log lines that it had before any failure.
+        exceptions: The programming errors that nodes have caught and logged. They do not affect the verdict.
     """
 
-    symptoms: list[Symptom] = []
+    failures: list[Failure] = []
+    documented: list[str] = []
     doubt: str = ""
     rounds: int = 0
     situations: list[str] = []
+    routine: list[str] = []
     exceptions: list[Symptom] = []
 
 
-def has_exceptions(examination: Examination) -> bool:
-    return bool(examination.exceptions)
+def is_worth_keeping(examination: Examination) -> bool:
+    return bool(examination.exceptions or examination.failures)
 
 
 def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     if "checkers" not in verdict:
         return Examination(doubt=verdict["reason"])
-    trial = Trial.load(run.trial)
-    plan = FaultPlan.from_data(trial.plan)
+    plan = FaultPlan.from_data(Trial.load(run.trial).plan)
     events = run.load_faults()
     history = FileHistory(RecordFile(run.history, Op))
+    logs = read_logs(run)
+    lines = first_of_each_template(logs)
+    symptoms = symptoms_of(verdict, history)
+    documented = sorted({one.documented for one in symptoms if one.documented})
+    if not symptoms:  # An outage is only a consequence of any other anomaly.
+        symptoms += _outage(run, history)
+    exceptions = _exceptions(logs)
+    symptoms += [one for one in exceptions if one.name == THREAD_DIED]
+    failures = failures_of([one for one in symptoms if not one.documented], plan, events)
+    failures = [_with_context(failure, lines, verdict) for failure in failures]
+    suspected = {template for failure in failures for template in failure.lines}
+    doubt = _doubt(verdict) if verdict["validity"] == "UNKNOWN" and not failures else ""
     injected = {event.id for event in events if event.type == "inject"}
     return Examination(
-        symptoms=[attributed(symptom, plan, events) for symptom in symptoms_of(verdict, history)],
-        doubt=_doubt(verdict) if verdict["validity"] == "UNKNOWN" else "",
+        failures=failures,
+        documented=documented,
+        doubt=doubt,
         rounds=len({fault.episode for number, fault in enumerate(plan.faults) if number in injected}),
-        situations=sorted({*fault_situations(events), *_log_templates(run)}),
-        exceptions=logged_exceptions(run),
+        situations=sorted({*fault_situations(events), *(f"log {template}" for template in lines)}),
+        routine=[] if doubt or documented else [template for template in lines if template not in suspected],
+        exceptions=[one for one in exceptions if one.name != THREAD_DIED],
     )
 
 
@@ -92,12 +162,10 @@ def symptoms_of(verdict: Mapping[str, Any], history: History | None = None) -> l
     quoted = [one for one in verdict.get("documented", ()) if not one["statement"].startswith(DOCUMENTED_FAILED)]
     statements = {name: one["statement"] for one in quoted for name in one["anomalies"]}
     failed = [checker for checker in verdict.get("checkers", ()) if checker["validity"] == "INVALID"]
-    sentences = {one["anomaly"]: one["sentence"] for one in reversed(verdict.get("explanations", ()))}
     symptoms: dict[str, Symptom] = {}
     for checker in failed:
         for anomaly in checker["anomalies"] or [{"name": checker["checker"], "message": checker["reason"]}]:
             symptom = _symptom(anomaly, statements.get(anomaly["name"], ""), history)
-            symptom = msgspec.structs.replace(symptom, explanation=sentences.get(symptom.name, ""))
             symptoms.setdefault(symptom.key, symptom)
     if "lost-write" in symptoms and not symptoms["lost-write"].documented:
         symptoms.pop("nonlinearizable", None)  # Every lost write causes it.
@@ -119,26 +187,88 @@ def _symptom(anomaly: Mapping[str, Any], statement: str, history: History | None
     )
 
 
-def faults_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Symptom) -> dict[int, PlannedFault]:
-    """Return the injected faults of the rounds up to the one that showed the symptom, by their numbers."""
+def _outage(run: RunDirectory, history: History) -> list[Symptom]:
+    """Return a symptom if the healed cluster never served again, while the harness itself was running."""
+    observed = Observations.load(run)
+    if observed is None or observed.claims is None or not observed.claims.outage:
+        return []
+    standstills = load_records(run.standstills, Standstill) if run.standstills.exists() else []
+    evidence = Evidence(history=history, standstills=standstills, duration_ns=observed.faults_ns)
+    if observed.host_warning or any(harness_kept_up(observed.claims, evidence)):
+        return []
+    return [Symptom(NO_RECOVERY, NO_RECOVERY, observed.claims.outage)]
+
+
+def logged_exceptions(run: RunDirectory) -> list[Symptom]:
+    """Return the first line of each kind that reports a programming error."""
+    return _exceptions(read_logs(run))
+
+
+def _exceptions(logs: Sequence[LogLine]) -> list[Symptom]:
+    symptoms: dict[str, Symptom] = {}
+    for error in programming_errors(logs):
+        symptom = Symptom(template_of(error.text), error.name, f"{error.text} ({error.line.place})")
+        if error.is_uncaught:
+            message = f"a thread of node {error.line.node} died of {symptom.message}"
+            symptom = Symptom(f"{THREAD_DIED} {symptom.key}", THREAD_DIED, message, error.line.time_ns)
+        symptoms.setdefault(symptom.key, symptom)
+    return list(symptoms.values())
+
+
+def failures_of(symptoms: Sequence[Symptom], plan: FaultPlan, events: Sequence[FaultEvent]) -> list[Failure]:
+    """Group a run's symptoms by the rounds that caused them."""
+    crashes = sorted((one for one in symptoms if one.harm is Harm.CRASH), key=lambda one: one.time_ns or math.inf)
+    # The replicas are compared after each round, so a divergence dates the damage best.
+    damage = sorted((one for one in symptoms if one.harm is Harm.DATA), key=lambda one: one.name != DIVERGENCE)
+    outages = [one for one in symptoms if one.harm is Harm.OUTAGE]
+    groups = [group for group in (*([crash] for crash in crashes), damage) if group] or [[]]
+    groups[-1] += outages
+    by_round: dict[int, Failure] = {}
+    for group in filter(None, groups):
+        injections = _injections_until(plan, events, group[0])
+        rounds = [_round_of(some, plan) for some in injections]
+        earlier = by_round[len(rounds)].symptoms if len(rounds) in by_round else ()
+        by_round[len(rounds)] = Failure(symptoms=[*earlier, *group], rounds=rounds, events=injections)
+    return list(by_round.values())
+
+
+def _injections_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Symptom) -> list[list[FaultEvent]]:
+    """Return the injections of each round, up to the round that showed the symptom."""
     time_ns = symptom.time_ns
     if symptom.written_ns is not None:  # The next fault has probably lost the write, long before the final reads.
         time_ns = min((event.time_ns for event in events if event.time_ns >= symptom.written_ns), default=None)
-    began_ns = {event.id: event.time_ns for event in events if event.type == "inject"}
-    injected = {number: fault for number, fault in enumerate(plan.faults) if number in began_ns}
-    begun = {fault.episode for number, fault in injected.items() if time_ns is None or began_ns[number] <= time_ns}
-    return {number: fault for number, fault in injected.items() if fault.episode in begun}
+    rounds: dict[int | None, list[FaultEvent]] = {}
+    episode = None
+    for event in (event for event in events if event.type == "inject"):
+        if event.id < len(plan.faults):  # The faults of a storm are not in the plan, and belong to its round.
+            episode = plan.faults[event.id].episode
+        if event.id < len(plan.faults) or symptom.time_ns is None or event.time_ns <= symptom.time_ns:
+            rounds.setdefault(episode, []).append(event)
+    return [some for some in rounds.values() if time_ns is None or some[0].time_ns <= time_ns]
 
 
-def attributed(symptom: Symptom, plan: FaultPlan, events: Sequence[FaultEvent]) -> Symptom:
-    """Add the special faults of its round to a symptom, because different bugs cause the same anomaly."""
-    if symptom.key != symptom.name:  # An error line identifies it.
-        return symptom
-    faults = list(faults_until(plan, events, symptom).values())
-    kinds = {fault.kind for fault in faults if fault.episode == faults[-1].episode} - PLAIN_FAULTS
-    # A power failure also stands in for a kill, so it says little beside another special fault.
-    after = tuple(sorted(kinds - {"power-failure"} or kinds))
-    return msgspec.structs.replace(symptom, key=" ".join([symptom.key, *after]), after=after)
+def _round_of(injections: Sequence[FaultEvent], plan: FaultPlan) -> Episode:
+    return Episode.of([_pinned(plan.faults[event.id], event) for event in injections if event.id < len(plan.faults)])
+
+
+def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
+    if fault.target in RANDOM_TARGETS and event.targets:
+        fault = replace(fault, target=event.targets)
+    if fault.when is not None and event.held_site:
+        fault = replace(fault, when=msgspec.structs.replace(fault.when, site=event.held_site))
+    return fault
+
+
+def _with_context(failure: Failure, lines: Mapping[str, LogLine], verdict: Mapping[str, Any]) -> Failure:
+    began_ns = failure.events[-1][0].time_ns if failure.events else 0
+    new = [(template, line) for template, line in lines.items() if line.time_ns >= began_ns][:NEW_LINES_MAX]
+    names = {symptom.name for symptom in failure.symptoms}
+    sentences = [one["sentence"] for one in verdict.get("explanations", ()) if one["anomaly"] in names]
+    return msgspec.structs.replace(
+        failure,
+        lines={key: msgspec.structs.replace(line, text=message_of(line.text)[:LINE_MAX]) for key, line in new},
+        explanation=next(iter(sentences), ""),
+    )
 
 
 def _doubt(verdict: Mapping[str, Any]) -> str:
@@ -160,32 +290,3 @@ def fault_situations(events: Sequence[FaultEvent]) -> Iterator[str]:
         if event.held_site:
             yield f"site {event.held_site}"
         active[event.id] = event.fault
-
-
-def template_of(line: str) -> str:
-    """Return the first words of a line that have no digit."""
-    return " ".join(_WORD.findall(line[:400])[:TEMPLATE_WORDS])
-
-
-def logged_exceptions(run: RunDirectory) -> list[Symptom]:
-    """Return the first line of each kind that reports a programming error."""
-    symptoms: dict[str, Symptom] = {}
-    for place, line in _log_lines(run):
-        if found := PROGRAMMING_ERROR.search(line):
-            text = line[found.start() :].strip()[:LINE_MAX]
-            key = template_of(text)
-            symptoms.setdefault(key, Symptom(key, found[0], f"{text} ({place})"))
-    return list(symptoms.values())
-
-
-def _log_templates(run: RunDirectory) -> Iterator[str]:
-    return (f"log {template_of(message_of(line))}" for _, line in _log_lines(run))
-
-
-def _log_lines(run: RunDirectory) -> Iterator[tuple[str, str]]:
-    """Yield the lines of the nodes' logs, each after its file and number."""
-    for path in sorted(run.root.glob("nodes/*/std*.log")):
-        name = path.relative_to(run.root)
-        with path.open(errors="replace") as lines:
-            for number, line in enumerate(islice(lines, LOG_LINES_MAX), start=1):
-                yield f"{name}:{number}", line

@@ -1,49 +1,99 @@
-"""Proposes smaller trials for a finding of a search.
+"""Proposes smaller plans for a failure of a search: fewer rounds, then fewer faults, then plainer ones.
 
-Any change to a plan gives another execution. So a candidate names the sites at which threads were held, which
-were random, and each candidate has a new seed.
+Any change to a plan gives another execution. So a candidate names the nodes and the sites that its run had chosen.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import groupby
-from typing import Final
+from typing import Any, Final
 
-from msgspec import structs
+from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.plan import PlannedFault
+from seatrial.harness.faults.process import Kill
+from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
 
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.faults.shapes import Round
-from seatrial.harness.search.findings import Symptom, faults_until
-from seatrial.history import FaultEvent
+REPEATS: Final = 4  # A race may need several attempts.
+FEW_ROUNDS: Final = 3
 
-REPEATS: Final = 4
-
-
-def rounds_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Symptom) -> list[Round]:
-    """Return the rounds up to the one that showed the symptom, with the sites at which threads were held."""
-    injected = {event.id: event for event in events if event.type == "inject"}
-    faults = [_pinned(fault, injected[number]) for number, fault in faults_until(plan, events, symptom).items()]
-    return [list(steps) for _, steps in groupby(faults, lambda fault: fault.episode)]
+Rounds = Sequence[Episode]
 
 
-def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
-    if fault.when is None or not event.held_site:
-        return fault
-    return replace(fault, when=structs.replace(fault.when, site=event.held_site))
+def reactions_of(fault: PlannedFault) -> Sequence[Mapping[str, Any]]:
+    """Return the rules of a storm. Any other fault has none."""
+    reactions: Sequence[Mapping[str, Any]] = fault.settings.get("reactions", ())
+    return reactions
 
 
-def candidates(rounds: Sequence[Round]) -> Iterator[Sequence[Round]]:
-    """Yield plans that may have the same symptom, the most promising first. The last round is the likely cause."""
-    if not rounds:
-        return
-    *earlier, last = rounds
-    upgrades = [steps for steps in earlier if steps[0].kind == "upgrade"]  # They outlast their rounds.
-    yield [*upgrades, *[last] * REPEATS]
-    yield [*upgrades, last]
-    if len(earlier) == len(upgrades) and len(last) > 1:
-        for place in range(len(last)):
-            yield [*upgrades, [*last[:place], *last[place + 1 :]]]
+def has_storm(rounds: Rounds) -> bool:
+    return any(reactions_of(fault) for episode in rounds for fault in episode.faults)
+
+
+def size_of(rounds: Rounds) -> tuple[int, int, int]:
+    """Return the numbers of faults, of triggers and of power failures. A smaller tuple is a plainer plan.
+
+    Each rule of a storm counts as a fault.
+    """
+    faults = [fault for episode in rounds for fault in episode.faults]
+    triggers = sum(fault.when is not None for fault in faults)
+    count = sum(len(reactions_of(fault)) or 1 for fault in faults)
+    return count, triggers, sum(fault.has(Trait.LOSES_UNSYNCED_DATA) for fault in faults)
+
+
+def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
+    """Return smaller plans that may fail in the same way, the most promising first.
+
+    `may_kill` is whether a kill may replace a power failure.
+    """
+    plans = [*_fewer_rounds(rounds), *(_plainer(rounds, may_kill) if is_short(rounds) else ())]
+    return [plan for plan in plans if plan and size_of(plan) < size_of(rounds)]
+
+
+def is_short(rounds: Rounds) -> bool:
+    """Return whether the plan has few enough rounds to try it without each of its faults."""
+    return sum(not episode.required for episode in rounds) <= FEW_ROUNDS
+
+
+def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
+    """The last round is the likely cause. The required rounds, which are upgrades, outlast themselves."""
+
+    def last(count: int) -> list[Episode]:
+        return [*(episode for episode in rounds[:-count] if episode.required), *rounds[-count:]]
+
+    yield last(1)
+    yield [*last(1), *list(rounds[-1:]) * (REPEATS - 1)]
     for count in (2, 4, 8):
-        yield [*(steps for steps in rounds[:-count] if steps in upgrades), *rounds[-count:]]
+        yield last(count)
+    if len(rounds) > 2:  # The last round may only have revealed the damage.
+        yield rounds[:-1]
+        yield [*rounds[: len(rounds) // 2], rounds[-1]]
+
+
+def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
+    places = [(number, fault) for number, episode in enumerate(rounds) for fault in episode.faults]
+
+    def changed(number: int, fault: PlannedFault, *instead: PlannedFault) -> Rounds:
+        faults = [*(one for one in rounds[number].faults if one is not fault), *instead]
+        rest = [replace(rounds[number], faults=sorted(faults, key=lambda one: one.at_us))] if faults else []
+        return [*rounds[:number], *rest, *rounds[number + 1 :]]
+
+    for number, fault in places:
+        yield changed(number, fault)
+    for number, fault in places:
+        for rules in _fewer(reactions_of(fault)):
+            yield changed(number, fault, replace(fault, settings={**fault.settings, "reactions": rules}))
+        if fault.when is not None and fault.target is not Target.TRIGGER:
+            yield changed(number, fault, replace(fault, when=None))
+        if may_kill and fault.has(Trait.LOSES_UNSYNCED_DATA):
+            yield changed(number, fault, replace(fault, kind=Kill.name, settings={}))
+
+
+def _fewer(rules: Sequence[Mapping[str, Any]]) -> Iterator[list[Mapping[str, Any]]]:
+    """Yield a storm's rules without those for one kind of fault, and then without each single one."""
+    kinds = dict.fromkeys(rule["kind"] for rule in rules)
+    for kind in kinds if len(kinds) > 1 else ():
+        yield [rule for rule in rules if rule["kind"] != kind]
+    for place in range(len(rules)) if len(rules) > 1 else ():
+        yield [*rules[:place], *rules[place + 1 :]]

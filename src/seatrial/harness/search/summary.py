@@ -6,6 +6,7 @@ import textwrap
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from seatrial.harness.report.junit import junit
 from seatrial.harness.search.campaign import SITUATIONS
 from seatrial.inputs.terminal import printable
 from seatrial.inputs.wording import plural
@@ -30,8 +31,14 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
     if result["reason"]:
         lines.append(_row("note", result["reason"]))
     for group in result["findings"]:
-        after = f" after {' and '.join(group['after'])}" if group["after"] else ""
-        lines += _group("finding", f"{group['anomaly']}{after}: {group['message']}", group)
+        lines += _finding(group)
+    for group in result["accepted"]:
+        lines += [
+            "",
+            _row("accepted", f"{group['title']}, in {plural(len(group['seeds']), 'trial')}: {group['accepted']}"),
+        ]
+    for title in result["no_longer_seen"]:
+        lines += ["", _row("not seen", title)]
     for group in result["unknown"]:
         lines += _group("unknown", group["message"], group)
     for group in result["exceptions"]:
@@ -39,11 +46,40 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
     return "\n".join([*lines, "", *_coverage(result)])
 
 
+def format_junit(result: Mapping[str, Any]) -> bytes:
+    """Return a test case for each finding, and one for the search itself. An accepted finding is skipped."""
+    cases: list[dict[str, Any]] = []
+    for one in result["findings"]:
+        story = [
+            {"name": one["anomaly"], "message": one["message"]},
+            {"name": "story", "message": "\n".join(one["story"])},
+        ]
+        cases.append({"checker": one["title"], "validity": "INVALID", "anomalies": story, "replay": one["replay"]})
+    for one in result["accepted"]:
+        cases.append({"checker": one["title"], "validity": "VALID", "not_checked": f"accepted: {one['accepted']}"})
+    cases += [{"checker": title, "validity": "VALID"} for title in result["no_longer_seen"]]
+    is_unknown = result["validity"] == "UNKNOWN"
+    cases.append({"checker": "search", "validity": "UNKNOWN" if is_unknown else "VALID", "reason": result["reason"]})
+    return junit({"checkers": cases})
+
+
+def _finding(finding: Mapping[str, Any]) -> Iterator[str]:
+    also = f" (also {', '.join(finding['also'])})" if finding["also"] else ""
+    yield ""
+    yield _row("finding", finding["title"] + also + ("" if finding["is_new"] else ", as in an earlier search"))
+    yield from (" " * LABEL_WIDTH + printable(line) for line in finding["story"])
+    yield from _example(finding)
+    if finding["debug"]:
+        yield "debug".ljust(LABEL_WIDTH) + printable(finding["debug"])
+
+
 def _group(label: str, text: str, group: Mapping[str, Any]) -> Iterator[str]:
     yield ""
     yield _row(label, text[:MESSAGE_CHARACTERS])
-    if group["explanation"]:
-        yield _row("why", group["explanation"][:MESSAGE_CHARACTERS])
+    yield from _example(group)
+
+
+def _example(group: Mapping[str, Any]) -> Iterator[str]:
     seen = f"in {plural(len(group['seeds']), 'trial')}, first after {group['first_cpu_s']:.0f} CPU s"
     yield _row("seen", f"{seen}; the stored run has {plural(group['faults'], 'fault')}")
     yield "replay".ljust(LABEL_WIDTH) + printable(group["replay"])
@@ -62,6 +98,11 @@ def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
         yield _row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
     for statement, trials in result["documented"].items():
         yield _row("skipped", f"documented behavior in {plural(trials, 'trial')}: {statement}")
+    if result.get("why_not_exact"):
+        yield _row("skipped", f"--env exact: {result['why_not_exact']}")
+    for label, key in (("report", "report"), ("keep", "findings_file")):
+        if result.get(key):
+            yield label.ljust(LABEL_WIDTH) + printable(result[key])
 
 
 def _row(label: str, text: str) -> str:

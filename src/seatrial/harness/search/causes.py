@@ -1,0 +1,136 @@
+"""Identifies the cause of a failure by its faults, its held calls and its unusual log lines, and tells its story."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Collection, Sequence
+from typing import Final
+
+import msgspec
+
+from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
+from seatrial.harness.search.findings import Failure, Harm
+from seatrial.harness.search.log_lines import LogLine
+from seatrial.history import FaultEvent
+from seatrial.inputs.wording import plural
+
+TELLING_LINES_MAX: Final = 3  # More unusual lines only show that the passing runs were too few.
+STORY_LINES: Final = 8
+STORY_WIDTH: Final = 91
+STORY_LOG_LINES: Final = 2
+
+
+class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The facts that distinguish one bug from another.
+
+    Attributes:
+        error: The template of a crash's error line. It identifies the bug by itself.
+        faults: The kinds of fault.
+        held: The patterns of the calls at which threads were held.
+        log: The templates of the log lines that passing runs lack.
+        is_minimal: Whether the failure was seen to need each fault and each held call.
+    """
+
+    harm: Harm
+    error: str = ""
+    faults: tuple[str, ...] = ()
+    held: tuple[str, ...] = ()
+    log: tuple[str, ...] = ()
+    is_minimal: bool = False
+
+    @classmethod
+    def of(cls, failure: Failure, routine: Collection[str], *, is_minimal: bool = False) -> Cause:
+        """`routine` holds the templates of the log lines of passing runs."""
+        events = suspected_faults(failure, is_minimal=is_minimal)
+        return cls(
+            harm=failure.symptom.harm,
+            error=failure.symptom.error,
+            faults=tuple(sorted({event.fault for event in events})),
+            held=tuple(sorted({pattern_of(event.held_call) for event in events if event.held_call})),
+            log=tuple(template for template in failure.lines if template not in routine),
+            is_minimal=is_minimal,
+        )
+
+    @property
+    def has_telling_lines(self) -> bool:
+        return 0 < len(self.log) <= TELLING_LINES_MAX
+
+    def explains(self, other: Cause) -> bool:
+        """Return whether the evidence shows that the other failure, even if it is not shrunk, has this cause."""
+        if self.error or other.error or self.harm is not other.harm:
+            return (self.error, self.harm) == (other.error, other.harm)
+        if self.has_telling_lines:
+            return self.log[0] in other.log and (other.has_telling_lines or set(self.faults) <= set(other.faults))
+        if other.has_telling_lines:
+            return False
+        is_held_alike = self.held == other.held or not (self.is_minimal and other.is_minimal)
+        return self.faults == other.faults and is_held_alike
+
+    def contradicts(self, other: Cause) -> bool:
+        """Return whether the evidence shows that the two causes differ, whatever their faults are."""
+        if (self.error, self.harm) != (other.error, other.harm):
+            return True
+        are_both_told = self.has_telling_lines and other.has_telling_lines
+        return not self.error and are_both_told and set(self.log).isdisjoint(other.log)
+
+    def resembles(self, other: Cause) -> bool:
+        """Return whether two failures that cannot be shrunk further should be reported as one finding."""
+        if self.explains(other) or other.explains(self):
+            return True
+        if self.contradicts(other):
+            return False
+        if self.is_minimal and other.is_minimal:
+            return (self.faults, self.held) == (other.faults, other.held)
+        return set(self.faults) <= set(other.faults) or set(other.faults) <= set(self.faults)
+
+
+def suspected_faults(failure: Failure, *, is_minimal: bool) -> list[FaultEvent]:
+    """Return all faults of a minimal failure, and otherwise those of the round that showed it."""
+    rounds = failure.events if is_minimal else failure.events[-1:]
+    return [event for events in rounds for event in events if event.targets]  # A storm itself has no targets.
+
+
+def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) -> list[str]:
+    """Return at most `STORY_LINES` lines: the faults in order, the unusual log lines, the anomaly and why."""
+    ending = [*_wrapped(failure.symptom.message, 2), *_wrapped(failure.explanation, 2)]
+    events = suspected_faults(failure, is_minimal=is_minimal)[-STORY_LINES:]
+    steps = [step for event in events for step in _steps(event)]
+    room = STORY_LINES - len(ending)
+    logged = _unusual_lines(failure, routine)[: max(1, min(STORY_LOG_LINES, room - len(steps)))]
+    room -= len(logged)
+    earlier = len(suspected_faults(failure, is_minimal=True)) - len(events)
+    while len(steps) + bool(earlier) > room:
+        earlier += 1
+        events = _without_least_telling(events)
+        steps = [step for event in events for step in _steps(event)]
+    lines = [f"({plural(earlier, 'other fault')})"] if earlier else []
+    lines += [*steps, *(f"node {line.node} logs: {line.text}" for line in logged)]
+    return [*map(_shortened, lines), *ending]
+
+
+def _without_least_telling(events: Sequence[FaultEvent]) -> list[FaultEvent]:
+    least = min(events, key=lambda event: bool(event.held_call))
+    return [event for event in events if event is not least]
+
+
+def _steps(event: FaultEvent) -> list[str]:
+    if event.held_call:
+        return [f"a thread of node {event.held_node} is held at {event.held_call}", event.description]
+    trigger = (event.evidence or {}).get("trigger")
+    return [f"{event.description}, after {trigger}" if trigger else event.description]
+
+
+def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:
+    """Return the lines that passing runs lack and that the anomaly does not quote, the errors first."""
+    lines = [line for template, line in failure.lines.items() if template not in routine]
+    lines = [line for line in lines if line.text not in failure.symptom.message]
+    return sorted(lines, key=lambda line: not COMPLAINT.search(line.text))
+
+
+def _shortened(text: str) -> str:
+    text = " ".join(text.split())
+    return text if len(text) <= STORY_WIDTH else f"{text[: STORY_WIDTH - 1]}…"
+
+
+def _wrapped(text: str, lines: int) -> list[str]:
+    return textwrap.wrap(" ".join(text.split()), STORY_WIDTH, max_lines=lines, placeholder=" …", break_on_hyphens=False)

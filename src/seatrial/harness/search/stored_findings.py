@@ -1,0 +1,93 @@
+"""The file of findings that a project keeps. Each is a regression test, and can be accepted.
+
+Invariant: a search writes every entry that it has read, so its file can replace the one that it was given.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec import structs
+
+from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.search.causes import TELLING_LINES_MAX, Cause
+from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.shrinking import REPEATS, is_short
+from seatrial.harness.search.trials import with_plan
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.inputs.files import toml_of
+from seatrial.inputs.structs import parse_struct
+
+FORMAT: Final = 1
+OTHER_SEEDS: Final = 2
+ALWAYS_STORED: Final = ("nodes", "workloads", "seed")
+HEADER: Final = b"# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
+
+
+class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """One entry. `trial` holds the settings of its smallest trial that the options of a search do not give."""
+
+    title: str
+    accepted: str = ""
+    cause: Cause
+    trial: dict[str, Any]
+
+    @classmethod
+    def of(cls, title: str, cause: Cause, trial: Trial, base: Trial) -> StoredFinding:
+        common = msgspec.to_builtins(base)
+        given = {name: value for name, value in msgspec.to_builtins(trial).items() if value is not None}
+        own = {name: value for name, value in given.items() if value != common[name] or name in ALWAYS_STORED}
+        return cls(title=title, cause=structs.replace(cause, log=cause.log[: TELLING_LINES_MAX + 1]), trial=own)
+
+    def trials(self, base: Trial) -> Iterator[Trial]:
+        """Yield its trial, and then variations for a program that has changed. Raises ValueError."""
+        parsed = Trial.of_table(self.trial, Path())
+        trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
+        yield trial
+        plan = FaultPlan.from_data(trial.plan)
+        rounds = [Episode.of([_at_any_site(plan.faults[number]) for number in some]) for some in plan.episodes()]
+        if is_short(rounds):
+            rounds += [episode for episode in rounds if not episode.required] * (REPEATS - 1)
+        for step in range(1, OTHER_SEEDS + 1):
+            other = structs.replace(trial, seed=trial.seed + step)
+            yield with_plan(other, plan_of(rounds)) if rounds else other
+
+
+class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    format: int = FORMAT
+    finding: list[StoredFinding] = []
+
+
+def _at_any_site(fault: PlannedFault) -> PlannedFault:
+    """The id of a site changes with the program."""
+    if fault.when is None:
+        return fault
+    return replace(fault, when=structs.replace(fault.when, site=fault.when.site.partition(":")[0]))
+
+
+def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
+    """Read a file of findings for a search with these settings. Raises BadTrial, which names the file."""
+    try:
+        file = parse_struct(toml_of(path.read_bytes()), _File)
+    except OSError as error:
+        raise BadTrial(f"cannot read {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise BadTrial(f"{path}: {error}") from error
+    if file.format > FORMAT:
+        raise BadTrial(f"{path} has format {file.format}; upgrade Seatrial to read it")
+    for finding in file.finding:
+        try:
+            Prepared.of(next(finding.trials(base)))
+        except ValueError as error:
+            raise BadTrial(f"{path}: the finding '{finding.title}' cannot be tried: {error}") from error
+    return file.finding
+
+
+def encode_findings(findings: Sequence[StoredFinding]) -> str:
+    return (HEADER + msgspec.toml.encode(_File(finding=list(findings)))).decode()
