@@ -4,7 +4,8 @@ import pytest
 
 from seatrial.harness.compose import project
 from seatrial.harness.compose.addresses import Addresses
-from seatrial.harness.compose.databases import database_of
+from seatrial.harness.compose.databases import found_databases, named_databases
+from seatrial.harness.compose.driver import ComposeDriver
 from seatrial.harness.compose.groups import groups_of, named_services
 from seatrial.harness.compose.service import COMPLETED
 from seatrial.harness.containers.runtime.users import IDS, IdMap
@@ -80,17 +81,65 @@ def test_addresses_come_from_the_declared_subnet_and_a_link_is_private():
     assert [dict(addresses.hosts(name)).get("old") for name in "ab"] == ["10.5.0.2", None]
 
 
+REDIS, POSTGRES = {"image": "redis:7"}, {"image": "library/postgres:16"}
+
+
+def described(databases):
+    return " ".join(f"{name}:{database.protocol}:{database.port}" for name, database in databases.items())
+
+
 @pytest.mark.parametrize(
-    ("fields", "protocol"),
+    ("services", "expected"),
     [
-        ({"image": "library/postgres:16"}, "postgres"),
-        ({"image": "mariadb", "expose": ["3306", "33060"]}, "mysql"),
-        ({"image": "postgres-exporter"}, None),
-        ({"image": "redis", "command": ["--port", "7000"]}, None),
+        ({"a": {"image": "mariadb", "expose": ["3306", "33060"]}}, "a:mysql:3306"),
+        ({"a": {"image": "postgres-exporter"}}, ""),
+        ({"a": REDIS | {"command": ["--tls-port", "1", "--port", "7000"]}}, "a:redis:7000"),
+        ({"a": REDIS | {"expose": ["7000"]}}, ""),
+        ({"a": POSTGRES | {"environment": {"WEB_PORT": "8000", "POSTGRES_PORT": "1"}}}, "a:postgres:5432"),
+        ({"a": POSTGRES | {"environment": {"PGPORT": "5433"}}}, "a:postgres:5433"),
+        (
+            {"test": POSTGRES, "x": POSTGRES | {"command": ["-c", "wal_level=replica"]}},
+            "test:postgres:5432 x:postgres:5432",
+        ),
+        ({"a": POSTGRES | {"command": ["sh", "-c", "psql -U postgres -h b"]}, "b": POSTGRES}, "b:postgres:5432"),
+        ({"queue": REDIS, "sessions": REDIS}, "queue:redis:6379 sessions:redis:6379"),
+        ({"a": REDIS, "b": REDIS | {"command": ["--replicaof", "a", "6379"]}, "c": POSTGRES}, "c:postgres:5432"),
+        ({"a": REDIS, "b": REDIS | {"environment": {"REDIS_MASTER_HOST": "a"}}}, ""),
+        ({"a": REDIS | {"scale": 2}}, ""),
     ],
 )
-def test_a_database_on_its_usual_port_is_recognized(fields, protocol):
-    assert getattr(database_of(parsed({"a": fields}).services["a"]), "protocol", None) == protocol
+def test_databases_are_recognized_by_their_image_and_settings(services, expected):
+    assert described(found_databases(parsed(services).services)) == expected
+
+
+@pytest.mark.parametrize(("line", "count"), [("replicaof a 6379", 0), ("# replicaof <masterip> <masterport>", 2)])
+def test_replication_can_be_set_in_a_mounted_file_or_declared(line, count, tmp_path):
+    (tmp_path / "redis.conf").write_text(line)
+    mounts = {"volumes": [{"type": "bind", "source": str(tmp_path), "target": "/etc/redis"}]}
+    services = parsed({"a": REDIS, "b": REDIS | mounts}).services
+    assert len(found_databases(services)) == count
+    assert not found_databases(services, replicas=["a", "b"])
+
+
+def test_an_option_names_the_databases():
+    services = parsed({"a": REDIS, "b": {}, "c": {}}).services
+    assert described(named_databases(services, "a, b:mysql,c:redis:7")) == "a:redis:6379 b:mysql:3306 c:redis:7"
+    assert not named_databases(services, "none")
+    for text, error in {"d": "service", "b": "needs a protocol", "b:oracle": "protocol", "b:redis:0": "port"}.items():
+        with pytest.raises(ValueError, match=error):
+            named_databases(services, text)
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_an_override_file_is_merged(tmp_path):
+    if project.parser() is None:
+        pytest.skip(project.INSTALL)
+    (tmp_path / "compose.yaml").write_text("services: {db: {image: 'postgres:17'}}")
+    (tmp_path / "test.yaml").write_text("services: {db: {environment: {PGPORT: 5433}}}")
+    assert (
+        described(ComposeDriver(tmp_path / "compose.yaml", {"override": "test.yaml"}).databases) == "db:postgres:5433"
+    )
 
 
 @pytest.mark.parametrize("service", [0, 999, IDS - 1, IDS + 5])

@@ -27,6 +27,7 @@ class DatabaseProxy:
     Attributes:
         protocol: "postgres", "mysql" or "redis".
         node: The node behind the proxy. If the database is not a node, faults apply to it whatever their target is.
+        service: The name of the Compose service behind the proxy.
         select: Runs a read-only query on a database that is not a node. It raises ValueError for an invalid query.
     """
 
@@ -34,6 +35,7 @@ class DatabaseProxy:
     name: str
     protocol: str
     node: int | None = None
+    service: str = ""
     select: Callable[[str], Awaitable[Sequence[Any]]] | None = None
 
     @property
@@ -55,6 +57,10 @@ class CommitToxic:
         self.hits = _total(one["transactions_hit"].get(self.name, {}) for one in counters)
         totals = _total(one["toxics"].get(self.name, {}) for one in counters)
         self.connections_unreadable = totals["connections_unreadable"]
+
+    async def stop_hitting(self) -> None:
+        """Let further commits pass, but keep holding those that the toxic has delayed."""
+        await _all(proxy.server.update_toxic(proxy.name, self.name, {"count": 0}) for proxy in self.proxies)
 
     async def remove(self) -> None:
         await _all(map(self._remove_from, self.proxies))

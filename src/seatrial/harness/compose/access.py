@@ -121,6 +121,7 @@ class Access:
                 server=server,
                 name=client_proxy(place.id, f"{database.protocol}{number}"),
                 protocol=database.protocol,
+                service=name,
                 select=partial(database.select, place.directory),
             )
             settings = {"name": proxy.name, "listen": address, "upstream": upstream, "protocol": proxy.protocol}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
@@ -17,7 +16,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.compose import project
 from seatrial.harness.compose.addresses import Addresses
 from seatrial.harness.compose.cluster import ComposeCluster
-from seatrial.harness.compose.databases import Database, database_of
+from seatrial.harness.compose.databases import Database, database_of, found_databases, named_databases
 from seatrial.harness.compose.groups import SETUP_WORD, groups_of, jobs_of, named_services
 from seatrial.harness.compose.service import exposed_ports
 from seatrial.harness.compose.templates import Templates, commands_in
@@ -33,13 +32,14 @@ from seatrial.inputs.durations import seconds
 from seatrial.inputs.structs import parse_struct
 
 UNUSED_PORT: Final = 64999  # The harness requires a port `peer`, but faults reach every port of a network namespace.
-REPLICATION: Final = re.compile("replica|slave|sentinel", re.IGNORECASE)
 LOW_PORTS, LOW_PORTS_OFFSET = 1024, 62000
 
 
 class Options(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     replicas: str = ""
     clients: str = ""
+    databases: str = ""
+    override: str = ""
     images: str = ""
     template: str = ""
     http: Annotated[int, msgspec.Meta(ge=0, le=65535)] = 0
@@ -49,7 +49,7 @@ class Options(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ComposeDriver(ProjectDriver):
-    """A Compose project; options: replicas, clients, images, template, http, kafka, failover_time, start_timeout.
+    """A Compose project; options: replicas, clients, databases, override, images, template, http, kafka and timeouts.
 
     Attributes:
         groups: The groups of services that generated faults cover. Clients use the first.
@@ -64,7 +64,8 @@ class ComposeDriver(ProjectDriver):
         self.settings = settings = parse_struct(self.options, Options)
         self._here = file.resolve().parent
         self.name = self._here.name or file.stem
-        self.project = project.load(file)
+        overrides = [self._here / name.strip() for name in settings.override.split(",") if name.strip()]
+        self.project = project.load(file, overrides)
         self.services = self.project.services
         self.addresses = Addresses(self.project)
         self.jobs = jobs_of(self.services)
@@ -92,13 +93,10 @@ class ComposeDriver(ProjectDriver):
         return groups
 
     def _databases(self) -> dict[str, Database]:
-        """Return the databases that get a proxy. Replicas get none, because they must see each other's addresses."""
-        names = [name for name in self.services if name not in self.jobs and not SETUP_WORD.search(name)]
-        found = {name: database for name in names if (database := database_of(self.services[name]))}
-        peers = {name for group in groups_of(self.services) if len(group) > 1 for name in group}
-        peers |= {name for name in found if REPLICATION.search(f"{name} {self.services[name]}")}
-        replicated = {found[name] for name in peers.intersection(found)}
-        return {name: database for name, database in found.items() if database not in replicated}
+        if self.settings.databases:
+            return named_databases(self.services, self.settings.databases)
+        lasting = {name: service for name, service in self.services.items() if name not in self.jobs}
+        return found_databases(lasting, named_services(self.services, self.settings.replicas))
 
     def _set_ports(self) -> None:
         ports = {label: self.on_host(port) for label, port in self.ports_of(self.replicas[0]).items()}
@@ -171,6 +169,8 @@ class ComposeDriver(ProjectDriver):
         nodes = ", ".join(f"{name} (node {self.named_nodes[name]})" for name in targets)
         others = ", ".join(name for name in self.services if name not in targets) or "none"
         announce(f"replicas: {nodes}; other services: {others}; clients use {', '.join(self.groups[0])}")
+        if omitted := [name for name in targets if name not in self.databases and database_of(self.services[name])]:
+            announce(f"commit faults do not reach {', '.join(omitted)}; to change that, set --option databases=NAME")
 
     def create_cluster(self, spec: ClusterSpec, run: RunDirectory, lease: AddressLease) -> ComposeCluster:
         self._cluster = ComposeCluster(spec, self, run, lease)

@@ -7,7 +7,7 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -46,29 +46,31 @@ def parser() -> tuple[str, ...] | None:
     return None
 
 
-def load(file: Path) -> Project:
-    """Read a Compose file. Raises ValueError with all unsupported keys."""
-    if not file.is_file():
-        raise ValueError(f"there is no Compose file {file}")
+def load(file: Path, overrides: Sequence[Path] = ()) -> Project:
+    """Read a Compose file, and merge further ones into it. Raises ValueError with all unsupported keys."""
+    files = [file, *overrides]
+    for one in files:
+        if not one.is_file():
+            raise ValueError(f"there is no Compose file {one}")
     try:
         # The output is a Compose file again, with its escapes.
-        project = json.loads(_config(file, "--format", "json").replace("$$", "$"))
+        project = json.loads(_config(files, "--format", "json").replace("$$", "$"))
         variables = dict(os.environ)
         sources = [one for kind in DEFAULT_DIRECTORIES for one in (project.get(kind) or {}).values()]
         if {source.get("environment") for source in sources} - {None, *variables}:  # It may be set in .env.
-            lines = _config(file, "--environment").splitlines()
+            lines = _config(files, "--environment").splitlines()
             variables = dict(line.partition("=")[::2] for line in lines) | variables
         return parse(project, variables)
     except (OSError, subprocess.TimeoutExpired, ValueError) as error:
         raise ValueError(f"{file}: {error}") from error
 
 
-def _config(file: Path, *options: str) -> str:
+def _config(files: Sequence[Path], *options: str) -> str:
     if (command := parser()) is None:
         raise ValueError(INSTALL)
     # Compose derives the project's name from its directory, which may have no valid character.
-    name = [] if re.search("[a-zA-Z0-9]", file.absolute().parent.name) else ["--project-name", "seatrial"]
-    argv = [*command, "--file", str(file), *name, "config", *options]
+    name = [] if re.search("[a-zA-Z0-9]", files[0].absolute().parent.name) else ["--project-name", "seatrial"]
+    argv = [*command, *(f"--file={file}" for file in files), *name, "config", *options]
     done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", timeout=PARSE_S)
     if done.returncode:
         raise ValueError(done.stderr.strip()[-1000:])

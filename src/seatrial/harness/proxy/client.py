@@ -65,6 +65,9 @@ class ProxyClient:
         body = {"name": name, "type": type, "stream": stream, "attributes": dict(attributes)}
         await self._ask("POST", _path(proxy, "toxics"), body | ({} if caller is None else {"caller": caller}))
 
+    async def update_toxic(self, proxy: str, name: str, attributes: Mapping[str, float]) -> None:
+        await self._ask("PATCH", _path(proxy, "toxics", name), {"attributes": dict(attributes)})
+
     async def remove_toxic(self, proxy: str, name: str) -> None:
         await self._ask("DELETE", _path(proxy, "toxics", name))
 
