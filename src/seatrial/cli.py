@@ -297,11 +297,11 @@ def explore(
     ] = None,
     *,
     system: Annotated[
-        str | None,
+        list[str] | None,
         Option(
             help="The system to test: a name from `seatrial list systems`, FILE.toml, FILE.py:NAME of a driver "
             "or an embedded store, or exec:COMMAND of an embedded store in any language. "
-            "Default: own, the built-in server."
+            "Default: own, the built-in server. With --request, repeat it to start further databases."
         ),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
@@ -332,9 +332,16 @@ def explore(
         str | None, Option(help="A shell command that prepares the directory for COMMAND, or the database for --app.")
     ] = None,
     check: Annotated[
-        str | None, Option(help="A shell command that exits with 0 if COMMAND left an acceptable directory.")
+        str | None,
+        Option(help="A shell command that exits with 0 if COMMAND or --request has left an acceptable state."),
     ] = None,
     app: App = None,
+    mock: Annotated[
+        list[str] | None, Option(help="A shell command that runs beside --app and is never killed; repeatable.")
+    ] = None,
+    login: Annotated[
+        str | None, Option(help="A shell command that logs in to --app, and prints headers as 'NAME: VALUE' lines.")
+    ] = None,
     request: Annotated[
         str | None,
         Option(help="Fail each commit of this HTTP request instead: 'METHOD URL [BODY]', where {n} is its number."),
@@ -342,8 +349,13 @@ def explore(
     header: Annotated[list[str] | None, Option(help="'NAME: VALUE' for the request; repeatable.")] = None,
     acknowledged: Annotated[list[int] | None, Option(help="A status besides 2xx that means success.")] = None,
     retries: Annotated[int | None, Option(help="Repeats of a request whose outcome is unknown. Default: 5.")] = None,
-    results: Annotated[str | None, Option(help="A query that returns the request's number for each effect.")] = None,
-    pending: Annotated[str | None, Option(help="A query that counts the application's unfinished jobs.")] = None,
+    results: Annotated[
+        list[str] | None,
+        Option(help="A query or exec:COMMAND that returns the request's {n} or {uuid} for each effect; repeatable."),
+    ] = None,
+    pending: Annotated[
+        str | None, Option(help="A query or exec:COMMAND that counts the application's unfinished jobs, or 0.")
+    ] = None,
     settle: Annotated[str | None, Option(help="How long to wait for a late effect. Default: 10s.")] = None,
     ignore: Annotated[list[str] | None, Option(help="Skip the commits that contain this text; repeatable.")] = None,
     seed: Annotated[int | None, Option(help="The seed of the workload. Default: 0.")] = None,
@@ -376,10 +388,11 @@ def explore(
     from seatrial.harness.explore import command as commands
     from seatrial.harness.explore.explorer import Limits
 
+    systems = system or []
     fields: dict[str, Any] = {
-        "system": system,
+        "system": systems[0] if systems else None,
         "version": system_version,
-        "options": tuple(_system_options(system or "own", option, system_binary).items()) or None,
+        "options": tuple(_system_options(next(iter(systems), "own"), option, system_binary).items()) or None,
         "workload": workload,
         "client": client,
         "nodes": nodes,
@@ -389,12 +402,16 @@ def explore(
     given = {name: value for name, value in fields.items() if value is not None}
     of_request: dict[str, Any] = {"app": app, "request": request, "header": header, "acknowledged": acknowledged}
     of_request |= {"retries": retries, "results": results, "pending": pending, "ignore": ignore}
+    of_request |= {"mock": mock, "login": login}
     of_request["settle_s"] = None if settle is None else parse_duration(settle)
     if of_request := {name: value for name, value in of_request.items() if value is not None}:
-        if any(value is not None for value in (command, check, workload, client, operations, jobs, on, replay, resume)):
-            raise BadTrial("--request and its options exclude those for crash points, such as --workload and --check")
+        if any(value is not None for value in (command, workload, client, operations, jobs, on, replay, resume)):
+            raise BadTrial("--request and its options exclude those for crash points, such as --workload and --jobs")
         of_request |= {"setup": setup, "faults": words(faults or "all"), "budget_s": parse_duration(budget or "10m")}
+        of_request |= {"check": check, "further_systems": systems[1:]}
         return _explore_request(given | of_request, out=out, as_json=json, junit_file=junit)
+    if len(systems) > 1:
+        raise BadTrial("--system can be repeated only with --request; give one system")
     if replay is not None:
         if given or (faults, jobs, on, out, resume, command, setup, check) != (None,) * 8:
             raise BadTrial("--replay takes its settings from the finding; add only --allow-code, --json or --junit")

@@ -14,10 +14,11 @@ import pytest
 
 from seatrial.cli import run_arguments
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.scenario import CheckFailed
+from seatrial.scenario import CheckFailed, request_exploration
 
 SERVICE = [sys.executable, str(Path(__file__).parents[2] / "examples/payments.py")]
 REQUEST = ["--system", "postgres", "--request", "POST http://127.0.0.1:8000/{n}", "--results", "SELECT 1"]
+ORDERS = [sys.executable, str(Path(__file__).with_name("order_service.py"))]
 
 
 def free_port():
@@ -36,6 +37,10 @@ def free_port():
         ([*REQUEST, "--faults", "power"], "drop-response"),
         ([*REQUEST, "--workload", "kv"], "exclude"),
         (["--system", "own", *REQUEST[2:]], "requires PostgreSQL, MySQL or Redis"),
+        ([*REQUEST, "--system", "own"], "requires PostgreSQL, MySQL or Redis"),
+        ([*REQUEST, "--system", "postgres"], "also sets DATABASE_URL"),
+        ([*REQUEST, "--results", "exec: "], "must not be empty"),
+        (["--system", "own", "--system", "etcd"], "only with --request"),
     ],
 )
 def test_bad_options_are_rejected_before_anything_starts(arguments, error, capsys):
@@ -66,6 +71,98 @@ class TestPostgres:
         failing = cluster.application("echo as $PGUSER >&2; exit 3", port=free_port())
         with pytest.raises(ClusterError, match="app exited with status 3: as postgres"), failing:
             pass
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.cluster(system="postgres", nodes=1, scope="class", options={"fsync": "off"}, timeout=300)
+class TestDesigns:
+    @pytest.fixture
+    def explore(self, cluster, monkeypatch, tmp_path):
+        """Return a function that explores a design of the order service, and returns the anomalies."""
+        pytest.importorskip("redis")
+        monkeypatch.setattr(request_exploration, "COMPLETION_S_MIN", 0)
+        monkeypatch.setattr(request_exploration, "SURVEY_S", 0)
+        with pytest.importorskip("psycopg").connect(cluster.url) as db:
+            db.execute("DROP TABLE IF EXISTS keys, orders")
+
+        def explore(design, fault, table="orders", **checks):
+            port = free_port()
+            checks = {"results": f"SELECT id FROM {table} WHERE coalesce(id, '') NOT LIKE 'own %'", **checks}
+            with cluster.application([*ORDERS, *design.split()], port=port, env={"MAILBOX": str(tmp_path / "mail")}):
+                try:
+                    cluster.explore_request(f"http://127.0.0.1:{port}/{{n}}", faults=[fault], settle_s=0.5, **checks)
+                except CheckFailed as failed:
+                    return str(failed)
+            return "VALID"
+
+        return explore
+
+    @pytest.mark.full
+    def test_a_request_whose_key_is_stored_first_never_completes(self, explore):
+        assert "never-completes: after `INSERT INTO orders VALUES (?)` did not" in explore("key_first", "drop-request")
+
+    @pytest.mark.full
+    def test_a_conflict_is_right_if_the_effect_exists(self, explore):
+        assert explore("atomic", "drop-response") == "VALID"
+
+    @pytest.mark.full
+    def test_a_background_writer_does_not_take_the_fault(self, explore):
+        assert "duplicated: after the response to" in explore("without_key busy", "drop-response")
+
+    @pytest.mark.nightly
+    @pytest.mark.parametrize("fault", ["drop-response", "delay-request", "request-error", "kill"])
+    def test_a_sound_service_with_a_background_writer_passes(self, explore, fault):
+        assert explore("upsert busy", fault, table="keys") == "VALID"
+
+    @pytest.mark.full
+    def test_a_row_that_belongs_to_no_request_is_found(self, explore):
+        assert "stray-effect: after `UPDATE orders" in explore("blank_first", "drop-request")
+
+    @pytest.mark.full
+    def test_an_effect_outside_the_database_gets_its_own_advice(self, explore, tmp_path):
+        (tmp_path / "mail").touch()
+        found = explore("mailing", "drop-request", results=lambda: (tmp_path / "mail").read_text().split())
+        assert "was applied 2 times. A rollback does not undo this effect" in found
+
+
+def explore_orders(design, *options, directory):
+    command = [sys.executable, "-m", "seatrial", "explore", "--system", "postgres", "--option", "fsync=off", "--json"]
+    command += ["--app", f"{shlex.join(ORDERS)} {design}", "--request", "POST http://127.0.0.1:{port}/{uuid}"]
+    command += ["--settle", "0.5s", "--out", "run", *options]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=250, check=False)
+    verdict = json.loads(done.stdout)
+    assert "checkers" in verdict, done.stderr
+    return verdict["checkers"][0]
+
+
+LOG_IN = shlex.join([sys.executable, "-c", "import sys, httpx; print(httpx.post(sys.argv[1], trust_env=False).text)"])
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.external
+@pytest.mark.timeout(300)
+def test_a_service_with_a_login_and_two_databases_is_killed_without_its_mock(tmp_path):
+    pytest.importorskip("psycopg")
+    pytest.importorskip("redis")
+    options = ["--system", "redis", "--results", "SELECT id FROM orders", "--results", "SMEMBERS orders"]
+    options += ["--login", f"{LOG_IN} http://127.0.0.1:$PORT/login", "--mock", "echo started >> starts; exec sleep 600"]
+    verdict = explore_orders("indexed login", *options, "--faults", "kill-before", directory=tmp_path)
+    assert (verdict["validity"], verdict["reason"]) == ("VALID", "2 faults at 2 commits of the request")
+    assert verdict["stats"]["unknown"] == 0 and (tmp_path / "starts").read_text() == "started\n"
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.external
+@pytest.mark.timeout(300)
+def test_a_command_can_check_an_invariant(tmp_path):
+    pytest.importorskip("psycopg")
+    pytest.importorskip("redis")
+    options = ["--check", "touch mail; ! sort mail | uniq -d | grep .", "--faults", "drop-request"]
+    (anomaly,) = explore_orders("mailing", *options, directory=tmp_path)["anomalies"]
+    assert (anomaly["name"], anomaly["detail"]["faults"]) == ("check-failed", ["drop-request"])
 
 
 @pytest.mark.slow

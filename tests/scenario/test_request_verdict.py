@@ -1,28 +1,40 @@
 """The verdict on an application that receives numbered requests."""
 
 import asyncio
+import re
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 from types import SimpleNamespace
+from uuid import UUID
 
 import pytest
 
 from seatrial.api import Failed
 from seatrial.env import RealClock
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
+from seatrial.harness.proxy.postgres import DIALECT
 from seatrial.harness.proxy.proxy import Proxy
+from seatrial.harness.proxy.sql_text import Transaction, statements_of
 from seatrial.history import FaultEvent, OpType
-from seatrial.scenario import request_feed, request_results
-from seatrial.scenario.application_conditions import Coverage, missed_transactions
+from seatrial.scenario import request_feed, request_results, request_verdict
+from seatrial.scenario.application_conditions import Coverage, missed_transactions, quoted
 from seatrial.scenario.application_shape import Shape
 from seatrial.scenario.errors import CheckFailed
-from seatrial.scenario.feed import Feed
+from seatrial.scenario.feed import Feed, number_in
 from seatrial.scenario.request_feed import RequestFeed, Sent
-from seatrial.scenario.request_findings import WAYS, Commit, Experiment, ExplorationLog, judge_exploration, ways_named
-from seatrial.scenario.request_results import Outcome
+from seatrial.scenario.request_findings import (
+    WAYS,
+    Commit,
+    Experiment,
+    ExplorationLog,
+    Explored,
+    judge_exploration,
+    ways_named,
+)
+from seatrial.scenario.request_results import Effects, Outcome
 from seatrial.scenario.request_verdict import check_requests, judge_requests
 from seatrial.scenario.run_records import HistoryHandle, Records
 
@@ -212,9 +224,10 @@ PAY = Commit("INSERT INTO payments")
 EXPERIMENTS = {1: Experiment(PAY, WAYS[0]), 2: Experiment(PAY, WAYS[5])}
 
 
-def explored(effects, pending=None, **observed):
+def explored(effects, pending=None, sent=None, is_query=True, **observed):
     log = ExplorationLog(**{"commits": [PAY], "experiments": EXPERIMENTS, "left_work": [EXPERIMENTS[2]], **observed})
-    return judge_exploration(log, requests("+++"), Outcome(Counter(map(str, effects)), pending), [])
+    outcome = Outcome([Effects(Counter(map(str, effects)), is_query)], pending)
+    return judge_exploration(Explored(log, sent or requests("+++"), outcome), [])
 
 
 @pytest.mark.parametrize(
@@ -294,3 +307,116 @@ def test_only_the_commits_since_the_first_request_must_be_hit():
     assert asyncio.run(check("drop-request")).startswith("no drop-request hit `in postgres`, `in redis`:")
     assert asyncio.run(check("request-error")).startswith("no request-error hit `in postgres`:")
     assert "single commits were not tested" in asyncio.run(check("kill"))
+
+
+def with_second(**fields):
+    return requests("+++") | {2: Sent(2 * SECOND, 2 * SECOND + 1, error="HTTP 409", attempts=7, **fields)}
+
+
+@pytest.mark.parametrize(
+    ("effects", "is_abandoned", "pending", "validity"),
+    [
+        ([1, 3], True, None, "INVALID"),
+        ([1, 2, 3], True, None, "VALID"),
+        ([1, 3], False, 0, "VALID"),
+        ([1, 3], True, 1, "UNKNOWN"),
+    ],
+)
+def test_a_request_that_keeps_failing_must_have_its_effect(effects, is_abandoned, pending, validity):
+    verdict = explored(effects, pending, with_second(is_abandoned=is_abandoned))
+    assert verdict.validity.name == validity
+    assert verdict.stats["anomalies"] == ({"never-completes": 1} if validity == "INVALID" else {})
+
+
+@pytest.mark.parametrize(
+    ("responses", "validity"),
+    [
+        ([OSError, False, False], "INVALID"),
+        ([OSError, False, True], "VALID"),
+        ([OSError, False, OSError], "UNKNOWN"),
+        ([False], "VALID"),
+    ],
+)
+def test_the_check_of_a_feed_repeats_a_request_whose_repeat_was_refused(responses, validity, monkeypatch):
+    monkeypatch.setattr(request_feed, "BACKOFF_S", 0)
+    monkeypatch.setattr(request_verdict, "COMPLETION_S_MIN", 0)
+    left, paid = [*responses], []
+
+    async def pay(number):
+        response = left.pop(0) if number == 1 else True
+        if response is OSError:
+            raise OSError
+        paid.extend([number] * response)
+        return response
+
+    async def check():
+        feed = RequestFeed(Records(RealClock()).now_ns)
+        await (await feed.sending(Feed(pay, count=2, rate=1000, retries=3)))
+        shape = Shape.of(None, None, None, results=lambda: paid, settle_s=0)
+        return await check_requests(SimpleNamespace(database_proxies=[]), feed, [], shape, (), Coverage([]))
+
+    assert (asyncio.run(check()).validity.name, left) == (validity, [])
+
+
+@pytest.mark.parametrize(
+    ("numbers", "validity"), [([], "VALID"), ([1, 2, 3], "INVALID"), ([1, 2], "UNKNOWN"), ([None], "UNKNOWN")]
+)
+def test_an_effect_without_a_request_is_a_finding_once_it_is_reproduced(numbers, validity):
+    experiments = dict.fromkeys([1, 2, 3], EXPERIMENTS[1])
+    verdict = explored([1, 2, 3], experiments=experiments, strays=[("null", number) for number in numbers])
+    assert verdict.validity.name == validity
+    assert [one.name for one in verdict.anomalies] == ["stray-effect"] * (validity == "INVALID")
+
+
+def test_a_broken_invariant_names_the_fault_after_which_it_never_held_again():
+    (anomaly,) = explored([1, 2, 3], violation="off by 5", violated_since=2).anomalies
+    assert anomaly.name == "check-failed" and anomaly.detail["faults"] == ["kill-after"]
+    assert "off by 5" in anomaly.message
+    assert explored([1, 2, 3], pending=1, violation="off by 5", violated_since=2).validity.name == "UNKNOWN"
+
+
+def test_every_cause_of_a_missing_effect_is_named_with_the_way_to_decide_it():
+    experiments = {1: Experiment(PAY, WAYS[1]), 2: Experiment(Commit("DELETE FROM jobs"), WAYS[0])}
+    reason = explored([3], experiments=experiments, works_in_background=True, late_commits=["UPDATE a"]).reason
+    assert "`INSERT INTO payments` did not reach" in reason and "`DELETE FROM jobs` was lost" in reason
+    assert "`UPDATE a` commits after the response" in reason and reason.endswith("`--pending 0` if there are none")
+
+
+@pytest.mark.parametrize(
+    ("way", "is_query", "fix"),
+    [
+        (WAYS[1], False, "^A rollback does not undo"),
+        (WAYS[0], False, "^Store.*also send the key with it.$"),
+        (WAYS[1], True, "^Store.*as its effect.$"),
+    ],
+)
+def test_the_advice_fits_the_place_of_the_effect(way, is_query, fix):
+    (anomaly,) = explored([1, 1, 2, 3], is_query=is_query, experiments={1: Experiment(PAY, way)}).anomalies
+    assert re.search(fix, anomaly.detail["fix"])
+
+
+def test_a_uuid_is_distinct_for_each_request_and_leads_back_to_it():
+    records = list(Feed("http://a/{uuid}", count=50, headers={"Key": "{uuid}"}).records())
+    keys = [record.headers[0][1].decode() for record in records]
+    assert [record.key.decode() for record in records] == [f"http://a/{key}" for key in keys]
+    assert len({key[:8] for key in keys}) == 50 and {UUID(key).version for key in keys} == {4}
+    assert [number_in(key.upper()) for key in keys] == [str(number) for number in range(1, 51)]
+    assert number_in(foreign := str(UUID(int=1))) == foreign and records[0].value is None
+
+
+COLUMNS = ", ".join(f'"shop_order"."column{letter}"' for letter in "abcdefghijklmnopqrstuvwxyz")
+
+
+@pytest.mark.parametrize(
+    ("sql", "shown"),
+    [
+        ("INSERT INTO payments VALUES (1)", "INSERT INTO payments VALUES (?)"),
+        (f"insert into a({COLUMNS}) values (1) on conflict (b) do update set c = 1", "insert into a …"),
+        (f'SELECT {COLUMNS} FROM "a" JOIN b ON c FOR UPDATE SKIP LOCKED', 'SELECT … FROM "a" … JOIN b …'),
+        (f"WITH x AS (DELETE FROM a RETURNING {COLUMNS}) UPDATE b SET c = 1", "WITH … DELETE FROM a … UPDATE b …"),
+    ],
+)
+def test_a_long_statement_is_shown_by_its_verbs_and_tables(sql, shown):
+    transaction = Transaction()
+    transaction.add(*statements_of(sql.encode(), DIALECT))
+    assert quoted(transaction.name) == f"`{shown}`"

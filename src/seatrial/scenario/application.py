@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,8 @@ from seatrial.checkers.kafka.application import (
     stood_still,
 )
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.database_proxies import DatabaseProxy
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.history import Json
@@ -40,7 +43,9 @@ from seatrial.scenario.journal import Journal
 from seatrial.scenario.request_bench import Bench
 from seatrial.scenario.request_exploration import Exploration
 from seatrial.scenario.request_feed import RequestFeed, open_http
-from seatrial.scenario.request_findings import Way
+from seatrial.scenario.request_findings import Explored, Way
+from seatrial.scenario.request_login import Login
+from seatrial.scenario.request_results import ask_database
 from seatrial.scenario.request_verdict import check_requests, with_untested
 from seatrial.scenario.run_records import Records
 from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
@@ -100,34 +105,53 @@ class Applications:
         budget_s: float,
         progress: Callable[[str], None] = lambda line: None,
         services: Sequence[str] = (),
-    ) -> Verdict:
+        *,
+        spared: Collection[Application] = (),
+        log_in: Callable[[], Any] | None = None,
+    ) -> Explored:
         """Fail each commit of one request in each way. Raises ValueError, ClusterError.
 
-        `services` names the Compose services that kills affect, besides the programs.
+        `services` names the Compose services that kills affect, besides the programs that are not `spared`.
         """
         if not self._cluster.database_proxies:
             raise NotSupported("exploring a request requires PostgreSQL, MySQL or Redis")
         if not takes_requests(feed.topic):
             raise ValueError(f"the request must be a URL or a function, not {feed.topic!r}")
-        if not callable(shape.results) and not isinstance(shape.results, str):
+        if not all(isinstance(source, str) or callable(source) for source in shape.sources):
             raise ValueError("`results` must be a query or a function")
+        if log_in and callable(feed.topic):
+            raise ValueError("`login` applies only to a URL")
+        if not all(isinstance(program, Application) for program in spared):
+            raise ValueError("`spare` takes a list of the programs that `cluster.application` returns")
+        login = Login(log_in) if log_in else None
+        exits = {program: len(program.exits) for program in spared}
         await self.finish()
         last_number = max(self.requests.sent, default=0)
         self.requests.sent = {}
         self.requests.is_checked = True
-        async with open_http(feed) as http:
+        async with open_http(feed, login) as http:
             bench = Bench(
                 cluster=self._cluster,
-                programs=[*self.programs.values()],
+                programs=[program for program in self.programs.values() if program not in spared],
                 services=[self._cluster.driver.named_nodes[name] for name in services],
                 faults=self._faults,
                 requests=self.requests,
                 http=http,
                 feed=feed,
                 shape=shape,
+                login=login,
                 last_number=last_number,
             )
-            return await Exploration(bench, ways, self._records.faults, budget_s=budget_s, progress=progress).run()
+            explored = await Exploration(bench, ways, budget_s=budget_s, progress=progress).run()
+        for program, earlier in exits.items():
+            if len(program.exits) > earlier:
+                raise ClusterError(f"a mock may have lost its state, because {program.exits[-1]}")
+        return explored
+
+    def exported_proxies(self) -> list[DatabaseProxy]:
+        """Return this database's proxies in the form in which another cluster can inject faults and run queries."""
+        select = partial(ask_database, self._cluster)
+        return [replace(proxy, node=None, select=select) for proxy in self._cluster.database_proxies]
 
     async def feed(self, servers: str, feed: Feed) -> asyncio.Task[None]:
         """Start sending in the background. Raises ValueError, or ClusterError if the target is not ready."""

@@ -15,7 +15,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.database_proxies import DatabaseProxy, commit_counts, watch_commits
 from seatrial.harness.faults.single_requests import TRANSACTIONS, RequestError
 from seatrial.harness.proxy.counters import FURTHER_NAMES
-from seatrial.harness.proxy.sql_text import SEPARATOR
+from seatrial.harness.proxy.sql_text import SEPARATOR, abbreviated
 from seatrial.harness.trial.fault_effects import missing_effect
 from seatrial.history import FaultEvent
 from seatrial.inputs.screen import clipped
@@ -52,7 +52,7 @@ def is_ignored(name: str, ignore: Collection[str]) -> bool:
 
 def quoted(*names: str) -> str:
     """Format the names of transactions for a message."""
-    shown = ", ".join(f"`{clipped(name, NAME_COLUMNS)}`" for name in names[:NAMES_SHOWN_MAX])
+    shown = ", ".join(f"`{clipped(abbreviated(name), NAME_COLUMNS)}`" for name in names[:NAMES_SHOWN_MAX])
     return shown + (f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else "")
 
 

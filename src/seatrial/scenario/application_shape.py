@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
@@ -36,9 +36,11 @@ class Shape:
     final_value: str | Identify = "value"
     exactly_once: bool = False
     settle_s: float = 10.0
-    pending: str | Callable[[], Any] | None = None
+    pending: str | int | Callable[[], Any] | None = None
     ignore: Collection[str] = ()
     of_requests: bool = False  # whether the inputs are the requests of a feed
+    further_results: Sequence[str | Callable[[], Any]] = ()  # Only an exploration has these two.
+    check: Callable[[], Any] | None = None
 
     @classmethod
     def of(cls, input: Any, output: Any, exactly_once: bool | None, **fields: Any) -> Shape:
@@ -46,11 +48,23 @@ class Shape:
         fields |= {"of_requests": of_requests, "exactly_once": of_requests if exactly_once is None else exactly_once}
         return cls(inputs=() if of_requests else as_topics(input), outputs=as_topics(output), **fields)
 
+    @classmethod
+    def of_exploration(cls, results: Any, **fields: Any) -> Shape:
+        """Return the shape for one source of results, a list of them, or None."""
+        sources = [results] if isinstance(results, str) or callable(results) else [*(results or ())]
+        return cls.of(None, None, None, results=next(iter(sources), None), further_results=sources[1:], **fields)
+
+    @property
+    def sources(self) -> list[Any]:
+        """All sources of results. Each must show the effect of a request once."""
+        return [] if self.results is None else [self.results, *self.further_results]
+
     def __post_init__(self) -> None:
+        has_results = self.results is not None or self.check is not None
         if self.of_requests:
             if self.outputs or (self.group, self.expect, self.final) != (None, None, None):
                 raise ValueError("`output`, `group`, `expect` and `final` require input topics")
-            if self.results is None or isinstance(self.results, Mapping):
+            if not has_results or isinstance(self.results, Mapping):
                 raise ValueError("`results` must be a SQL query, a function or a list, with each effect's request")
             if isinstance(self.ignore, str) or not all(self.ignore):
                 raise ValueError("`ignore` takes a list of parts of statements, none of which is empty")
@@ -58,7 +72,7 @@ class Shape:
             raise ValueError("`pending` and `ignore` apply only to requests")
         elif not self.inputs:
             raise ValueError("name at least one input topic")
-        if bool(self.outputs) == (self.results is not None):
+        if bool(self.outputs) == has_results:
             raise ValueError("give either the output topics, or `results` with the ids that reached the sink")
         if self.final is not None and self.expect is not None:
             raise ValueError("`final` and `expect` cannot be combined: check them in two calls")

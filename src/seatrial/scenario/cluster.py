@@ -48,7 +48,7 @@ from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
 from seatrial.scenario.node_checks import DIGEST_TIMEOUT_S, NodeChecks
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.request_findings import ways_named
+from seatrial.scenario.request_findings import judge_exploration, ways_named
 from seatrial.scenario.run_records import HistoryHandle
 from seatrial.scenario.topic_reader import records_in
 from seatrial.scenario.traffic import Traffic
@@ -422,8 +422,11 @@ class ScenarioCluster(RecordedCluster):
         self,
         request: str | Callable[[int], Any],
         *,
-        results: str | Callable[[], Any],
-        pending: str | Callable[[], Any] | None = None,
+        results: str | Callable[[], Any] | Sequence[str | Callable[[], Any]] = (),
+        check: Callable[[], Any] | None = None,
+        login: Callable[[], Any] | None = None,
+        spare: Collection[Application] = (),
+        pending: str | int | Callable[[], Any] | None = None,
         ignore: Collection[str] = (),
         settle_s: float = TIMEOUT_S,
         faults: Sequence[str] = (),
@@ -434,7 +437,11 @@ class ScenarioCluster(RecordedCluster):
 
         Args:
             request: A URL or a function, as for `feed`.
-            results: As for `check_application`, like `pending`, `ignore` and `settle_s`.
+            results: As for `check_application`, like `pending`, `ignore` and `settle_s`. It may be a list of queries
+                and functions, each of which must return the request once. `pending=0` means that there are no jobs.
+            check: An invariant. The function reports a violation by a failed assertion, or by returning False.
+            login: A function that logs in and returns the session's headers. It runs again after a 401 or 403.
+            spare: The programs that kills do not affect, such as the mock of another service.
             faults: The faults to use, such as "drop-response" or "kill-after". The default is all.
             budget_s: The time after which no further experiment starts.
             sending: The arguments `method`, `value`, `headers`, `acknowledged`, `rejected` and `retries` of `feed`.
@@ -449,8 +456,10 @@ class ScenarioCluster(RecordedCluster):
         """
         __tracebackhide__ = True
         feed = Feed(request, **{"retries": EXPLORING_RETRIES, **sending})
-        shape = Shape.of(None, None, None, results=results, pending=pending, ignore=ignore, settle_s=settle_s)
-        verdict = await self.applications.explore(feed, shape, ways_named(faults), budget_s)
+        shape = Shape.of_exploration(results, check=check, pending=pending, ignore=ignore, settle_s=settle_s)
+        ways = ways_named(faults)
+        explored = await self.applications.explore(feed, shape, ways, budget_s, spared=spare, log_in=login)
+        verdict = judge_exploration(explored, self.records.faults)
         self.records.verdicts += [verdict]
         demand_valid([verdict])
         return verdict

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import hashlib
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any, Literal, NamedTuple, TypeAlias
+from uuid import UUID
 
 import msgspec
 from aiokafka import AIOKafkaProducer
@@ -38,6 +40,26 @@ def takes_requests(target: object) -> bool:
     return callable(target) or (isinstance(target, str) and "://" in target)
 
 
+def is_numbered(template: str) -> bool:
+    """Return whether a text differs from one record to the next."""
+    return "{n}" in template or "{uuid}" in template
+
+
+def uuid_of(number: int) -> UUID:
+    """Return the value of `{uuid}`. It looks random, but ends in the record's number."""
+    tail = (number % (1 << 48)).to_bytes(6, "big")
+    return UUID(bytes=hashlib.sha256(tail).digest()[:10] + tail, version=4)
+
+
+def number_in(effect: str) -> str:
+    """Return the number of the request if an effect is named by its `{uuid}`, and else the effect itself."""
+    try:
+        uuid = UUID(effect)
+    except ValueError:
+        return effect
+    return str(uuid.node) if uuid == uuid_of(uuid.node) else effect
+
+
 class Feed(msgspec.Struct):
     """The records or requests to send. The fields are the arguments of `ScenarioCluster.feed`."""
 
@@ -66,7 +88,7 @@ class Feed(msgspec.Struct):
             if (count := REQUESTS_MAX if count is None else count) > REQUESTS_MAX:
                 raise ValueError(f"`count` must be at most {REQUESTS_MAX:,}, not {count}")
             key = self.topic if isinstance(self.topic, str) else "{n}"
-            value = None if value == "{n}" and "{n}" in key else value
+            value = None if value == "{n}" and is_numbered(key) else value
         elif count is None:
             raise ValueError(f"feeding the topic {self.topic} requires `count`")
         if count < 1 or (keys is not None and keys < 1):
@@ -79,7 +101,11 @@ class Feed(msgspec.Struct):
             raise ValueError("the placeholder {k} requires `keys`, the number of distinct keys to cycle through")
         if keys is not None and isinstance(key, str) and "{k}" not in key:
             raise ValueError(f"`keys` requires a {{k}} in `key` for the key's number, but {key!r} has none")
-        if count > 1 and not uses_key and not any(callable(p) or (isinstance(p, str) and "{n}" in p) for p in parts):
+        if (
+            count > 1
+            and not uses_key
+            and not any(callable(p) or (isinstance(p, str) and is_numbered(p)) for p in parts)
+        ):
             raise ValueError(
                 "`value` must contain {n}, the record's number, unless the key or a header makes each record unique"
             )
@@ -102,6 +128,8 @@ class Feed(msgspec.Struct):
 
     def _filled(self, part: Part, number: int) -> bytes | None:
         if isinstance(part, str):
+            if "{uuid}" in part:
+                part = part.replace("{uuid}", str(uuid_of(number)))
             return part.replace("{n}", str(number)).replace("{k}", str(number % (self.keys or 1))).encode()
         made = part(number) if callable(part) else part
         if made is not None and not isinstance(made, str | bytes):

@@ -23,8 +23,9 @@ from seatrial.scenario.application_process import Application, until_serving
 from seatrial.scenario.application_shape import Shape
 from seatrial.scenario.faults import FaultLog
 from seatrial.scenario.feed import Feed
-from seatrial.scenario.request_feed import RequestFeed, Sent
+from seatrial.scenario.request_feed import START_TIMEOUT_S, RequestFeed, Sent
 from seatrial.scenario.request_findings import Experiment, ExplorationLog
+from seatrial.scenario.request_login import Login
 from seatrial.scenario.request_results import Outcome, read_outcome
 
 POLL_S: Final = 0.03
@@ -32,6 +33,8 @@ QUIET_S: Final = 0.2  # without a commit, before the next request
 RECOVERY_S_MIN: Final = 2.0  # Later effects count too, but the next experiment does not wait for them.
 DELAY_S_MAX: Final = 2.0  # The retry may be waiting for a lock of the delayed transaction.
 ACKNOWLEDGEMENT_S: Final = 0.2
+REACH_S_MIN: Final = 1.0  # for a request to reach its commit
+EVERY_COMMIT: Final = 1 << 30
 
 
 async def holds_within(timeout_s: float, condition: Callable[[], Awaitable[bool]]) -> bool:
@@ -52,9 +55,11 @@ class Bench:
     """An application under exploration.
 
     Attributes:
+        programs: The programs that kills affect.
         services: The nodes that run the application's Compose services.
         last_number: The number of the latest request.
         idle_names: The transactions that the application commits without a request.
+        slowest_s: The longest time that a request without a fault took.
     """
 
     cluster: Cluster
@@ -65,10 +70,12 @@ class Bench:
     http: httpx.AsyncClient
     feed: Feed
     shape: Shape
+    login: Login | None = None
     last_number: int = 0
+    slowest_s: float = 0.0
     idle_names: set[str] = field(default_factory=set)
     log: ExplorationLog = field(default_factory=ExplorationLog)
-    outcome: Outcome = field(default_factory=lambda: Outcome(Counter()))  # as last read
+    outcome: Outcome = field(default_factory=Outcome)  # as last read
 
     @property
     def last(self) -> Sent:
@@ -98,15 +105,31 @@ class Bench:
         before = await self.commits()
         await self.send()
         at_response = await self.commits()
+        if self.last.attempts == 1:
+            self.slowest_s = max(self.slowest_s, (self.last.end_ns - self.last.begin_ns) / 1e9)
         await self._until_finished(timeout_s, quiet_s)
         after = await self.commits()
-        self.log.works_in_background |= bool((after - at_response).keys() - self.idle_names)
+        for name in after - at_response:
+            if name not in self.idle_names:
+                self._saw_after_response(name)
         return after - before
 
+    def _saw_after_response(self, transaction: str) -> None:
+        self.log.works_in_background = True
+        if transaction not in {*self.log.late_commits, *self.idle_names}:
+            self.log.late_commits.append(transaction)
+
     async def run(self, experiment: Experiment) -> bool:
-        """Send a request, or several if only some have the commit, and fail the commit. Return whether it was hit."""
+        """Send a request, or several if only some have the commit, and fail the commit. Return whether it was hit.
+
+        The proxy cannot tell the request's commit from one that the application makes by itself with the same
+        statements. All such commits therefore fail until the request has had its turn.
+        """
         commit = experiment.commit
         attributes = {**experiment.way.attributes, "transaction": commit.transaction, "skip": commit.earlier}
+        is_shared = commit.transaction in self.idle_names
+        attributes["count"] = EVERY_COMMIT if is_shared else 1
+        number = self.last_number + 1
         async with commit_toxic(self.cluster.database_proxies, experiment.way.toxic, attributes) as toxic:
             sending = asyncio.create_task(self._send_until_hit(toxic, is_once=commit.is_regular))
             try:
@@ -116,6 +139,9 @@ class Bench:
                 if sending.done():
                     sending.result()
                 is_hit = await holds_within(max(self.shape.settle_s, RECOVERY_S_MIN), lambda: _has_hit(toxic))
+                if is_hit and is_shared:
+                    await self._until_caught(number, sending)
+                    await toxic.stop_hitting()
                 if is_hit:
                     await self._follow_up(experiment, toxic, sending)
                 await sending
@@ -124,6 +150,20 @@ class Bench:
         self.log.unreadable = max(self.log.unreadable, toxic.connections_unreadable)
         await self._until_finished(RECOVERY_S_MIN, QUIET_S)
         return is_hit
+
+    async def _until_caught(self, number: int, sending: asyncio.Task[None]) -> None:
+        """Wait until the request has failed once, has finished, or has had the time to reach each of its commits."""
+
+        async def has_begun() -> bool:
+            return sending.done() or self.last_number >= number
+
+        async def has_response() -> bool:
+            return sending.done() or bool(self.last.error)
+
+        await holds_within(START_TIMEOUT_S, has_begun)
+        await holds_within(REACH_S_MIN + 3 * self.slowest_s, has_response)
+        if self.is_acknowledged():
+            await self._until_finished(RECOVERY_S_MIN, quiet_s=0)
 
     async def _send_until_hit(self, toxic: CommitToxic, *, is_once: bool) -> None:
         deadline = time.monotonic() + (0 if is_once else max(self.shape.settle_s, RECOVERY_S_MIN))
@@ -138,7 +178,8 @@ class Bench:
         began = self.faults.inject(way.name, f"{way.name} at {experiment.commit}", ())
         if way.kills:
             await asyncio.wait([sending], timeout=ACKNOWLEDGEMENT_S)
-            self.log.works_in_background |= sending.done()
+            if sending.done():
+                self._saw_after_response(experiment.commit.transaction)
             await self.restart(meanwhile=toxic.remove)
         elif way.toxic == DELAY_REQUEST:
             await self._until_retried(experiment.commit.transaction, sending)
@@ -173,7 +214,7 @@ class Bench:
 
         async def is_finished() -> bool:
             self.outcome = await read_outcome(self.cluster, self.shape)
-            is_due = self.is_acknowledged() and not self.outcome.effects[str(self.last_number)]
+            is_due = self.is_acknowledged() and not all(self.outcome.counts_of(self.last_number))
             return not is_due and (self.outcome.pending or 0) <= backlog
 
         async def is_quiet() -> bool:

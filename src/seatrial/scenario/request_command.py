@@ -2,65 +2,64 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
-import os
 import re
 import shlex
 import socket
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack, closing
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.checkers.base import Evidence, Verdict
-from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
+from seatrial.exit_status import INTERRUPTED, error_object
 from seatrial.harness import registry
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.local.process import Processes
-from seatrial.harness.report.html import render
 from seatrial.harness.report.junit import junit
-from seatrial.harness.rundir import RecordWriter, RunDirectory, write_whole
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.output_directory import new_output
 from seatrial.harness.trial.run_command import require_place_for_junit
-from seatrial.harness.trial.verdict import results
-from seatrial.history import AnyRecord, Op, OpType
 from seatrial.inputs import cancellation
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.terminal import printable_line
 from seatrial.scenario import ScenarioCluster, local
-from seatrial.scenario.application_process import require_free
+from seatrial.scenario.application_process import default_name, require_free
 from seatrial.scenario.application_shape import Shape
-from seatrial.scenario.feed import EXPLORING_RETRIES, Feed
-from seatrial.scenario.request_feed import Sent, address_of
+from seatrial.scenario.feed import EXPLORING_RETRIES, Feed, is_numbered
+from seatrial.scenario.request_feed import address_of
 from seatrial.scenario.request_findings import Way, ways_named
+from seatrial.scenario.request_shell import Shell, parse_headers
+from seatrial.scenario.request_summary import print_verdict, write_run
 
 LEADER_TIMEOUT_S: Final = 60.0
-SETUP_TIMEOUT_S: Final = 600.0
 SERVICE: Final = "service:"
-NOTES_SHOWN_MAX: Final = 6
+EXEC: Final = "exec:"
 _REQUEST: Final = re.compile(r"\s*(?:(?P<method>[A-Za-z]+)\s+)?(?P<url>https?://\S+)\s*(?P<body>.+)?", re.S)
-_HEADER: Final = re.compile(r"([\w-]+):\s*([ -~]*)", re.A)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestOptions:
-    """The options of `seatrial explore` for an application."""
+    """The options of `seatrial explore` for an application. `version`, `options` and `nodes` are those of `system`."""
 
     system: str = ""
+    further_systems: Sequence[str] = ()
     version: str | None = None
     options: Iterable[tuple[str, str]] = ()
     nodes: int = 1
     seed: int = 0
     app: Sequence[str] = ()
+    mock: Sequence[str] = ()
     setup: str | None = None
+    login: str | None = None
     request: str = ""
     header: Sequence[str] = ()
     acknowledged: Sequence[int] = ()
     retries: int = EXPLORING_RETRIES
-    results: str = ""
+    results: Sequence[str] = ()
+    check: str | None = None
     pending: str | None = None
     ignore: Sequence[str] = ()
     settle_s: float = 10.0
@@ -81,53 +80,74 @@ def explore_request_command(
     options: RequestOptions, *, out: Path | None, as_json: bool, junit_file: Path | None
 ) -> int:
     """Explore the request and return the exit status. Raises ValueError for invalid options."""
-    for name in ("system", "request", "results"):
+    for name in ("system", "request"):
         if not getattr(options, name):
             raise ValueError(f"exploring an application requires --{name}")
+    if not options.results and not options.check:
+        raise ValueError("exploring an application requires --results or --check")
+    for text in (*options.results, options.pending, options.check, options.login):
+        if text is not None and not text.removeprefix(EXEC).strip():
+            raise ValueError("--results, --pending, --check and --login must not be empty")
     require_place_for_junit(junit_file)
     feed = _feed(options)
     ways = ways_named(options.faults)
-    checks = {name: getattr(options, name) for name in ("results", "pending", "ignore", "settle_s")}
-    shape = Shape.of(None, None, None, **checks)
-    _check_system(options)
-    root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-request"
-    if root.exists() and (not root.is_dir() or any(root.iterdir())):
-        raise ValueError(f"{root} is not an empty directory; give another --out")
-    try:
-        document = cancellation.run(_explore(options, feed, shape, ways, RunDirectory(root)))
-    except (ClusterError, ValueError) as error:
-        document = error_object(f"could not explore: {error}")
-    except KeyboardInterrupt:
-        document = error_object(INTERRUPTED)
+    _check_systems(options)
+    shell = Shell()
+    shape = _shape(options, shell)
+    with new_output(out, Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-request") as root:
+        try:
+            document = cancellation.run(_explore(options, feed, shape, shell, ways, RunDirectory(root)))
+        except (ClusterError, ValueError) as error:
+            document = error_object(f"could not explore: {error}")
+        except KeyboardInterrupt:
+            document = error_object(INTERRUPTED)
     if junit_file is not None:
         junit_file.write_bytes(junit(document))
-    if as_json:
-        print(json.dumps(document))
-    elif "checkers" in document:
-        print("\n".join(map(printable_line, _format(document))))
-    return EXIT_STATUS[document["validity"]] if "checkers" in document else print_error(document["reason"])
+    return print_verdict(document, as_json=as_json)
 
 
-def _check_system(options: RequestOptions) -> None:
+def _shape(options: RequestOptions, shell: Shell) -> Shape:
+    def source(option: str, text: str) -> str | Callable[[], Any]:
+        return partial(shell.lines, option, text.removeprefix(EXEC)) if text.startswith(EXEC) else text
+
+    return Shape.of_exploration(
+        [source("results", text) for text in options.results],
+        pending=options.pending and source("pending", options.pending),
+        check=partial(shell.check, options.check.removeprefix(EXEC)) if options.check else None,
+        ignore=options.ignore,
+        settle_s=options.settle_s,
+    )
+
+
+def _check_systems(options: RequestOptions) -> None:
     driver = registry.by_name(options.system, options.version, dict(options.options))
-    has_protocol = driver.service is not None and driver.service.protocol
-    if not has_protocol and not driver.named_nodes:  # The databases of a Compose project are found when it starts.
+    if not _is_database(driver) and not driver.named_nodes:  # A Compose project finds its databases when it starts.
         raise ValueError(f"--request requires PostgreSQL, MySQL or Redis as --system, not {options.system}")
     for name in options.services:
         if name not in driver.named_nodes:
             raise ValueError(f"--app: {unknown_name_message('Compose service', name, driver.named_nodes)}")
+    taken = set(driver.service.variables if driver.service else ())
+    for name in options.further_systems:
+        further = registry.by_name(name, None, {})
+        if further.named_nodes:
+            raise ValueError(f"--system {name}: a Compose file must come first; for a second, use --option override=")
+        if further.service is None or not _is_database(further):
+            raise ValueError(f"--request requires PostgreSQL, MySQL or Redis as --system, not {name}")
+        if shared := taken.intersection(further.service.variables):
+            raise ValueError(f"--system {name}: an earlier system also sets {min(shared)}; use a Compose file for both")
+        taken.update(further.service.variables)
+
+
+def _is_database(driver: Driver) -> bool:
+    return driver.service is not None and bool(driver.service.protocol)
 
 
 def _feed(options: RequestOptions) -> Feed:
     if not (request := _REQUEST.fullmatch(options.request)):
         raise ValueError(f"--request {options.request!r}: write 'METHOD URL [BODY]', with an http:// or https:// URL")
-    headers = {}
-    for text in options.header:
-        if not (header := _HEADER.fullmatch(text.strip())):
-            raise ValueError(f"--header {text!r}: write 'NAME: VALUE' on one line, in ASCII")
-        headers[header[1]] = header[2]
-    if not any("{n}" in text for text in (options.request, *headers.values())):
-        raise ValueError("--request or a --header must contain {n}, which stands for the request's number")
+    headers = parse_headers(options.header, "--header")
+    if not any(map(is_numbered, (options.request, *headers.values()))):
+        raise ValueError("--request or a --header must contain {n}, which stands for the request's number, or {uuid}")
     if "{port}" in request["url"] and not options.commands:
         raise ValueError("{port} in --request requires --app COMMAND")
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -146,106 +166,57 @@ def _feed(options: RequestOptions) -> Feed:
 
 
 async def _explore(
-    options: RequestOptions, feed: Feed, shape: Shape, ways: Sequence[Way], run: RunDirectory
+    options: RequestOptions, feed: Feed, shape: Shape, shell: Shell, ways: Sequence[Way], run: RunDirectory
 ) -> dict[str, Any]:
     host, port = address_of(str(feed.topic))
     if options.app:
         await require_free(host, port)
     async with AsyncExitStack() as stack:
-        database = local(
-            system=options.system,
-            version=options.version,
-            nodes=options.nodes,
-            options=dict(options.options),
-            seed=options.seed,
-            directory=run.root.absolute(),
-            well_known=not options.commands,  # An application that runs elsewhere needs a known address.
-        )
-        cluster = await stack.enter_async_context(database)
-        if cluster.driver.tells_leader:
-            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        cluster = await _start_systems(options, run.root.absolute(), stack)
+        await stack.enter_async_context(shell.running(run.root, {**cluster.variables, "PORT": str(port)}))
         if not options.app and cluster.variables:
             _print_progress(f"waiting for an application that uses {cluster.url}")
+        mocks = [
+            await stack.enter_async_context(cluster.application(command, name=f"mock{position}"))
+            for position, command in enumerate(options.mock, 1)
+        ]
         if options.setup:
-            await _set_up(options.setup, cluster.variables, run.root / "setup")
-        for command in options.commands:
-            await stack.enter_async_context(cluster.application(command, env={"PORT": str(port)}))
-        verdict = await cluster.applications.explore(
-            feed, shape, ways, options.budget_s, _print_progress, options.services
+            await shell.set_up(options.setup)
+        for position, command in enumerate(options.commands, 1):
+            program = cluster.application(command, name=default_name(position), env={"PORT": str(port)})
+            await stack.enter_async_context(program)
+        log_in = partial(shell.log_in, options.login) if options.login else None
+        explored = await cluster.applications.explore(
+            feed, shape, ways, options.budget_s, _print_progress, options.services, spared=mocks, log_in=log_in
         )
-    return _write_run(run, cluster, verdict)
+    return write_run(run, cluster, explored, shlex.join(["seatrial", *_without_out(sys.argv[1:])]))
+
+
+async def _start_systems(options: RequestOptions, root: Path, stack: AsyncExitStack) -> ScenarioCluster:
+    """Start all systems. Return the first, with the connection strings and the proxies of the others added."""
+
+    async def start(system: str, directory: Path, **settings: Any) -> ScenarioCluster:
+        is_elsewhere = not options.commands  # An application that runs elsewhere needs a known address.
+        starting = local(system=system, seed=options.seed, directory=directory, well_known=is_elsewhere, **settings)
+        cluster = await stack.enter_async_context(starting)
+        if cluster.driver.tells_leader:
+            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        return cluster
+
+    settings = {"version": options.version, "nodes": options.nodes, "options": dict(options.options)}
+    first = await start(options.system, root, **settings)
+    for position, system in enumerate(options.further_systems, 2):
+        further = await start(system, root / f"system{position}", nodes=1)
+        first.variables = {**first.variables, **further.variables}
+        first.database_proxies.extend(further.applications.exported_proxies())
+    return first
 
 
 def _print_progress(line: str) -> None:
     print(printable_line(line), file=sys.stderr, flush=True)
 
 
-async def _set_up(command: str, variables: Mapping[str, str], logs: Path) -> None:
-    processes = Processes(lambda process: None)
-    environment = {**os.environ, **variables}
-    try:
-        process = processes.spawn("--setup", ["sh", "-c", command], environment=environment, cwd=Path.cwd(), logs=logs)
-        if await asyncio.wait_for(process.wait(), SETUP_TIMEOUT_S):
-            raise ClusterError(f"--setup {process.how_it_ended()}: {process.log_tail()}")
-    except TimeoutError:
-        raise ClusterError(f"--setup did not finish within {SETUP_TIMEOUT_S:g} s: {process.log_tail()}") from None
-    finally:
-        await processes.close()
-
-
-def _write_run(run: RunDirectory, cluster: ScenarioCluster, verdict: Verdict) -> dict[str, Any]:
-    """Write the records, the verdict and the report. Return the content of verdict.json."""
-    _write_records(run.history, _operations(cluster.applications.requests.sent))
-    _write_records(run.faults, cluster.records.faults)
-    evidence = Evidence(history=run.load_history(), faults=cluster.records.faults, nodes=cluster.nodes)
-    document = results([verdict], evidence) | {
-        "seed": cluster.seed,
-        "replay": shlex.join(["seatrial", *_without_out(sys.argv[1:])]),
-        "system": cluster.system,
-        "nodes": len(cluster.nodes),
-        "environment": cluster.env,
-        "run_directory": str(run.root),
-        "report": str(run.report),
-    }
-    write_whole(run.verdict, json.dumps(document, indent=1) + "\n")
-    render(run)
-    return document
-
-
 def _without_out(arguments: Sequence[str]) -> Iterator[str]:
     for previous, word in zip(["", *arguments], arguments, strict=False):
         if "--out" not in (previous, word.partition("=")[0]):
             yield word
-
-
-def _operations(sent: Mapping[int, Sent]) -> Iterator[Op]:
-    for client, (number, one) in enumerate(sent.items()):
-        common: dict[str, Any] = {"f": "request", "value": number, "client": client}
-        yield Op(index=2 * client, type=OpType.INVOKE, time_ns=one.begin_ns, **common)
-        error = None if one.outcome is OpType.OK else one.error
-        yield Op(index=2 * client + 1, type=one.outcome, time_ns=one.end_ns, error=error, **common)
-
-
-def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
-    with closing(RecordWriter(path)) as writer:
-        for record in records:
-            writer.write(record)
-
-
-def _format(document: Mapping[str, Any]) -> Iterator[str]:
-    (verdict,) = document["checkers"]
-    yield f"{verdict['validity']}  {verdict['reason']}"
-    for number, anomaly in enumerate(verdict["anomalies"], 1):
-        detail = anomaly["detail"]
-        yield ""
-        yield f"{number}. {anomaly['name']}: {detail['symptom']}"
-        yield f"   when    {detail['cause'].removeprefix('after ')}"
-        if detail["faults"]:
-            yield f"   faults  {', '.join(detail['faults'])}"
-        yield f"   fix     {detail['fix']}"
-    yield ""
-    notes = verdict["stats"]["notes"]
-    yield from (f"note    {note}" for note in notes[:NOTES_SHOWN_MAX])
-    if len(notes) > NOTES_SHOWN_MAX:
-        yield f"note    {len(notes) - NOTES_SHOWN_MAX} more are in verdict.json"
-    yield f"report  {document['report']}"

@@ -13,17 +13,16 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from seatrial.checkers.base import Verdict
 from seatrial.harness.cluster.database_proxies import commit_counts, watch_commits
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.database_session import REQUEST_ERROR
-from seatrial.history import FaultEvent
+from seatrial.history import OpType
 from seatrial.inputs.wording import plural
 from seatrial.scenario.application_conditions import is_ignored, quoted
-from seatrial.scenario.request_bench import RECOVERY_S_MIN, Bench
-from seatrial.scenario.request_findings import Commit, Experiment, Way, judge_exploration
-from seatrial.scenario.request_results import Outcome, read_outcome
-from seatrial.scenario.request_verdict import final_outcome
+from seatrial.scenario.request_bench import RECOVERY_S_MIN, Bench, holds_within
+from seatrial.scenario.request_findings import ATTEMPTS, Commit, Experiment, Explored, Way
+from seatrial.scenario.request_results import Outcome, read_outcome, violation_of
+from seatrial.scenario.request_verdict import COMPLETION_S_MIN, final_outcome, incomplete, undecided
 
 IDLE_S: Final = 1.0
 RECORDINGS: Final = 3
@@ -31,7 +30,6 @@ RECORDING_QUIET_S: Final = 0.4
 FIRST_EFFECT_S_MIN: Final = 10.0  # A worker may still be starting.
 SURVEY_S: Final = 3.0
 SURVEY_REQUESTS_MAX: Final = 24
-ATTEMPTS: Final = 3
 NUMBER_MAX: Final = 1 << 30
 
 
@@ -42,23 +40,26 @@ class Exploration:
         self,
         bench: Bench,
         ways: Sequence[Way],
-        events: Sequence[FaultEvent],
         *,
         budget_s: float,
         progress: Callable[[str], None],
     ) -> None:
         self._bench = bench
         self._ways = ways
-        self._events = events
         self._deadline = time.monotonic() + budget_s
         self._progress = progress
         self._usual = Counter[str]()  # the commits of a request without a fault
+        self._earlier_effects = Counter[str]()  # those from before the first fault
+        self._own_effects: set[str] = set()  # those that the application repeats by itself
+        self._can_tell_strays = True
         self._log = bench.log
 
-    async def run(self) -> Verdict:
+    async def run(self) -> Explored:
         """Raises ValueError for an invalid query, and ClusterError if the request does not work without a fault."""
         bench = self._bench
         await bench.until_serving()
+        if bench.login:
+            await bench.login.renew()
         await watch_commits(bench.cluster.database_proxies, is_on=True)
         try:
             await self._observe_idle()
@@ -70,7 +71,12 @@ class Exploration:
             await watch_commits(bench.cluster.database_proxies, is_on=False)
         if not bench.feed.retries:
             self._log.untested["repeats"] = "`retries` is 0"
-        return judge_exploration(self._log, bench.requests.sent, outcome, self._events)
+        if not outcome.sources:
+            self._log.untested["the effects of single requests"] = "there are no `results`"
+        remaining = self._strays(outcome, self._earlier_effects)
+        located = [stray for stray in self._log.strays if stray[0] in remaining]
+        self._log.strays = [*located, *((effect, None) for effect in remaining if effect not in dict(located))]
+        return Explored(self._log, dict(bench.requests.sent), outcome)
 
     # -- without faults
 
@@ -81,16 +87,25 @@ class Exploration:
         bench.idle_names = set(await bench.commits() - before)
         with suppress(ValueError):  # The first request may create the table. If not, the next read raises the error.
             bench.outcome = await read_outcome(bench.cluster, bench.shape)
-        used = [int(text) for text in bench.outcome.effects if text.isdecimal()]
+        used = [int(text) for text in bench.outcome.total if text.isdecimal()]
         bench.last_number = max([bench.last_number, *(number for number in used if number < NUMBER_MAX)])
 
     async def _record(self) -> None:
         """Find the commits of a request. The first request is left out, because it may fill caches."""
         bench = self._bench
         recordings = []
+        effects = []
         for _ in range(1 + RECORDINGS):
             recordings.append(await bench.record(max(bench.shape.settle_s, FIRST_EFFECT_S_MIN), RECORDING_QUIET_S))
             self._require_one_effect()
+            effects.append(bench.outcome.total)
+        await self._require_invariant()
+        self._earlier_effects = effects[-1]
+        own_effects = set(self._strays(bench.outcome, effects[0]))
+        if own_effects - effects[0].keys():
+            self._can_tell_strays = False
+            self._log.untested["effects without a request"] = "`results` gains them without a fault too"
+        self._own_effects = own_effects
         for name in recordings[-1]:
             if count := min(recording[name] for recording in recordings[1:]):
                 self._usual[name] = 1 if name in bench.idle_names else count
@@ -103,14 +118,35 @@ class Exploration:
         exits = "".join(f"; {program.exits[-1]}" for program in bench.programs if program.exits)
         if not bench.is_acknowledged():
             raise ClusterError(f"{request} was not acknowledged: {bench.last.error}{exits}")
-        applied = bench.outcome.effects[str(bench.last_number)]
-        if applied != 1:
-            raise ClusterError(
-                f"{request} appears {plural(applied, 'time')} in `results`, which must return its number once{exits}"
-            )
+        counts = bench.outcome.counts_of(bench.last_number)
+        for position, applied in enumerate(counts, 1):
+            source = f"results {position}" if len(counts) > 1 else "`results`"
+            if applied != 1:
+                raise ClusterError(
+                    f"{request} appears {plural(applied, 'time')} in {source}, which must return its number once{exits}"
+                )
+
+    async def _require_invariant(self) -> None:
+        if not await holds_within(self._bench.shape.settle_s, self._check_invariant):
+            raise ClusterError(f"without any fault, `check` fails: {self._log.violation}")
+
+    async def _check_invariant(self) -> bool:
+        """Run `check`, record since which request it has failed, and return whether it passed."""
+        check = self._bench.shape.check
+        self._log.violation = await violation_of(check) if check else ""
+        if not self._log.violation:
+            self._log.violated_since = None
+        elif self._log.violated_since is None:
+            self._log.violated_since = self._bench.last_number
+        return not self._log.violation
+
+    def _strays(self, outcome: Outcome, earlier: Counter[str]) -> list[str]:
+        """Return the new effects that belong to no request, unless the application also has such without a fault."""
+        expected = self._own_effects | set(map(str, self._bench.requests.sent))
+        return [effect for effect in outcome.total - earlier if self._can_tell_strays and effect not in expected]
 
     async def _survey(self) -> tuple[Outcome, list[Commit]]:
-        """Send requests without a fault and wait for late effects. Also return the commits that are late or rare."""
+        """Send requests without a fault and wait for late effects. Also return the commits that need further faults."""
         bench = self._bench
         before = await bench.commits()
         deadline = time.monotonic() + SURVEY_S
@@ -121,7 +157,12 @@ class Exploration:
         outcome = await final_outcome(bench.cluster, bench.shape, bench.requests.sent)
         known = bench.idle_names | {commit.transaction for commit in self._log.commits}
         repeated = {name: count for name, count in (await bench.commits() - before).items() if count > 1}
-        return outcome, [Commit(name, is_regular=repeated[name] >= requests) for name in repeated if name not in known]
+        further = [Commit(name, is_regular=repeated[name] >= requests) for name in repeated if name not in known]
+        if not self._log.works_in_background:  # A rare background writer may have taken the place of a request.
+            shared = [name for name in self._usual if repeated.get(name, 0) > requests * self._usual[name]]
+            further += [Commit(name) for name in shared if name not in bench.idle_names]
+            bench.idle_names.update(shared)
+        return outcome, further
 
     # -- with faults
 
@@ -132,10 +173,31 @@ class Exploration:
             outcome, further = await self._survey()
             if await self._explore(further):
                 outcome, _ = await self._survey()
+            outcome = await self._complete(outcome)
+            await self._check_invariant()
         except ClusterError as error:  # The findings so far are still valid.
             self._log.problems.append(str(error))
             self._log.works_in_background = True  # A missing effect may be due to the application being down.
             return await read_outcome(bench.cluster, bench.shape)
+        return outcome
+
+    async def _complete(self, outcome: Outcome) -> Outcome:
+        """Repeat the requests that the faults have left incomplete, and return the final outcome."""
+        bench = self._bench
+        sent = bench.requests.sent
+        numbers = incomplete(sent, outcome)
+        if not numbers or not bench.feed.retries:
+            return outcome
+        self._progress(f"repeating {plural(len(numbers), 'incomplete request')}")
+        await bench.requests.repeat(numbers, max(bench.shape.settle_s, COMPLETION_S_MIN), bench.http)
+        await bench.record(RECOVERY_S_MIN, quiet_s=0)
+        if not bench.is_acknowledged():
+            raise ClusterError(f"the application acknowledged no request after the faults: {bench.last.error}")
+        for number in numbers:
+            sent[number].is_abandoned = sent[number].outcome is not OpType.OK and not sent[number].is_deferred
+        outcome = await final_outcome(bench.cluster, bench.shape, sent)
+        if problem := undecided(sent, outcome, numbers):
+            self._log.problems.append(problem)
         return outcome
 
     async def _explore(self, commits: Sequence[Commit]) -> bool:
@@ -144,8 +206,9 @@ class Exploration:
         in_sql = await commit_counts([proxy for proxy in bench.cluster.database_proxies if proxy.speaks_sql])
         wanted = [commit for commit in commits if not is_ignored(commit.transaction, bench.shape.ignore)]
         for commit in (replace(one, is_sql=one.transaction in in_sql) for one in wanted):
-            self._log.commits.append(commit)
-            self._progress(f"commit {len(self._log.commits)}: {commit}")
+            if commit not in self._log.commits:
+                self._log.commits.append(commit)
+            self._progress(f"commit {self._log.commits.index(commit) + 1}: {commit}")
             for position, way in enumerate(self._ways_for(commit)):
                 if time.monotonic() > self._deadline:
                     self._log.problems.append(f"the time ran out before {way.name} at {commit}: raise the budget")
@@ -186,7 +249,9 @@ class Exploration:
                     self._note(f"{program.name} exited and was restarted", experiment)
             if (bench.outcome.pending or 0) > (before.pending or 0):
                 self._log.left_work.append(experiment)
-            is_alone = (bench.outcome.effects - before.effects).keys() <= set(map(str, numbers))
+            self._log.strays += [(effect, bench.last_number) for effect in self._strays(bench.outcome, before.total)]
+            await self._check_invariant()
+            is_alone = (bench.outcome.total - before.total).keys() - self._own_effects <= set(map(str, numbers))
             if is_alone and len(numbers) == 1:
                 self._note_differences(await bench.commits() - commits, experiment)
             await self._require_recovery(experiment)
@@ -198,8 +263,8 @@ class Exploration:
         bench = self._bench
         if bench.is_acknowledged():
             return
-        if bench.feed.retries:
-            self._note("the request was never acknowledged", experiment, f" ({bench.last.error})")
+        if bench.feed.retries and any(bench.outcome.counts_of(bench.last_number)):
+            self._note("the request was applied, but never acknowledged", experiment, f" ({bench.last.error})")
         for _ in range(ATTEMPTS):
             await bench.record(RECOVERY_S_MIN, quiet_s=0)
             if bench.is_acknowledged():
@@ -218,10 +283,11 @@ class Exploration:
     def _note_differences(self, commits: Counter[str], experiment: Experiment) -> None:
         """Note other commits than usual for a request that `results` shows to be right."""
         bench = self._bench
-        if bench.outcome.effects[str(bench.last_number)] != 1 or bench.outcome.pending:
+        if set(bench.outcome.counts_of(bench.last_number)) != {1} or bench.outcome.pending:
             return
+        explained = {*bench.idle_names, experiment.commit.transaction}
         for name, usual in self._usual.items():
-            if commits[name] != usual and name not in bench.idle_names:
+            if commits[name] != usual and name not in explained:
                 self._note(f"{quoted(name)} was {'repeated' if commits[name] > usual else 'skipped'}", experiment)
 
     def _note_unexplored(self, seen: Counter[str]) -> None:

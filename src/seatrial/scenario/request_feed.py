@@ -1,7 +1,7 @@
 """Sends numbered requests to an application, over HTTP or through a function, and records their outcomes.
 
-Invariant: a request is repeated only after an unknown outcome. It counts as rejected only if the application said so at
-the first attempt, or never received it.
+Invariant: a client repeats a request only after an unknown outcome. It counts as rejected only if the application said
+so at the first attempt, or never received it.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import closing, suppress
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -32,18 +32,28 @@ CONNECT_TIMEOUT_S: Final = 5.0
 PAUSE_S: Final = 0.05
 BACKOFF_S: Final = 0.1  # before the first repeat; it then doubles
 BACKOFF_S_MAX: Final = 2.0
+REPEAT_PAUSE_S: Final = 1.0
 REJECTING: Final = frozenset(range(400, 500)) - {408}
 
 
 @dataclass(slots=True)
 class Sent:
-    """One request. Its outcome is unknown (`info`) until the application responds."""
+    """One request. Its outcome is unknown (`info`) until the application responds.
+
+    Attributes:
+        is_refused: Whether the application rejected the latest attempt.
+        is_deferred: Whether the latest response asked the client to come back later.
+        is_abandoned: Whether it still failed when it was repeated after the faults, although the application worked.
+    """
 
     begin_ns: int
     end_ns: int = 0
     outcome: OpType = OpType.INFO
     error: str = ""
     attempts: int = 0
+    is_refused: bool = False
+    is_deferred: bool = False
+    is_abandoned: bool = False
 
 
 class _NotConnected(Failed):
@@ -60,6 +70,7 @@ class RequestFeed:
         self.is_open = False  # whether a feed is sending, or waits for the application to listen
         self.endless_since_ns: int | None = None  # when the current feed began, if it has no count
         self._now_ns = now_ns
+        self._unacknowledged: dict[int, tuple[Feed, Record]] = {}
         self._due_s = 0.0
         self._ended_ns = math.inf
         self.acknowledged_ns = -1  # when the newest acknowledged request began
@@ -123,11 +134,35 @@ class RequestFeed:
             sent.end_ns = self._now_ns()
         if sent.outcome is OpType.OK:
             self.acknowledged_ns = max(self.acknowledged_ns, sent.begin_ns)
+        else:
+            self._unacknowledged[number] = feed, record
+
+    async def repeat(self, numbers: Sequence[int], timeout_s: float, http: httpx.AsyncClient | None = None) -> None:
+        """Repeat unacknowledged requests until all are acknowledged or the time is over, whatever the responses are."""
+        now = asyncio.get_running_loop().time
+        deadline = now() + timeout_s
+        async with AsyncExitStack() as stack:
+            if http is None:
+                http = open_http(self._unacknowledged[numbers[0]][0])
+                await stack.enter_async_context(http)
+            while True:
+                for number in numbers:
+                    await self._repeat_once(number, http)
+                numbers = [number for number in numbers if self.sent[number].outcome is not OpType.OK]
+                if not numbers or now() >= deadline:
+                    return
+                await asyncio.sleep(REPEAT_PAUSE_S)
+
+    async def _repeat_once(self, number: int, http: httpx.AsyncClient) -> None:
+        feed, record = self._unacknowledged[number]
+        sent = self.sent[number]
+        sent.outcome = OpType.INFO  # An effect no longer contradicts the rejection of the first attempt.
+        await _attempt(feed, number, record, http, sent)
 
 
-def open_http(feed: Feed) -> httpx.AsyncClient:
+def open_http(feed: Feed, login: httpx.Auth | None = None) -> httpx.AsyncClient:
     is_tls = str(feed.topic).lower().startswith("https")  # Loading the certificates is slow.
-    return httpx.AsyncClient(trust_env=False, timeout=None, verify=is_tls)
+    return httpx.AsyncClient(trust_env=False, timeout=None, verify=is_tls, auth=login)
 
 
 async def _back_off(attempt: int, http_request: Record | None) -> None:
@@ -140,13 +175,15 @@ async def _back_off(attempt: int, http_request: Record | None) -> None:
 async def _attempt(feed: Feed, number: int, record: Record, http: httpx.AsyncClient, sent: Sent) -> bool:
     """Send a request once, and return whether a client would stop there."""
     sent.attempts += 1
+    sent.is_refused = sent.is_deferred = False
     try:
         async with asyncio.timeout(REQUEST_TIMEOUT_S):
-            await (_call(feed.topic, number) if callable(feed.topic) else _request(http, feed, record))
+            await (_call(feed.topic, number) if callable(feed.topic) else _request(http, feed, record, sent))
     except Failed as error:
         sent.error = str(error)
+        sent.is_refused = not isinstance(error, _NotConnected)
         if sent.attempts > 1:  # The rejection of a repeat says nothing about the first attempt.
-            return not isinstance(error, _NotConnected)
+            return sent.is_refused
         sent.outcome = OpType.FAIL
     except Exception as error:
         sent.error = f"{type(error).__name__}: {error}".removesuffix(": ")
@@ -169,7 +206,7 @@ async def _call(function: Callable[[int], Any], number: int) -> None:
         raise Failed("the function returned False")
 
 
-async def _request(http: httpx.AsyncClient, feed: Feed, record: Record) -> None:
+async def _request(http: httpx.AsyncClient, feed: Feed, record: Record, sent: Sent) -> None:
     url, body, given = record
     headers = httpx.Headers({"content-type": "application/json"} if body and body[:1] in b"{[" else {})
     headers.update({name: value.decode() for name, value in given if value is not None})
@@ -178,6 +215,7 @@ async def _request(http: httpx.AsyncClient, feed: Feed, record: Record) -> None:
     except httpx.ConnectError as error:
         raise _NotConnected(f"not connected: {error}") from error
     if not response.is_success and response.status_code not in feed.acknowledged:
+        sent.is_deferred = "retry-after" in response.headers or response.status_code == httpx.codes.TOO_MANY_REQUESTS
         rejecting = REJECTING if feed.rejected is None else feed.rejected
         kind = Failed if response.status_code in rejecting else RuntimeError
         text = "(add it to `acknowledged` if it means success)" if response.is_redirect else response.text[:200]

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.scenario.application_shape import Shape, as_id
+from seatrial.scenario.feed import number_in
 from seatrial.scenario.primary import primary_of
 from seatrial.scenario.waiting import retry
 
@@ -25,24 +26,55 @@ _SQL: Final = re.compile(r"\W*(?:select|with|table|values)\b", re.I)
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
-    """The number of effects of each request, and the amount of unfinished work if the test can tell."""
+class Effects:
+    """The number of effects of each request in one source of results. `is_query` means that they are in a database."""
 
-    effects: Counter[str]
+    counts: Mapping[str, int]
+    is_query: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The effects in each source of results, and the amount of unfinished work if the test can tell."""
+
+    sources: Sequence[Effects] = ()
     pending: int | None = None
+
+    @property
+    def total(self) -> Counter[str]:
+        return sum((Counter(source.counts) for source in self.sources), Counter())
+
+    def counts_of(self, number: int) -> list[int]:
+        """Return the number of a request's effects in each source."""
+        return [source.counts.get(str(number), 0) for source in self.sources]
 
 
 async def read_outcome(cluster: Cluster, shape: Shape) -> Outcome:
     """Raises ValueError for an invalid query, and ClusterError if the database does not answer."""
     # In this order, a job that finishes in between is not taken for lost.
-    pending = None if shape.pending is None else _as_count(await _evaluate(cluster, shape.pending))
-    return Outcome(Counter(map(as_id, await _evaluate(cluster, shape.results))), pending)
+    pending = None if shape.pending is None else await _count_pending(cluster, shape.pending)
+    sources = []
+    for source in shape.sources:
+        counts = Counter(number_in(as_id(effect)) for effect in await _evaluate(cluster, source))
+        sources.append(Effects(counts, is_query=isinstance(source, str)))
+    return Outcome(sources, pending)
+
+
+async def violation_of(check: Callable[[], Any]) -> str:
+    """Run the check of an invariant. Return its complaint, or "" if the invariant holds."""
+    try:
+        result = await asyncio.to_thread(check)
+        if inspect.isawaitable(result):
+            result = await result
+    except AssertionError as error:
+        return " ".join(str(error).split()) or "an assertion failed"
+    return "" if result is None or result else f"it returned {result!r}"
 
 
 async def settled_outcome(cluster: Cluster, shape: Shape, is_decided: Callable[[Outcome], bool]) -> Outcome:
     """Read until nothing has changed for `settle_s`, no work is pending, or waiting cannot change the verdict."""
     outcome = await read_outcome(cluster, shape)
-    if not callable(shape.results) and not isinstance(shape.results, str):
+    if shape.sources and not callable(shape.results) and not isinstance(shape.results, str):
         return outcome
     now = asyncio.get_running_loop().time
     began = changed = read = now()
@@ -61,7 +93,8 @@ async def settled_outcome(cluster: Cluster, shape: Shape, is_decided: Callable[[
     return outcome
 
 
-def _as_count(value: Any) -> int:
+async def _count_pending(cluster: Cluster, source: Any) -> int:
+    value = 0 if source in (0, "0") else await _evaluate(cluster, source)
     if not as_id(value).isdecimal():
         raise ValueError(f"`pending` must return one number, as `SELECT count(*) ...` does, not {as_id(value)[:80]}")
     return int(as_id(value))
@@ -83,15 +116,19 @@ async def _evaluate(cluster: Cluster, source: Any) -> Any:
 
 async def _select(cluster: Cluster, query: str) -> Sequence[Any]:
     try:
-        return await asyncio.wait_for(_ask_database(cluster, query), QUERY_TIMEOUT_S)
+        return await asyncio.wait_for(ask_database(cluster, query), QUERY_TIMEOUT_S)
     except (ValueError, ClusterError):
         raise
     except Exception as error:
         raise ClusterError(f"the query {query!r} got no response: {error!r}") from error
 
 
-async def _ask_database(cluster: Cluster, query: str) -> Sequence[Any]:
-    """Run a query on the primary, bypassing the proxies."""
+async def ask_database(cluster: Cluster, query: str) -> Sequence[Any]:
+    """Run a query on the primary, bypassing the proxies. The prefix `SERVICE:` chooses among Compose services."""
+    service, _, rest = query.partition(":")
+    for proxy in cluster.database_proxies:
+        if proxy.select and proxy.service == service:
+            return await proxy.select(rest.strip())
     for proxy in cluster.database_proxies:
         if proxy.select and proxy.speaks_sql == bool(_SQL.match(query)):
             return await proxy.select(query)

@@ -27,6 +27,9 @@ from seatrial.scenario.request_feed import RequestFeed, Sent
 from seatrial.scenario.request_results import Outcome, settled_outcome
 
 SHOWN_MAX: Final = 3  # anomalies of each name
+COMPLETION_S_MIN: Final = 30.0  # A request may be refused until the lock on its key has expired.
+REPEATED_MAX: Final = 100
+NEVER_COMPLETES: Final = "never-completes"
 
 
 async def check_requests(
@@ -46,10 +49,17 @@ async def check_requests(
     feed.is_checked = True
     outcome = await final_outcome(cluster, shape, feed.sent)
     await coverage.end()
+    refused = [number for number in incomplete(feed.sent, outcome) if _was_repeat_refused(feed.sent[number])]
+    if refused := refused[:REPEATED_MAX]:
+        await feed.repeat(refused, max(shape.settle_s, COMPLETION_S_MIN))
+        for number in refused:
+            feed.sent[number].is_abandoned = feed.sent[number].is_refused and not feed.sent[number].is_deferred
+        outcome = await final_outcome(cluster, shape, feed.sent)
     faults = faults_since(faults, min(one.begin_ns for one in feed.sent.values()))
     verdict = judge_requests(
-        feed.sent, outcome.effects, faults, exactly_once=shape.exactly_once, kinds=kinds, pending=outcome.pending
+        feed.sent, outcome.total, faults, exactly_once=shape.exactly_once, kinds=kinds, pending=outcome.pending
     )
+    verdict = unless_untested(verdict, undecided(feed.sent, outcome, refused))
     verdict = replace(verdict, stats={**verdict.stats, "transactions": dict(await coverage.commits())})
     untested = {}
     if not any(one.attempts > 1 for one in feed.sent.values()):
@@ -59,12 +69,38 @@ async def check_requests(
     return unless_untested(with_untested(verdict, untested), await coverage.gap(faults, shape.ignore))
 
 
+def _was_repeat_refused(sent: Sent) -> bool:
+    return sent.attempts > 1 and sent.is_refused
+
+
+def incomplete(sent: Mapping[int, Sent], outcome: Outcome) -> list[int]:
+    """Return the unacknowledged requests that are not known to have all of their effects, and are not already wrong."""
+
+    def is_incomplete(request: Sent, counts: Sequence[int]) -> bool:
+        if request.outcome is OpType.FAIL:
+            return not any(counts)
+        return request.outcome is OpType.INFO and min(counts, default=0) == 0
+
+    return [number for number, request in sent.items() if is_incomplete(request, outcome.counts_of(number))]
+
+
+def undecided(sent: Mapping[int, Sent], outcome: Outcome, repeated: Sequence[int]) -> str:
+    """Describe a request that was repeated after the faults and may still complete, or return ""."""
+    for number in incomplete({number: sent[number] for number in repeated}, outcome):
+        if not sent[number].is_abandoned:
+            advice = "allow more time to settle" if sent[number].is_deferred else "keep the application running"
+            return f"request {number} has not completed, and its last repeat failed ({sent[number].error}): {advice}"
+    return ""
+
+
 async def final_outcome(cluster: Cluster, shape: Shape, sent: Mapping[int, Sent]) -> Outcome:
     """Wait for late effects, unless a request is already wrong and none is missing."""
 
     def is_decided(outcome: Outcome) -> bool:
-        found = wrong_requests(sent, outcome.effects, exactly_once=shape.exactly_once)
-        return any(found.values()) and not found["lost"] and not outcome.pending
+        found = [wrong_requests(sent, source.counts, exactly_once=shape.exactly_once) for source in outcome.sources]
+        is_missing = any(wrong["lost"] or NEVER_COMPLETES in wrong for wrong in found)
+        is_wrong = any(any(wrong.values()) for wrong in found)
+        return is_wrong and not is_missing and not outcome.pending
 
     return await settled_outcome(cluster, shape, is_decided)
 
@@ -89,6 +125,8 @@ def wrong_requests(sent: Mapping[int, Sent], effects: Mapping[str, int], *, exac
             found["duplicated"].append(number)
         if request.outcome is OpType.FAIL and applied:
             found["rejected-but-applied"].append(number)
+        if request.is_abandoned and not applied:
+            found.setdefault(NEVER_COMPLETES, []).append(number)
     return found
 
 
@@ -108,6 +146,7 @@ def judge_requests(
         problem = f"`results` must return request numbers, not {next(iter(effects))[:80]!r}"
     if problem:
         found["lost"] = []
+        found.pop(NEVER_COMPLETES, None)
     last_ns = max(one.end_ns for one in sent.values())
     faults = faults_since(faults, min(one.begin_ns for one in sent.values()))
     began = [event for event in faults if event.type == "inject" and event.time_ns <= last_ns]
@@ -171,6 +210,8 @@ def _not_recovered(sent: Mapping[int, Sent], began: Sequence[FaultEvent]) -> str
 
 def fate_of(anomaly: str, sent: Sent, applied: int) -> str:
     """Describe what happened to a request with this anomaly."""
+    if anomaly == NEVER_COMPLETES:
+        return f"has no effect, and still fails when it is repeated after the faults ({sent.error})"
     repeated = "was repeated by the client, and " if sent.attempts > 1 else ""
     fates = {
         "lost": "was acknowledged, but has no effect",

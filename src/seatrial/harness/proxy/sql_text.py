@@ -14,6 +14,7 @@ from typing import Final
 SHAPE_LENGTH_MAX: Final = 300
 SHAPES_MAX: Final = 50  # in one transaction's name
 SEPARATOR: Final = "; "
+SHOWN_LENGTH_MAX: Final = 60  # A longer statement is shown by its verbs and tables.
 
 
 class Kind(Enum):
@@ -50,6 +51,11 @@ _CAST: Final = re.compile(r"\? ?::\w+")
 _LIST: Final = re.compile(r"\?(?: ?, ?\?)+")
 _ROWS: Final = re.compile(r"(\((?:[^()]|\([^()]*+\))*+\))(?: ?, ?\1)+")
 _OPTIONS: Final = re.compile(r"^set statement .*? for ", re.I)
+_TABLES: Final = re.compile(
+    r"""\b(?:(?:insert|replace|merge)(?: ignore)? into|(?<!do )(?<!for )(?<!key )update|delete from"""
+    r"""|(?<!distinct )from|join) (?:only )?[a-z_"`][\w."`]*+(?!\()|\binsert into [\w."`]+""",
+    re.I,
+)
 # The semicolons in these belong to a body.
 _COMPOUND: Final = re.compile(r"\bbegin (?:not )?atomic\b|^create\b.*\bbegin\b", re.I)
 
@@ -110,6 +116,19 @@ def _statement(text: bytes, parts: list[bytes], offset: int) -> Statement:
     return Statement(text, _ROWS.sub(r"\1", shape), kind, offset)
 
 
+def abbreviated(name: str) -> str:
+    """Return the name of a transaction with each long statement reduced to its verbs and tables."""
+    return SEPARATOR.join(map(_abbreviated_statement, name.split(SEPARATOR)))
+
+
+def _abbreviated_statement(shape: str) -> str:
+    clauses = list(dict.fromkeys(_TABLES.findall(shape)))
+    if len(shape) <= SHOWN_LENGTH_MAX or not clauses:
+        return shape
+    verb = [] if shape.startswith(clauses[0]) else [shape.partition(" ")[0]]
+    return " … ".join([*verb, *clauses]) + " …"
+
+
 @dataclass(slots=True)
 class Transaction:
     """The statements of a transaction so far."""
@@ -125,7 +144,9 @@ class Transaction:
         shapes = self._writes if statement.may_write else self._others
         shape = statement.shape
         if len(shape) > SHAPE_LENGTH_MAX:
-            shape = f"{shape[:SHAPE_LENGTH_MAX]}... #{zlib.crc32(shape.encode()):08x}"
+            start = shape[:SHAPE_LENGTH_MAX]
+            tables = "".join(f"{one} " for one in dict.fromkeys(_TABLES.findall(shape)) if one not in start)
+            shape = f"{start}... {tables[:SHAPE_LENGTH_MAX]}#{zlib.crc32(shape.encode()):08x}"
         if len(shapes) < SHAPES_MAX:
             shapes[shape] = None
 
