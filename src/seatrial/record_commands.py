@@ -132,6 +132,12 @@ def check(
     """
     from seatrial.harness.commands.check_command import check_command
 
+    if (history / "requests.json").is_file():
+        from seatrial.scenario.request_summary import check_stored
+
+        if (model, consistency, initial) != (None, None, None) or durability:
+            raise BadTrial(f"{history} explores a request, so --model, --consistency and their like do not apply")
+        return check_stored(history, report=report, as_json=json)
     return check_command(
         history,
         model=model,

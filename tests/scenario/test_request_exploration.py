@@ -133,6 +133,8 @@ def explore_orders(design, *options, directory):
     done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=250, check=False)
     verdict = json.loads(done.stdout)
     assert "checkers" in verdict, done.stderr
+    again = subprocess.run([*command[:3], "check", "run", "--json"], cwd=directory, capture_output=True, check=False)
+    assert (again.returncode, json.loads(again.stdout)["checkers"]) == (done.returncode, verdict["checkers"])
     return verdict["checkers"][0]
 
 

@@ -29,7 +29,7 @@ MAY_IMPORT = {
     "cli": "scenario info_commands record_commands search_command server_commands harness",
     "search_command": "harness",
     "info_commands": "harness",
-    "record_commands": "harness",
+    "record_commands": "scenario harness",
     "server_commands": "simtest harness server",
     "pytest_plugin": "scenario simtest.mutants harness checkers sim",
     "api": "harness checkers",
