@@ -1,19 +1,23 @@
-"""The commands, names, signatures and stored runs of releases 10572d9d (0.2.0) and f97a83e3 (0.3.0) still work.
+"""The interface and the stored runs of 10572d9d (0.2.0), f97a83e3 (0.3.0) and 1268d4fa (0.4.0) still work.
 
 Each archive lists the interface in api.txt, one `KIND item` a line, and explored/ is an exploration of journal.py with
-one finding. In 0.2.0, episodes/ is a simulated run with a plan of episodes. In 0.3.0, planned/ is a VALID run of a TOML
-system, and exact/ an INVALID one. test_aaf3af6.py checks data/.
+one finding. In 0.2.0, episodes/ is a simulated run with a plan of episodes. Since 0.3.0, planned/ is a VALID run of a
+TOML system, and exact/ an INVALID one. 0.4.0 adds a search, searched/, and an exploration of a request, requested/.
+test_aaf3af6.py checks data/.
 """
 
 import enum
 import inspect
+import io
 import json
+import os
 import pkgutil
 import platform
 import re
 import shutil
 import subprocess
 import sys
+import tarfile
 import zipfile
 from pathlib import Path
 
@@ -23,7 +27,8 @@ from seatrial.cli import command_line, run_arguments
 from seatrial.harness.local.linux.disk_faults import unavailable
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 
-ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in ("10572d9d", "f97a83e3")}
+RELEASES = ("10572d9d", "f97a83e3", "1268d4fa")
+ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
 LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
 API = [line.split(maxsplit=1) for line in sorted(LINES)]
 
@@ -39,16 +44,18 @@ def printed_words(capsys, *arguments):
     return set(re.findall(r"[\w-]+(?::[A-Z]+)?", capsys.readouterr().out))
 
 
-def seatrial(directory, *arguments):
+def seatrial(directory, *arguments, **environment):
     command = [sys.executable, "-m", "seatrial", *arguments]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=110)
+    done = subprocess.run(
+        command, cwd=directory, env=os.environ | environment, capture_output=True, text=True, timeout=300
+    )
     return done.returncode, done.stdout + done.stderr
 
 
 @pytest.fixture(params=ARCHIVES)
 def release(tmp_path, request):
     ARCHIVES[request.param].extractall(tmp_path)
-    for pattern in ("*/trial.toml", "*/exact.json", "*/findings/*/replay.json"):
+    for pattern in ("**/trial.toml", "**/exact.json", "**/paths.json", "*/findings/*/replay.json"):
         for file in tmp_path.glob(pattern):
             file.write_text(file.read_text().replace("/home/user/store", str(tmp_path)))
     return tmp_path
@@ -114,7 +121,7 @@ def test_the_stored_finding_is_reproduced(release):
 @pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.skipif(shutil.which("node") is None, reason="the stored system requires Node.js")
-@pytest.mark.parametrize("release", ["f97a83e3"], indirect=True)
+@pytest.mark.parametrize("release", ["f97a83e3", "1268d4fa"], indirect=True)
 def test_the_stored_plan_is_reported_checked_and_run_again(release):
     for arguments in ("report planned", "check planned", "run planned/trial.toml --out again"):
         status, output = seatrial(release, *arguments.split())
@@ -134,3 +141,56 @@ def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(rel
     status, output = seatrial(release, "run", "exact/trial.toml", "--out", "again")
     assert status in (1, 2) and "replayed exactly" not in output, output
     assert injected(release / "again") == injected(release / "exact")
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("release", ["1268d4fa"], indirect=True)
+@pytest.mark.parametrize("run", ["exact", "searched/seed-2", "explored", "requested"])
+def test_a_stored_failure_is_reported_and_stays_invalid(release, run):
+    status, output = seatrial(release, "report", run)
+    assert status == 0 and (release / run / "report.html").exists(), output
+    if (release / run / "trial.toml").exists():
+        status, output = seatrial(release, "check", run)
+        assert status == 1, output
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.skipif(shutil.which("node") is None, reason="the stored system requires Node.js")
+@pytest.mark.parametrize("release", ["1268d4fa"], indirect=True)
+def test_the_stored_trial_of_a_search_can_run(release):
+    status, output = seatrial(release, "run", "--dry-run", "searched/seed-2/trial.toml")
+    assert status == 0, output
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(660)
+@pytest.mark.skipif(shutil.which("node") is None, reason="the recorded system requires Node.js")
+def test_a_bundle_that_a_release_recorded_replays_exactly(tmp_path):
+    """Bundles hold programs, so none is stored. The release comes from the git history, and is deleted afterwards."""
+    if platform.machine() != "x86_64" or without_namespaces():
+        pytest.skip("the engine requires x86-64 and user namespaces")
+    command = ["git", "archive", "1268d4fa", "src", "examples"]
+    archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True)
+    if archive.returncode:
+        pytest.skip("the sources of 1268d4fa are not in this checkout's history")
+    old = tmp_path / "old"
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(old, filter="data")
+    shutil.copytree(old / "examples", tmp_path / "examples")
+    words = (
+        "--env exact --system examples/registers-quick.toml --faults partition --duration 3s --seed 5 --out recorded"
+    )
+    environment = {"PYTHONPATH": str(old / "src"), "XDG_CACHE_HOME": str(old / "cache")}
+    status, output = seatrial(tmp_path, "run", *words.split(), **environment)
+    assert status == 1, output
+    assert "format" not in (tmp_path / "recorded/trial.toml").read_text(), "it is the release that recorded"
+    shutil.rmtree(old)
+    (tmp_path / "examples/registers.js").unlink()
+
+    status, output = seatrial(tmp_path, "run", "recorded/trial.toml", "--allow-code", "--out", "again")
+    assert status == 1, output
+    recorded, again = (json.loads((tmp_path / run / "exact.json").read_text()) for run in ("recorded", "again"))
+    assert (again["digest"], again["calls"]) == (recorded["digest"], recorded["calls"])

@@ -1,0 +1,65 @@
+"""The scenario tests of each release pass unchanged. They come from the git history.
+
+A file counts if it imports only public modules of Seatrial. A directory that did not change between two releases is run
+once.
+"""
+
+import io
+import re
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+RELEASES = sorted(archive.stem for archive in Path(__file__).parent.glob("*.zip"))
+DIRECTORIES = ("tests/scenarios", "tests/scenario_api", "tests/scenario/api")
+PUBLIC = re.compile(r"seatrial(\.(api|env|scenario|sim))?")
+DEADLINE_S = 900
+
+
+def git(*arguments):
+    """Return the output of git, which is empty if the checkout has no history."""
+    try:
+        return subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True).stdout
+    except FileNotFoundError:
+        return b""
+
+
+def public_tests(release):
+    """Return the test files of a release that use Seatrial, and only its public modules."""
+    imports = git("grep", "-oE", r"^ *(from|import) seatrial[a-z_.]*", release, "--", *DIRECTORIES).decode()
+    modules = {}
+    for line in imports.splitlines():
+        _, file, statement = line.split(":")
+        modules.setdefault(file, []).append(statement.split()[1])
+    tests = {file: names for file, names in modules.items() if Path(file).name.startswith("test_")}
+    return [file for file, names in tests.items() if all(map(PUBLIC.fullmatch, names))]
+
+
+def distinct_tests():
+    seen = set()
+    for release in RELEASES:
+        listing = git("ls-tree", "-d", release, "--", *DIRECTORIES).decode().splitlines()
+        trees = {line.split()[3]: line.split()[2] for line in listing}
+        for file in public_tests(release):
+            content = (trees[str(Path(file).parent)], Path(file).name)
+            if content not in seen:
+                seen.add(content)
+                yield pytest.param(release, file, id=f"{release}/{file}")
+
+
+@pytest.mark.slow
+@pytest.mark.sampled
+@pytest.mark.timeout(DEADLINE_S + 30)
+@pytest.mark.parametrize(("release", "file"), list(distinct_tests()))
+def test_the_scenarios_pass_unchanged(release, file, tmp_path):
+    archive = git("archive", release, "pyproject.toml", "scripts", str(Path(file).parent))
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        files.extractall(tmp_path, filter="data")
+    command = [sys.executable, "-m", "pytest", "-q", "-x", file]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
+    assert " passed" in done.stdout, done.stdout
