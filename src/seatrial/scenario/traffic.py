@@ -84,6 +84,7 @@ class Traffic:
         self._nodes = nodes
         self._healed = asyncio.Event()
         self._shape = LoadShape()
+        self._probing = asyncio.Lock()  # held while a retry is in progress
         self._retries: RetryCheck | None = None
         self._assertions = assertions
         self._workloads = workloads
@@ -199,7 +200,8 @@ class Traffic:
 
     async def _audit_recovery(self, timeout: float) -> Verdict | None:
         if self._retries is not None and self._records.faults:
-            await self._retries.retry(self._last_fault())
+            async with self._probing:
+                await self._retries.retry(self._last_fault())
         return await audit_recovery(
             self._workloads,
             self._endpoints,
@@ -260,6 +262,8 @@ class Traffic:
         probes = self._start_retries()
         try:
             yield self
+            if probes:
+                await self._finish_retry()
         finally:
             await cancel_and_wait(probes)
             await self.stop()
@@ -307,8 +311,15 @@ class Traffic:
             with contextlib.suppress(Unavailable):
                 await self.progress(RECOVERED_OPERATIONS)
             if self._has_healed():
-                await retries.retry(self._last_fault())
+                async with self._probing:
+                    await retries.retry(self._last_fault())
                 await retries.prepare()
+
+    async def _finish_retry(self) -> None:
+        """Wait for a retry in progress, whose result would otherwise be lost."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(TIMEOUT_S), self._probing:
+                pass
 
     def _last_fault(self) -> str:
         return f"the fault '{self._records.faults[-1].description}'"

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import httpx
 import pytest
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
@@ -158,3 +159,16 @@ def test_a_crash_fails_a_test_unless_the_test_accounts_for_it(tmp_path):
     assert "FAILED test_crashes.py::test_unnoticed_fails" in done.stdout
     assert "ERROR test_crashes.py::test_last_of_module_errs" in done.stdout
     assert "verdict: INVALID: node 2 " in done.stdout
+
+
+def test_up_ends_with_the_verdict_on_a_crash(tmp_path):
+    write_system(tmp_path, "none")
+    command = [sys.executable, "-m", "seatrial", "up", "--system", "store.toml", "--control", "127.0.0.1:0", "--json"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            node = json.loads(process.stdout.readline())["nodes"][0]
+            with pytest.raises(httpx.HTTPError):
+                httpx.get(f"{node['http']}/abort", trust_env=False)
+            assert process.wait(60) == 1
+        finally:
+            process.terminate()

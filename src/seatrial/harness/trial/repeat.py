@@ -26,7 +26,6 @@ from msgspec.structs import replace
 from seatrial.checkers import assertions
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
-from seatrial.harness.report.html import render
 from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
@@ -35,7 +34,7 @@ from seatrial.harness.trial.output_directory import run_output
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.process_pool import in_batches, init_worker
 from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
-from seatrial.harness.trial.verdict import write
+from seatrial.harness.trial.verdict import write_with_report
 from seatrial.inputs.terminal import printable
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
@@ -256,8 +255,7 @@ def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files
         replay += f" --seed {seed}" if replay == shlex.join(["seatrial", "run", str(stored)]) else ""
     verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
     if run.verdict.name in files:
-        write(run, {key: value for key, value in verdict.items() if key not in ("examination", "cpu_s")})
-        render(run)
+        write_with_report(run, {key: value for key, value in verdict.items() if key not in ("examination", "cpu_s")})
     return verdict
 
 

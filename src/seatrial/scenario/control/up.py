@@ -20,12 +20,13 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.checkers.base import merge
-from seatrial.exit_status import EXIT_STATUS, UNKNOWN, print_error
+from seatrial.exit_status import EXIT_STATUS, print_error
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.node import KafkaLogin
+from seatrial.harness.trial.checking import verdict_of_exits
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
@@ -157,7 +158,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
             while not (stopped.is_set() or cluster.crashes() or (command and command.returncode is not None)):
                 await asyncio.sleep(WATCH_INTERVAL_S)
             status = await _stop_command(command)
-            crashes = [str(error) for error in cluster.crashes()]
+            crashes = cluster.crashes()
             rates.cancel()
             await control.stop()
             if planned:
@@ -169,8 +170,8 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
             with suppress(DeadlineExceeded):  # Closing the cluster kills the slow nodes.
                 await cluster.terminate_all()
     for crash in crashes:
-        print_error(crash)
-    return UNKNOWN if crashes else status
+        print_error(str(crash))
+    return EXIT_STATUS[verdict_of_exits(crashes).validity.name] if crashes else status
 
 
 def _split_faults(options: UpOptions) -> tuple[list[str], list[tuple[str, str]]]:
