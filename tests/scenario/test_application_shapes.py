@@ -227,7 +227,7 @@ def test_the_evidence_of_an_active_fault_is_read_at_the_check() -> None:
             assert app.check()[0] == "VALID" and "latency" not in app.answer["reason"]
             runner.run(cluster.kill(2))
             runner.run(cluster.kill(1))
-            runner.run(stack.enter_async_context(cluster.inject("bandwidth", "all")))
+            runner.run(stack.enter_async_context(cluster.inject("bandwidth", [1, 2])))
             assert [event.bit for event in runner.run(cluster._faults.as_if_healed())] == [True, False]
         finally:
             runner.run(stack.aclose())

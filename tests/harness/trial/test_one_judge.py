@@ -9,7 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-pytestmark = [pytest.mark.slow, pytest.mark.full]
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(400)]
 
 STORE = Path(__file__).with_name("testdata") / "shared_log.py"
 SYSTEM = """
