@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from seatrial.checkers.availability import Availability, connected_windows
@@ -229,3 +231,11 @@ def test_every_model_has_a_checker_and_a_line() -> None:
 def test_an_unknown_model_is_refused_with_those_that_exist() -> None:
     with pytest.raises(UnknownModel, match="no model 'regster'; did you mean 'register'"):
         by_model("regster")
+
+
+@pytest.mark.parametrize(("node", "validity"), [(1, Validity.VALID), (2, Validity.INVALID), (None, Validity.INVALID)])
+def test_waiting_for_a_node_outside_the_majority_is_no_outage(node, validity) -> None:
+    ops = writes((0, 1, "ok"), (1, 5, "info"), (5, 5.5, "ok"))
+    history = History(replace(op, node=node) if op.type is OpType.INFO else op for op in ops)
+    evidence = Evidence(history=history, faults=[fault(1.1, "inject", (2, 3))], duration_ns=6 * SECOND)
+    assert Availability(gap_max_s=1.0).check(evidence).validity is validity

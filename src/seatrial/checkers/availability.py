@@ -2,9 +2,9 @@
 
 A service is one Raft group as clients see it. Each partition log is a service, all registers together are one, and so
 is each user workload. A gap is the time without an acknowledgement while a majority was connected, minus the time in
-which no client was trying. Recovery is the time from injecting or healing a fault to the first acknowledgement of an
-operation that started after that. Gaps are also measured for the reads and for the writes of each service, so that
-one cannot hide an outage of the other.
+which no client was trying. A client that waits in vain for a node outside that majority is not trying. Recovery is the
+time from injecting or healing a fault to the first acknowledgement of an operation that started after that. Gaps are
+also measured for the reads and for the writes of each service, so that one cannot hide an outage of the other.
 
 Only gaps that begin in the fault phase count, and one that is open at its end lasts until a request succeeds.
 Gaps make the verdict INVALID only if a limit is set. A gap that exceeds the limit only because of time in which the
@@ -19,7 +19,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain, pairwise
+from itertools import accumulate, chain, pairwise
+from operator import add
 from typing import Final, NamedTuple
 
 from seatrial.checkers.access import Access, access_of
@@ -71,6 +72,14 @@ class _Service:
         self.active.append((self.active[-1] if self.active else 0) + change)
         self.completions.append(completion)
 
+    def discount(self, waits: Iterable[tuple[int, int]]) -> None:
+        """Count no operation as in flight between these pairs of entries, which are its start and its end."""
+        changes = array("i", [0]) * len(self.active)
+        for start, end in waits:
+            changes[start] -= 1
+            changes[end] += 1
+        self.active = array("i", map(add, self.active, accumulate(changes)))
+
     def end_after(self, end_ns: int) -> int:
         """Return the end of the gap that is open at `end_ns`, the end of the fault phase."""
         return max(end_ns, self.times[-1])
@@ -92,7 +101,7 @@ class Availability:
 
     def check(self, evidence: Evidence) -> Verdict:
         end_ns = evidence.duration_ns or max((op.time_ns for op in evidence.history), default=0)
-        parts = _services(evidence.history, end_ns)
+        parts = _services(evidence.history, _Majorities(evidence.faults), end_ns)
         services = {name: service for (name, access), service in parts.items() if access is None}
         if not any(service.acknowledged for service in services.values()):
             if self.gap_max_s is None and any(op.f == "run-command" for op in evidence.history):
@@ -150,9 +159,27 @@ def connected_windows(faults: Iterable[FaultEvent], end_ns: int) -> list[tuple[i
     return windows
 
 
-def _services(history: History, end_ns: int) -> dict[tuple[str, Access | None], _Service]:
+class _Majorities:
+    """The connected majority at each time of a run."""
+
+    def __init__(self, faults: Iterable[FaultEvent]) -> None:
+        self._events = sorted((fault for fault in faults if fault.type != "skip"), key=lambda fault: fault.time_ns)
+
+    def excludes(self, node: int | None, *times_ns: int) -> bool:
+        """Return whether the node is known to have been outside the majority at one of these times."""
+        majorities = filter(None, map(self._at, times_ns))
+        return node is not None and any(node not in majority for majority in majorities)
+
+    def _at(self, time_ns: int) -> Sequence[int] | None:
+        earlier = bisect_right(self._events, time_ns, key=lambda fault: fault.time_ns)
+        return self._events[earlier - 1].majority if earlier else None
+
+
+def _services(history: History, majorities: _Majorities, end_ns: int) -> dict[tuple[str, Access | None], _Service]:
     """Return the timelines of each service's reads, of its writes, and of all its operations (under None)."""
     services: dict[tuple[str, Access | None], _Service] = defaultdict(_Service)
+    starts: dict[tuple[int, Access | None], int] = {}  # by client: the entry at which its operation started
+    futile: defaultdict[tuple[str, Access | None], list[tuple[int, int]]] = defaultdict(list)
     for op, invoked in history.answered():
         is_late = op.time_ns > end_ns
         if is_late and all(service.has_recovered_after(end_ns) for service in services.values()):
@@ -166,14 +193,20 @@ def _services(history: History, end_ns: int) -> dict[tuple[str, Access | None], 
                 continue
             service = services[name, access]
             if op is request:
+                starts[op.client, access] = len(service.times)
                 service.add_step(op.time_ns, 1)
                 continue
             # Detecting the mismatch of a compare-and-set needs a majority, but a read-only system can do it too.
             acknowledged = op.type is OpType.OK or (op.error == "mismatch" and access is None)
+            start = starts.pop((op.client, access), None)
+            if start is not None and not acknowledged and majorities.excludes(op.node, request.time_ns, op.time_ns):
+                futile[name, access].append((start, len(service.times)))
             service.add_step(op.time_ns, -1, op.index if acknowledged else -1)
             if acknowledged:
                 service.begun.append(int(request.time_ns))
                 service.acknowledged.append(int(op.time_ns))
+    for part, waits in futile.items():
+        services[part].discount(waits)
     return dict(services)
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Collection, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from contextvars import Context
@@ -109,11 +109,12 @@ async def run_shielded(work: Coroutine[Any, Any, T]) -> T:
 class Runner:
     """Like `asyncio.Runner`, but every wait in `close` has a deadline."""
 
-    def __init__(self) -> None:
-        self._runner = asyncio.Runner()
+    def __init__(self, loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None) -> None:
+        self._runner = asyncio.Runner(loop_factory=loop_factory)
         self._threads = ThreadPoolExecutor(thread_name_prefix="asyncio")
         self._begun: list[Coroutine[Any, Any, Any]] = []  # started and not known to have finished
         self.loop = self._runner.get_loop()
+        asyncio.set_event_loop(self.loop)
         self.loop.set_default_executor(self._threads)
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -150,7 +151,7 @@ def _other_tasks() -> set[asyncio.Task[Any]]:
     return asyncio.all_tasks() - {asyncio.current_task()}
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run(main: Coroutine[Any, Any, T], loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None) -> T:
     """Like `asyncio.run`, with the bounded shutdown of `Runner`."""
-    with closing(Runner()) as runner:
+    with closing(Runner(loop_factory)) as runner:
         return runner.run(main)

@@ -167,7 +167,7 @@ class ScenarioCluster(RecordedCluster):
         arguments: dict[str, Any] = {}
         if name in ("kv", "set"):
             dialect = {"own": Dialect.SEATRIAL, "etcd": Dialect.ETCD}.get(self.system)
-            arguments = {"prefix": f"{scope}.", "dialect": dialect}
+            arguments = {"prefix": f"{scope}.", "dialect": dialect, "has_spares": self.env != "sim"}
         elif name == "log":
             arguments = {"topic": scope}
         elif name in self._fixed_keys:
@@ -470,7 +470,7 @@ class ScenarioCluster(RecordedCluster):
         Running traffic follows the episode's load. For example, it stops before "kill of all nodes at rest".
 
         Args:
-            name: The episode's name, such as "kill of the leader" or "staged restart".
+            name: The episode's name, such as "kill of the leader", "staged restart" or "storm".
             faults: The faults from which it is composed, as for `--faults`.
 
         Raises:
@@ -499,6 +499,7 @@ class ScenarioCluster(RecordedCluster):
                 self._faults.heal_as(began[event.id], event)
 
         rng = self.rng.child(f"plan {len(self.records.faults)}")
+        self.records.recorder.on_write = self.cues.observe_write
         await run_plan(plan, self._inner, record, now_ns=lambda: now_ns() - began_ns, rng=rng, stop=stop, spares=spares)
 
     @property

@@ -7,7 +7,7 @@ from dataclasses import replace
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import in_sequence
-from seatrial.harness.faults.plan import FaultPlan, parse_kinds
+from seatrial.harness.faults.plan import FaultPlan, build_fault, parse_kinds
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.sizing import setting_of, sized
 from seatrial.scenario.errors import NotSupported
@@ -16,9 +16,10 @@ from seatrial.scenario.errors import NotSupported
 def plan_of_episode(name: str, faults: str, cluster: Cluster, seed: int) -> FaultPlan:
     """Return the plan of the episode, with the durations that a run would choose. Raises ValueError or NotSupported."""
     trial = sized(Trial(nodes=len(cluster.nodes), faults=tuple(faults.split(","))), cluster.driver, may_grow=True)
-    episode = Catalogue(parse_kinds(faults), setting_of(trial, cluster.driver)).episode(name, seed)
-    for fault in episode.faults:
-        if reason := fault.build().unavailable(cluster):
+    setting = replace(setting_of(trial, cluster.driver), has_engine=cluster.has_engine)
+    episode = Catalogue(parse_kinds(faults), setting).episode(name, seed)
+    for kind in (kind for fault in episode.faults for kind in fault.kinds):
+        if reason := build_fault(kind, {}).unavailable(cluster):
             raise NotSupported(reason)
     asked_for = [replace(fault, assumes_survival=False) for fault in episode.faults]
     return in_sequence([replace(episode, faults=asked_for)], 0)

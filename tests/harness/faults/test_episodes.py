@@ -20,7 +20,8 @@ from seatrial.harness.rundir import RunDirectory
 
 def plan(kinds, seed, nodes=5, **setting):
     setting = Setting(nodes=nodes, duration_range_us=(200_000, 9 * SECOND_US), **setting)
-    return generate_episodes(parse_kinds(kinds), setting, duration_us=300 * SECOND_US, seed=seed).faults
+    faults = generate_episodes(parse_kinds(kinds), setting, duration_us=1000 * SECOND_US, seed=seed).faults
+    return [fault for fault in faults if fault.kind != "storm"]  # test_storms.py covers those.
 
 
 def plans(kinds, **setting):
@@ -45,7 +46,7 @@ def test_a_plan_has_exactly_the_requested_kinds_and_survives_json(kinds, nodes, 
     generated = generate_episodes(choices, setting, duration_us=20 * SECOND_US, seed=seed)
     assert generated == generate_episodes(choices, setting, duration_us=20 * SECOND_US, seed=seed)
     assert FaultPlan.from_data(json.loads(json.dumps(generated.to_data()))) == generated
-    assert {fault.kind for fault in generated.faults} == {choice.kind for choice in choices}
+    assert {kind for fault in generated.faults for kind in fault.kinds} == {choice.kind for choice in choices}
     generated.require_nodes(nodes)
     for fault in () if tells_leader else generated.faults:
         assert fault.target not in NEED_LEADER and "leaders" not in fault.needs

@@ -211,8 +211,10 @@ def test_every_planned_fault_can_be_built_with_its_settings(kind: str, seed: int
 
 
 def test_a_setting_that_a_fault_does_not_have_is_refused_with_those_it_has() -> None:
-    planned = PlannedFault(at_us=0, duration_us=0, kind="latency", target=Target.ONE, settings={"speed": 1})
-    with pytest.raises(ValueError, match="latency: there is no setting 'speed'; there are: jitter_ms, latency_ms"):
+    planned = PlannedFault(at_us=0, duration_us=0, kind="latency", target=Target.ONE, settings={"rate": 1})
+    with pytest.raises(
+        ValueError, match="latency: there is no setting 'rate'; there are: jitter_ms, latency_ms, peers"
+    ):
         planned.build()
 
 
@@ -241,6 +243,7 @@ def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
     assert set(FAULTS) - set(
         every_kind(nodes=5, has={*REAL, *NEEDS, "clients", "packets", "companions", "failpoints"})
     ) == {
+        "reorder",
         "bit-flip",
         "truncate",
         "ext4-power-failure",

@@ -199,7 +199,8 @@ def test_a_replay_uses_the_stored_plan_until_a_setting_that_it_came_from_changes
     run.trial.write_text(run.trial.read_text().replace('kind = "kill"', 'kind = "terminate"'))
 
     def kinds(**options):
-        return {fault.kind for fault in Prepared.of(resolve(options, Trial.read_fields(run.trial))).plan.faults}
+        plan = Prepared.of(resolve(options, Trial.read_fields(run.trial))).plan
+        return {kind for fault in plan.faults for kind in fault.kinds}
 
     assert kinds() == kinds(rate=5.0) == {"terminate"}
     assert kinds(seed=2) == kinds(duration_s=99.0) == {"kill"}

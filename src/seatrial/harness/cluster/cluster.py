@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 from abc import abstractmethod
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from itertools import permutations
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar
@@ -19,11 +20,13 @@ from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups
 from seatrial.harness.cluster.consensus import Consensus
+from seatrial.harness.cluster.cues import Cues
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
 from seatrial.harness.cluster.driver_calls import encodable
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.cluster.links import LinkFault, Message
+from seatrial.harness.cluster.links import SHARE, LinkFault, Message
+from seatrial.harness.cluster.log_tail import LogTail, emit_rare_lines
 from seatrial.harness.cluster.machine_faults import Machines
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import NodeGroup
@@ -37,6 +40,7 @@ from seatrial.harness.cluster.status import (
 from seatrial.harness.cluster.survival import Survival
 from seatrial.harness.node import Node
 from seatrial.history import Assertion
+from seatrial.inputs.cancellation import cancel_and_wait
 
 T = TypeVar("T")
 CutMode: TypeAlias = Literal["hold", "reset"]
@@ -94,6 +98,7 @@ class Cluster(NodeGroup):
     answers_at_once = False
     poll_s = POLL_S  # between two status queries of a wait
     has_packets = False  # whether the network supports faults of individual packets
+    has_engine = False  # whether the nodes run under the engine of --env exact
     machines: Machines
     on_older_build: frozenset[int] = frozenset()  # the nodes that start on the build of --upgrade-from
 
@@ -104,6 +109,7 @@ class Cluster(NodeGroup):
     def __init__(self) -> None:
         self._links: LinkControl | None = None
         self.survival = Survival(self)
+        self.cues = Cues()
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Their members have the nodes' ids.
         self.database_proxies: list[DatabaseProxy] = []  # The proxies that can apply faults to single commits.
         # The exits that a fault explains, as (process name, number of its exit).
@@ -187,6 +193,16 @@ class Cluster(NodeGroup):
     def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:
         """Return the files that hold the node's output, or those in its data directory that match a glob pattern."""
         return ()
+
+    @asynccontextmanager
+    async def watching_nodes(self, silence_s: float) -> AsyncIterator[None]:
+        """During the block, emit a cue when a node does something that it has not done for `silence_s` seconds."""
+        tails = {node: LogTail(partial(self.log_files, node)) for node in self.nodes if self.log_files(node)}
+        following = asyncio.ensure_future(emit_rare_lines(tails, self.cues, silence_s))
+        try:
+            yield
+        finally:
+            await cancel_and_wait([following])
 
     async def maintain(self, operation: str, node: int) -> None:
         """Run one of the driver's maintenance operations on a node. Raises NoAnswer if it fails."""
@@ -320,6 +336,16 @@ class Cluster(NodeGroup):
         """
         return self.links.applied("latency", {"latency": latency_ms, "jitter": jitter_ms}, links)
 
+    def delay_some(self, links: Sequence[Link], percent: float, delay_ms: int) -> LinkContext:
+        """Delay some of the traffic on these links during the block, so that the rest overtakes it.
+
+        Args:
+            links: The directed links, as (source, target) pairs.
+            percent: The share of the messages or connections, if the network can tell them apart.
+            delay_ms: The longest delay in milliseconds.
+        """
+        return self.links.applied("latency", {"latency": delay_ms // 2, "jitter": delay_ms // 2, SHARE: percent}, links)
+
     def bandwidth(self, links: Sequence[Link], kilobytes_per_second: int) -> LinkContext:
         """Limit the throughput of these links during the block.
 
@@ -417,6 +443,8 @@ class Cluster(NodeGroup):
             answers = (NodeStatus(node=node, group=self.driver.group, error=encodable(str(error))),)
         except TimeoutError:
             answers = (NodeStatus(node=node, group=self.driver.group, error=f"no answer within {timeout:g} s"),)
+        for answer in answers:
+            self.cues.observe_status(answer)
         return tuple(
             answer if answer.incarnation == state.incarnation else replace(answer, incarnation=state.incarnation)
             for answer in answers

@@ -37,6 +37,7 @@ PROOF = (
 NO_TRAFFIC = "no_traffic"
 SEVERING = frozenset({"hold", "timeout", "reset_peer"})
 CLIENTS = 0
+SHARE = "percent"  # an attribute that limits a fault to this percentage of the traffic, if the network can do that
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,10 +267,15 @@ class Links:
         placed: Sequence[tuple[Link, Place, str]],
         added: list[tuple[Link, Place, str]],
     ) -> None:
+        attributes = dict(attributes)
+        toxicity = attributes.pop(SHARE, 100) / 100
+
         async def add(link: Link, place: Place, name: str) -> None:
             # Record the toxic before adding it, because a cancelled request may still take effect.
             added.append((link, place, name))
-            await self._client.add_toxic(place.proxy, kind, place.stream, attributes, name=name, caller=place.caller)
+            await self._client.add_toxic(
+                place.proxy, kind, place.stream, attributes, name=name, caller=place.caller, toxicity=toxicity
+            )
 
         await _all(add(*one) for one in placed)
 

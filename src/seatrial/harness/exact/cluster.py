@@ -5,8 +5,9 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 import httpx
@@ -20,11 +21,13 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.exact import preparation
 from seatrial.harness.exact.blocks.cache import table_directory
 from seatrial.harness.exact.control import Request, control
+from seatrial.harness.exact.cues import watching_nodes
 from seatrial.harness.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
 from seatrial.harness.exact.lean_transport import LeanTransport
 from seatrial.harness.exact.links import ExactLinks
 from seatrial.harness.exact.machines import ExactMachines
 from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.node_tree import spawn_tree
 from seatrial.harness.local.nodes import http_client
 from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.node import Address, Node
@@ -43,6 +46,7 @@ STALLS: Final = ((0, 0), (100, 5), (30, 20), (10, 50))
 class ExactCluster(ProcessCluster):
     """The engine carries the traffic between nodes. Proxies exist only between clients and nodes, if requested."""
 
+    has_engine = True
     poll_s = 0.1  # Virtual time is cheap, and queries are not.
 
     def __init__(self, *arguments: Any) -> None:
@@ -50,6 +54,7 @@ class ExactCluster(ProcessCluster):
         self._links = self._carried = ExactLinks()
         self.machines = self._exact = ExactMachines(self.data_directory, self.kill, self.configuration.paths)
         self.make_place = self._newcomer
+        self.spawn_tree = partial(spawn_tree, stays_forked=True)
 
     def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
         return http_client(timeout, self.http_headers, LeanTransport(timeout))
@@ -60,6 +65,9 @@ class ExactCluster(ProcessCluster):
     @property
     def client_proxies(self) -> Links | None:
         return self._carried.clients
+
+    def watching_nodes(self, silence_s: float) -> AbstractAsyncContextManager[None]:  # type: ignore[override]
+        return watching_nodes(self.cues, silence_s)
 
     def omits_fault(self, number: int) -> bool:
         # The scheduler and the digest do not see `access`, so the past stays the recorded one.

@@ -12,14 +12,14 @@ from itertools import permutations
 from typing import Final
 
 from seatrial.harness.cluster.connectivity import Cuts, Link
-from seatrial.harness.cluster.links import CLIENTS, SEVERING, LinkFault, Links, count
+from seatrial.harness.cluster.links import CLIENTS, SEVERING, SHARE, LinkFault, Links, count
 from seatrial.harness.exact.control import LinkCounter, LinkSetting, Request, control
 
 EVIDENCE: Final = {
     "hold": (LinkCounter.BYTES_HELD, LinkCounter.PACKETS_LOST),
     "timeout": (LinkCounter.BYTES_HELD, LinkCounter.PACKETS_LOST, LinkCounter.CONNECTIONS_RESET),
     "reset_peer": (LinkCounter.CONNECTIONS_RESET, LinkCounter.PACKETS_LOST),
-    "latency": (LinkCounter.BYTES_DELAYED,),
+    "latency": (LinkCounter.BYTES_DELAYED, LinkCounter.PACKETS_DROPPED, LinkCounter.PACKETS_DUPLICATED),
     "bandwidth": (LinkCounter.BYTES_DELAYED,),
 }
 
@@ -31,6 +31,7 @@ class ExactLinks:
         self.clients: Links | None = None  # The proxies between clients and nodes, if there are any.
         self.cuts = Cuts()
         self._active: defaultdict[Link, dict[object, Mapping[LinkSetting, int]]] = defaultdict(dict)
+        self._set: dict[tuple[Link, LinkSetting], int] = {}  # the values that the engine has
 
     @property
     def has_clients(self) -> bool:
@@ -84,7 +85,9 @@ class ExactLinks:
         for setting in LinkSetting:
             values = [fault[setting] for fault in self._active[link].values() if setting in fault]
             value = min(values, default=0) if setting is LinkSetting.RATE else sum(values)
-            control(Request.SET_LINK, *link, setting, value)
+            if value != self._set.get((link, setting), 0):
+                control(Request.SET_LINK, *link, setting, value)
+                self._set[link, setting] = value
 
 
 def unix_bypasses(nodes: Sequence[int]) -> list[str]:
@@ -98,6 +101,9 @@ def unix_bypasses(nodes: Sequence[int]) -> list[str]:
 def _settings(kind: str, attributes: Mapping[str, int | float]) -> dict[LinkSetting, int]:
     if kind == "latency":
         latency_ms, jitter_ms = attributes["latency"], attributes.get("jitter", 0)
+        if SHARE in attributes:
+            longest_ns = int((latency_ms + jitter_ms) * 1e6)
+            return {LinkSetting.STRAGGLERS: int(attributes[SHARE] * 1e4), LinkSetting.STRAGGLE: longest_ns}
         return {LinkSetting.LATENCY: int(latency_ms * 1e6), LinkSetting.JITTER: int(jitter_ms * 1e6)}
     if kind == "bandwidth":
         return {LinkSetting.RATE: max(1, int(attributes["rate"] * 1000))}

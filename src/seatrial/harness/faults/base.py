@@ -17,6 +17,7 @@ fault took effect, because a passing run with a fault that never happened proves
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -140,6 +141,8 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     may_exit: ClassVar[bool] = False
     # The minimum and maximum duration of the fault. None lets the plan choose.
     duration_range_us: ClassVar[tuple[int, int] | None] = None
+    # The relative frequency of the fault in storms. With 0, storms omit it, because it must not overlap with others.
+    storm_weight: ClassVar[int] = 0
     # The settings with which the fault is most likely to take effect. They are used if it has had none.
     broadest: ClassVar[Mapping[str, Any]] = {}
 
@@ -165,6 +168,19 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             The settings by field name.
         """
         return {}
+
+    @classmethod
+    def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
+        """Choose random settings for the faults of one rule of a storm. The default is `draw`.
+
+        Args:
+            rng: The source of all random choices.
+            failover_ms: The time in which the system replaces a leader.
+
+        Returns:
+            The settings by field name.
+        """
+        return cls.draw(rng)
 
     def unavailable(self, cluster: Cluster) -> str | None:
         """Check whether a cluster supports the fault.
@@ -374,6 +390,12 @@ async def choose_group(cluster: Cluster, rng: Rng, timeout: float) -> tuple[str 
         return shard, leader, tuple(of_group(statuses, shard))
 
     return await cluster.wait_until("leader of any shard", timeout, decide)
+
+
+def log_uniform(limits: tuple[float, float], rng: Rng) -> float:
+    """Return a number between the limits, with each order of magnitude equally likely. From 0, it is uniform."""
+    low, high = limits
+    return low * math.pow(high / low, rng.random()) if low else rng.uniform(0, high)
 
 
 def node_names(targets: Sequence[int]) -> str:

@@ -1,12 +1,13 @@
 """The one catalogue of episodes. `run`, `search` and pytest differ only in how they draw from it.
 
-It has the obligations, the random episodes of `episodes.Composer`, and the shapes of `shapes.Shapes`.
+It has the obligations, storms, the random episodes of `episodes.Composer`, and the shapes of `shapes.Shapes`.
 
 Invariant: an episode has only the requested faults, and a fault that was requested with a target has that target.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -21,6 +22,7 @@ from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.service_groups import alone, moved, suits_services
 from seatrial.harness.faults.shapes import Shapes
+from seatrial.harness.faults.storm_draws import draw_storm, storm_kinds
 from seatrial.inputs.suggestions import unknown_name_message
 
 PARTNER_CHANCE: Final = 0.5  # The probability that a random episode may use a second kind of fault.
@@ -51,6 +53,15 @@ class Catalogue:
         """Return the entries whose faults overlap. Those that should be drawn more often occur more than once."""
         shapes = Shapes(self.choices, self.setting, rng, has_sites=self.has_sites).possible()
         return [Entry(name_of(shape), partial(_episode_of, shape)) for shape in shapes]
+
+    @property
+    def storm_kinds(self) -> list[str]:
+        """The requested faults that a storm can use. The list is empty if there can be no storm."""
+        return storm_kinds(self.choices, self.setting)
+
+    def storm(self, rng: Rng, longest_us: float = math.inf) -> Episode:
+        """Return a random storm. There must be `storm_kinds`."""
+        return draw_storm(self.storm_kinds, self.setting, rng, longest_us)
 
     def random_episode(self, choice: Choice, rng: Rng) -> Episode:
         """Return a random episode that includes this requested fault."""
@@ -83,6 +94,9 @@ class Catalogue:
             episodes[name_of(compose)] = _episode_of(compose)
         for entry in self.shapes(rng):
             episodes[entry.name] = entry.draw()
+        if self.storm_kinds:
+            storm = self.storm(rng.child("storm"))
+            episodes[storm.name] = storm
         if name not in episodes:
             raise ValueError(unknown_name_message("episode", name, episodes))
         return episodes[name]

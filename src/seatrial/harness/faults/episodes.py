@@ -60,6 +60,7 @@ class Setting:
         snapshot_transfer: The pattern of the line that a node logs when it starts to receive a snapshot, if known.
         survives_on_all_nodes: Those of `TOTAL_CRASHES` that may hit a majority or all of the nodes at once.
         service_groups: The further groups of a Compose project. Each has the names of its services by their nodes.
+        has_engine: Whether the trial runs under the engine, which sees the nodes' messages and syncs.
     """
 
     nodes: int
@@ -68,6 +69,7 @@ class Setting:
     snapshot_transfer: str = ""
     survives_on_all_nodes: Collection[str] = TOTAL_CRASHES
     service_groups: Sequence[Mapping[int, str]] = ()
+    has_engine: bool = False
 
     @property
     def failover_us(self) -> int:

@@ -41,6 +41,7 @@ class DiskFull(Fault):
 class SlowDisk(Fault):
     """Delay each sync of the targets' disks."""
 
+    storm_weight: ClassVar[int] = 1
     needs: ClassVar[str] = "disks"
     takes_out: ClassVar[bool] = False
     delay_ms: Delay = 50
@@ -269,6 +270,7 @@ def _require_clock_reads(effect: Effect, reads: int) -> None:
 class PowerFailure(Fault):
     """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
+    storm_weight: ClassVar[int] = 4
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.STOPS_PROCESS, Trait.LOSES_UNSYNCED_DATA)
     needs: ClassVar[str] = "power"
     kills_only: ClassVar[bool] = True

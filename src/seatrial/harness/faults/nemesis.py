@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import count
 from typing import Any
 
 from seatrial.env import Rng
@@ -28,6 +29,8 @@ from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_n
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.storm import Storm
+from seatrial.harness.faults.storm_runner import StormRunner, Strike
 from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
 from seatrial.harness.faults.triggers import Event, Trigger, armed
@@ -114,7 +117,8 @@ async def run_plan(
         for chance in range(1, CHANCES + 1):
             # Retry the faults that had no effect one at a time, because other active faults may have masked them.
             for planned in nemesis.missed(plan, spares, chance):
-                tasks.append(asyncio.ensure_future(nemesis.execute(len(tasks), planned, planned.build())))
+                number = next(nemesis.spare_numbers)
+                tasks.append(asyncio.ensure_future(nemesis.execute(number, planned, planned.build())))
                 await tasks[-1]
     finally:
         for task in tasks:
@@ -140,6 +144,7 @@ class _Turn:
     evidence: dict[str, Any] = field(default_factory=dict)  # The events that started and ended the fault.
     hold: Event | None = None  # The event that started the fault, if it holds a thread.
     hits_nothing: bool = False  # Whether the fault crashes only nodes that were not serving anyway.
+    over: asyncio.Event | None = None  # If present, it ends the fault in place of the timetable.
     # Closing this stack disarms the trigger and releases a blocked syscall.
     trigger: AsyncExitStack = field(default_factory=AsyncExitStack)
 
@@ -159,6 +164,7 @@ class _Nemesis:
         overtime_ns: int | None,
         observer: Observer,
     ) -> None:
+        self.spare_numbers = count(len(plan.faults))  # for the faults that the plan does not list
         self._observer = observer
         self._cluster = cluster
         self._emit = emit
@@ -182,13 +188,13 @@ class _Nemesis:
         """Return one fault to try now for each kind of fault that has never taken effect.
 
         A spare fault lasts longer at each `chance`. Faults of the plan that name specific nodes or wait for a trigger
-        event are not retried.
+        event are not retried, and neither are storms.
         """
         found = {
             planned.kind: planned
             for planned in plan.faults
             if isinstance(planned.target, str)
-            and not planned.when
+            and not (planned.when or by_name(planned.kind) is Storm)
             and self._bit.get(by_name(planned.kind).name) is False
         }
         for kind in list(self._postponed):  # The nodes may have begun to store data since.
@@ -249,7 +255,7 @@ class _Nemesis:
                 await self._timetable.until_ns(planned.at_us * 1000 + max(delays_ns, default=0))
             async with turn.trigger:
                 if planned.when is None or await self._triggered(turn, planned.when):
-                    await self._try(turn)
+                    await (self._storm(turn, fault) if isinstance(fault, Storm) else self._try(turn))
         finally:
             self._timetable.reach(start_of(number, planned))
             self._timetable.reach(end_of(number, planned))
@@ -337,6 +343,31 @@ class _Nemesis:
         if skipped is not None:
             self._event("skip", turn, **skipped)
 
+    async def _storm(self, turn: _Turn, storm: Storm) -> None:
+        """Run a storm. Its own events enclose those of its faults, and its evidence counts what it reached."""
+        if self._stop.is_set():
+            return
+        runner = StormRunner(storm, self._cluster, self._rng.child(f"fault/{turn.number}"), self._strike)
+        injection = Injection(description="storm", targets=())
+        self._event("inject", turn, description=injection.description)
+        self._timetable.reach(start_of(turn.number, turn.planned))
+        try:
+            await runner.run(partial(self._timetable.until_end, turn.number, turn.planned, None))
+        finally:
+            injection.complete(runner.effect())
+            self._healed(turn, injection, None)
+
+    async def _strike(self, strike: Strike) -> None:
+        """Inject one fault of a storm. Raises ClusterError if it could not start."""
+        number = next(self.spare_numbers)
+        if self._cluster.omits_fault(number):
+            return
+        planned = PlannedFault(at_us=self._now_ns() // 1000, duration_us=0, kind=strike.kind, target=strike.nodes)
+        turn = _Turn(number, planned, strike.fault, asyncio.get_running_loop().create_future(), strike.nodes)
+        turn.over = strike.over
+        turn.evidence = {"trigger": strike.cause} if strike.cause else {}
+        await self._inject(turn, strike.nodes, self._rng.child(f"fault/{number}"))
+
     async def _aim(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
         """Choose the nodes to inject the fault into.
 
@@ -377,7 +408,9 @@ class _Nemesis:
                     turn.late_ns.set_result(self._now_ns() - planned.at_us * 1000)
                     self._timetable.reach(start_of(number, planned))
                     before = [self._cluster.node_state(node) for node in targets]
-                    if event := await self._timetable.until_end(number, planned, ending):
+                    if turn.over is not None:
+                        await turn.over.wait()
+                    elif event := await self._timetable.until_end(number, planned, ending):
                         turn.evidence["ended_by"] = event.text
                     halt = self._halt_evidence(number, fault, before)
                     if planned.ordered:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from itertools import permutations
 from typing import Annotated, Any, ClassVar, Literal
@@ -19,12 +19,16 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster, CutMode, LinkContext
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.links import LinkFault
-from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, node_names
+from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, log_uniform, node_names
 from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.fault_traits import Trait
 
 SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
+# The ranges of a storm's settings. The times are in failover times.
+STORM_LATENCY = (0.005, 0.15)
+STORM_REORDER_DELAY = (0.1, 1.5)
+STORM_REORDER_PERCENT = (10, 70)
 
 _WholeMs = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS)]
 _Percent = Annotated[float, msgspec.Meta(ge=0, le=100)]
@@ -63,25 +67,30 @@ class Cut(NetworkFault):
     def draw(cls, rng: Rng) -> dict[str, Any]:
         return {"mode": "reset" if rng.chance(0.2) else "hold"}
 
+    @classmethod
+    def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
+        return {**cls.draw(rng), "mode": rng.choice(("reset", "hold"))}
+
 
 class Partition(Cut):
     """Split the cluster in two, with the targets on one side and all other nodes on the other.
 
-    If `peer` names a service of a Compose project, the targets are cut off from that service only.
+    If `peers` lists nodes, or `peer` names a service of a Compose project, the targets are cut off from those only.
     """
 
+    storm_weight: ClassVar[int] = 3
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.CUTS_LINKS, Trait.WORKS_WHEN_IDLE)
     targets: ClassVar[tuple[Target, ...]] = SIDES
     peer: str = ""
+    peers: tuple[int, ...] = ()
 
     def unavailable(self, cluster: Cluster) -> str | None:
         return unknown_service(self.peer, cluster.driver) if self.peer else super().unavailable(cluster)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        if self.peer:
-            peer = cluster.driver.named_nodes[self.peer]
-            links = [link for node in targets if node != peer for link in ((node, peer), (peer, node))]
-            description = f"partition {node_names(targets)} from {self.peer} ({self.mode})"
+        if peers := (cluster.driver.named_nodes[self.peer],) if self.peer else self.peers:
+            links = with_peers(permutations(dict.fromkeys((*targets, *peers)), 2), targets, peers)
+            description = f"partition {node_names(targets)} from {self.peer or node_names(peers)} ({self.mode})"
             return description, cluster.cut_links(links, mode=self.mode)
         rest = node_names(cluster.others(*targets))
         return f"partition {node_names(targets)} from {rest} ({self.mode})", cluster.partition(targets, mode=self.mode)
@@ -90,6 +99,7 @@ class Partition(Cut):
 class Isolate(Cut):
     """Cut each target off from every other node in both directions."""
 
+    storm_weight: ClassVar[int] = 4
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.CUTS_LINKS, Trait.WORKS_WHEN_IDLE)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
@@ -98,11 +108,16 @@ class Isolate(Cut):
 
 
 class OneWayCut(Cut):
-    """Cut one direction: the targets' outgoing traffic (`out`) or their incoming traffic (`in`)."""
+    """Cut one direction: the targets' outgoing traffic (`out`) or their incoming traffic (`in`).
 
+    If `peers` lists nodes, only the traffic with those is cut.
+    """
+
+    storm_weight: ClassVar[int] = 4
     traits: ClassVar[Collection[Trait]] = (Trait.CUTS_LINKS,)
     name: ClassVar[str] = "cut"
     direction: Literal["out", "in"] = "out"
+    peers: tuple[int, ...] = ()
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -112,25 +127,66 @@ class OneWayCut(Cut):
         end = 0 if self.direction == "out" else 1
         links = [link for link in cluster.links_between(*([node] for node in targets)) if link[end] in targets]
         what = "the traffic from" if self.direction == "out" else "the traffic to"
-        return f"cut {what} {node_names(targets)} ({self.mode})", cluster.cut_links(links, mode=self.mode)
+        description = f"cut {what} {_ends(targets, self.peers)} ({self.mode})"
+        return description, cluster.cut_links(with_peers(links, targets, self.peers), mode=self.mode)
 
 
 class Latency(NetworkFault):
-    """Delay everything between the targets and the other nodes, with jitter."""
+    """Delay everything between the targets and the other nodes, or only the `peers`, with jitter."""
 
+    storm_weight: ClassVar[int] = 1
     takes_out: ClassVar[bool] = False
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
     latency_ms: _WholeMs = 50
     jitter_ms: _WholeMs = 20
+    peers: tuple[int, ...] = ()
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
         latency_ms = rng.integer(10, 80)
         return {"latency_ms": latency_ms, "jitter_ms": rng.integer(0, latency_ms // 2)}
 
+    @classmethod
+    def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
+        latency_ms = max(1, round(failover_ms * log_uniform(STORM_LATENCY, rng)))
+        return {"latency_ms": latency_ms, "jitter_ms": latency_ms}
+
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        description = f"delay the links of {node_names(targets)} by {self.latency_ms} ± {self.jitter_ms} ms"
-        return description, cluster.latency(links_touching(cluster, targets), self.latency_ms, self.jitter_ms)
+        description = f"delay the links of {_ends(targets, self.peers)} by {self.latency_ms} ± {self.jitter_ms} ms"
+        links = with_peers(links_touching(cluster, targets), targets, self.peers)
+        return description, cluster.latency(links, self.latency_ms, self.jitter_ms)
+
+
+class Reorder(NetworkFault):
+    """Delay a percentage of the messages on the targets' links, so that those of other connections overtake them.
+
+    Each connection keeps its order, as TCP requires. Under --env exact, the same percentage of the datagrams is lost,
+    and as many are duplicated. Under --env local, whole connections are delayed. Elsewhere, every message is.
+    """
+
+    storm_weight: ClassVar[int] = 2
+    takes_out: ClassVar[bool] = False
+    targets: ClassVar[tuple[Target, ...]] = Latency.targets
+    explicit_only: ClassVar[bool] = True
+    broadest: ClassVar[Mapping[str, Any]] = {"percent": 100}
+    percent: _Percent = 30
+    delay_ms: _WholeMs = 200
+    peers: tuple[int, ...] = ()
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"percent": rng.integer(20, 60), "delay_ms": rng.integer(20, 120)}
+
+    @classmethod
+    def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
+        delay_ms = max(1, round(failover_ms * log_uniform(STORM_REORDER_DELAY, rng)))
+        return {"percent": round(log_uniform(STORM_REORDER_PERCENT, rng)), "delay_ms": delay_ms}
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        whose = _ends(targets, self.peers)
+        links = with_peers(links_touching(cluster, targets), targets, self.peers)
+        description = f"delay {self.percent:g} % of the messages of {whose} by up to {self.delay_ms} ms"
+        return description, cluster.delay_some(links, self.percent, self.delay_ms)
 
 
 class Bandwidth(NetworkFault):
@@ -151,6 +207,7 @@ class Bandwidth(NetworkFault):
 class PacketLoss(NetworkFault):
     """Drop a percentage of the packets between the targets and the other nodes, of any protocol."""
 
+    storm_weight: ClassVar[int] = 1
     takes_out: ClassVar[bool] = False
     needs: ClassVar[str] = "packets"
     percent: _Percent = 5
@@ -167,6 +224,7 @@ class PacketLoss(NetworkFault):
 class PacketDuplication(NetworkFault):
     """Duplicate a percentage of the packets between the targets and the other nodes."""
 
+    storm_weight: ClassVar[int] = 1
     takes_out: ClassVar[bool] = False
     needs: ClassVar[str] = "packets"
     percent: _Percent = 10
@@ -183,6 +241,7 @@ class PacketDuplication(NetworkFault):
 class BlackHole(NetworkFault):
     """Drop all traffic between the targets and the other nodes; connections look alive and close at the end."""
 
+    storm_weight: ClassVar[int] = 1
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE,)
     name: ClassVar[str] = "timeout"
     targets: ClassVar[tuple[Target, ...]] = SIDES
@@ -194,6 +253,7 @@ class BlackHole(NetworkFault):
 class ResetConnections(NetworkFault):
     """Reset every existing and new connection between the targets and the other nodes with an RST."""
 
+    storm_weight: ClassVar[int] = 1
     name: ClassVar[str] = "reset"
     duration_range_us: ClassVar[tuple[int, int] | None] = (50_000, 200_000)
 
@@ -275,6 +335,16 @@ class MajoritiesRing(Cut):
 def links_touching(cluster: Cluster, targets: Sequence[int]) -> tuple[Link, ...]:
     """Return every directed link that starts or ends at a target, including those between targets."""
     return tuple(link for link in cluster.all_links() if link[0] in targets or link[1] in targets)
+
+
+def with_peers(links: Iterable[Link], targets: Sequence[int], peers: Sequence[int]) -> tuple[Link, ...]:
+    """Return those of the links that connect a target with one of the peers, or all of them if there are no peers."""
+    pairs = {frozenset((target, peer)) for target in targets for peer in peers}
+    return tuple(link for link in links if not peers or frozenset(link) in pairs)
+
+
+def _ends(targets: Sequence[int], peers: Sequence[int]) -> str:
+    return f"{node_names(targets)} with {node_names(peers)}" if peers else node_names(targets)
 
 
 def links_across_ring(ring: Sequence[int]) -> tuple[Link, ...]:

@@ -61,6 +61,7 @@ async def _repeated(operation: Callable[[], Awaitable[None]], every_ms: float, e
 class Maintenance(Fault):
     """Repeatedly run one of the driver's maintenance operations on the targets, such as a snapshot or a compaction."""
 
+    storm_weight: ClassVar[int] = 1
     traits: ClassVar[Collection[Trait]] = ()
     needs: ClassVar[str] = "maintenance"
     takes_out: ClassVar[bool] = False
@@ -113,6 +114,7 @@ class InvalidRequests(Fault):
 class TransferLeadership(Fault):
     """Repeatedly make the current leader transfer its leadership to another node."""
 
+    storm_weight: ClassVar[int] = 1
     traits: ClassVar[Collection[Trait]] = ()
     needs: ClassVar[str] = "transfers"
     nodes_min: ClassVar[int] = 2

@@ -18,6 +18,7 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
+from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role, Target, parse_target
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.inputs import plugins
@@ -90,6 +91,13 @@ class PlannedFault:
         return trait in by_name(self.kind).traits
 
     @property
+    def kinds(self) -> tuple[str, ...]:
+        """The kind of the fault, or for a storm those of the faults that it may inject."""
+        if by_name(self.kind) is not Storm:
+            return (self.kind,)
+        return tuple(dict.fromkeys(reaction["kind"] for reaction in self.settings.get("reactions", ())))
+
+    @property
     def triggers(self) -> tuple[Trigger, ...]:
         return tuple(trigger for trigger in (self.when, self.until) if trigger is not None)
 
@@ -102,7 +110,7 @@ class PlannedFault:
     def requirements(self) -> set[str]:
         """The capabilities that a cluster must have for this fault to run. Without one of them, it is skipped."""
         triggers = (trigger for trigger in self.triggers if trigger.otherwise == "skip")
-        return {by_name(self.kind).needs, *(trigger.needs for trigger in triggers)} - {""}
+        return {*(by_name(kind).needs for kind in self.kinds), *(trigger.needs for trigger in triggers)} - {""}
 
     def to_data(self) -> dict[str, Any]:
         """Return the fault as plain data for JSON or TOML."""
@@ -131,9 +139,13 @@ def build_fault(kind: str, settings: Mapping[str, Any]) -> Fault:
         if name not in fault.__struct_fields__:
             raise ValueError(f"{kind}: {unknown_name_message('setting', name, sorted(fault.__struct_fields__))}")
     try:
-        return msgspec.convert(dict(settings), fault)
+        built = msgspec.convert(dict(settings), fault)
     except msgspec.ValidationError as error:
         raise ValueError(f"{kind}: {error}") from error
+    for reaction in built.reactions if isinstance(built, Storm) else ():
+        if not build_fault(reaction.kind, reaction.settings).storm_weight:
+            raise ValueError(f"{kind}: {reaction.kind} cannot be part of a storm, because it must not overlap")
+    return built
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,7 +272,8 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
         kind = fault_name(kind)
         if kind not in FAULTS and plugins.is_reference(word):
             kind, target = plugins.split(word)
-        by_name(kind)
+        if by_name(kind) is Storm:
+            raise ValueError(f"{word}: a storm consists of other faults; name those, as in kill,partition")
         if target == Target.TRIGGER:
             raise ValueError(
                 f"{word}: the target `trigger` requires a plan whose fault has the key `when` (see --plan)"

@@ -1,4 +1,4 @@
-"""Planner 2, which draws a plan from the catalogue: first the obligations, and then random ones while time is left.
+"""Planner 2, which draws a plan from the catalogue: first the obligations, and then storms while time is left.
 
 The faults keep their planned order and spacing even if restarts and elections are slow.
 
@@ -17,8 +17,12 @@ from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import Episode, Setting, in_sequence
 from seatrial.harness.faults.obligations import Rank
 from seatrial.harness.faults.plan import FIRST_AT_US, Choice, FaultPlan, Load
+from seatrial.harness.faults.storm_draws import RECOVERY_FAILOVERS
 from seatrial.harness.faults.targets import Target
 
+STORM_FAILOVERS_MIN: Final = 6  # with the recovery that follows
+STORM_SHARE: Final = 0.75
+STORM_US_MIN: Final = 2_000_000
 MISFITS_MAX: Final = 12  # A plan is full once this many random episodes were too long for it.
 
 
@@ -40,8 +44,10 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
         left_us -= episode.cost_us
     if is_complete:
         rng.shuffle(basic)
+    storms = list(_storms(catalogue, left_us, rng.child("storms")))
+    left_us -= sum(storm.cost_us for storm in storms)
     more = _random_episodes(catalogue, [*basic, *closing], left_us, rng.child("more"))
-    episodes = [*basic, *more, *closing]
+    episodes = [*basic, *storms, *more, *closing]
     if not (is_complete or setting.service_groups):
         episodes = _for_a_short_run(episodes)
     return in_sequence(_with_quiet_end(episodes), at_us)
@@ -62,6 +68,16 @@ def _with_quiet_end(episodes: Sequence[Episode]) -> Sequence[Episode]:
     if last.faults[-1].target in (Target.LEADER, Target.ALL):
         return episodes
     return [*others, replace(last, load=Load.QUIET_RECOVERY)]
+
+
+def _storms(catalogue: Catalogue, left_us: int, rng: Rng) -> Iterator[Episode]:
+    """Yield storms for most of `left_us`. The rest is for the faults and the long outages that no storm has."""
+    left_us = round(left_us * STORM_SHARE) if catalogue.storm_kinds else 0
+    failover_us = catalogue.setting.failover_us
+    while left_us >= max(STORM_US_MIN, STORM_FAILOVERS_MIN * failover_us):
+        storm = catalogue.storm(rng, longest_us=left_us - RECOVERY_FAILOVERS * failover_us)
+        left_us -= storm.cost_us
+        yield storm
 
 
 def _random_episodes(catalogue: Catalogue, planned: Sequence[Episode], left_us: int, rng: Rng) -> Iterator[Episode]:

@@ -32,6 +32,7 @@ ALONE_MS = (1_000, 3_000)
 class Kill(Fault):
     """Kill nodes with SIGKILL, and restart them afterwards."""
 
+    storm_weight: ClassVar[int] = 8
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.STOPS_PROCESS, Trait.WORKS_WHEN_IDLE)
     kills_only: ClassVar[bool] = True
 
@@ -76,6 +77,7 @@ class KillAll(Kill):
     of the running nodes never received them.
     """
 
+    storm_weight: ClassVar[int] = 0
     traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS,)
     in_turns: bool = False
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
@@ -105,6 +107,7 @@ class Terminate(Kill):
     A node that has not exited after `grace_ms` is killed, as a service manager would do.
     """
 
+    storm_weight: ClassVar[int] = 1
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.STOPS_PROCESS, Trait.GRACEFUL, Trait.WORKS_WHEN_IDLE)
     grace_ms: Period = 30_000
     kills_only: ClassVar[bool] = False
@@ -123,6 +126,7 @@ class Terminate(Kill):
 class Restart(Terminate):
     """Stop nodes gracefully and restart them immediately, as in a rolling upgrade."""
 
+    storm_weight: ClassVar[int] = 0
     traits: ClassVar[Collection[Trait]] = (Trait.STOPS_PROCESS, Trait.GRACEFUL, Trait.WORKS_WHEN_IDLE)
     duration_range_us: ClassVar[tuple[int, int] | None] = (0, 0)
 
@@ -130,6 +134,7 @@ class Restart(Terminate):
 class Pause(Fault):
     """Freeze nodes with SIGSTOP while their connections stay open and their clocks advance, then resume them."""
 
+    storm_weight: ClassVar[int] = 1
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.FREEZES_PROCESS, Trait.WORKS_WHEN_IDLE)
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:

@@ -16,6 +16,7 @@ from seatrial.harness.faults import (
     operations,
     process,
     single_requests,
+    storm,
     upgrades,
 )
 from seatrial.harness.faults.base import Fault
@@ -30,6 +31,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         network.Isolate,
         network.OneWayCut,
         network.Latency,
+        network.Reorder,
         network.Bandwidth,
         network.BlackHole,
         network.ResetConnections,
@@ -99,6 +101,8 @@ def by_name(name: str) -> type[Fault]:
     """Return a fault's class. Raises ValueError with the valid names."""
     if isinstance(name, str) and fault_name(name) in FAULTS:
         return FAULTS[fault_name(name)]
+    if name == storm.Storm.name:  # It is an episode, so only plans have it.
+        return storm.Storm
     if not isinstance(name, str) or not plugins.is_reference(name):
         raise ValueError(unknown_name_message("fault", name, FAULTS, more=", or FILE.py:NAME for your own"))
     found = plugins.find(name)

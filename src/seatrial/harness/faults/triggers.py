@@ -13,13 +13,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Annotated, Any, Literal, Self, TypeAlias
 
 import msgspec
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.cluster.log_tail import LogTail
 from seatrial.harness.cluster.machine_faults import SITE_KINDS, FileCall, HeldThread
 from seatrial.harness.cluster.status import of_group
 from seatrial.harness.faults.base import CENTURY_MS, node_names
@@ -29,7 +29,6 @@ from seatrial.inputs.structs import parse_struct
 LOG_POLL_S = 0.005
 CALL_POLL_S = 0.02  # A matching syscall stays blocked, so the polling interval does not make the trigger less exact.
 LEADER_POLL_S = 0.05
-LINE_BYTES_MAX = 1 << 16  # If a log line is longer than this, its start is ignored.
 SHOWN_CHARACTERS = 200
 SITE = re.compile(rf"({'|'.join(SITE_KINDS)})(:[0-9a-f]{{8}})?")
 
@@ -43,6 +42,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         log: A regular expression that is searched for in each line of a node's output.
         syscall: The kind of file operation.
         site: The kind of call at which one thread is held while the others run on: file, send, receive, log or clock.
+            With "code", it is held at a basic block instead.
             Rarely reached calls are preferred. "KIND:ID", as in a fault's evidence, selects one call.
         hold_us: The time for which that thread stays held after the fault has begun.
         leader_change: Whether the event is the election of a leader.
@@ -190,45 +190,16 @@ class _Lines:
     """Searches the lines that a node appends to its logs."""
 
     def __init__(self, cluster: Cluster, node: int, trigger: Trigger) -> None:
-        self._files = partial(cluster.log_files, node, trigger.files)
+        self._tail = LogTail(partial(cluster.log_files, node, trigger.files))
         self._pattern = re.compile(trigger.log)
         self._left = trigger.nth
-        self._offsets: dict[int, int] = {}  # By inode number, so that a rotated file is not read again.
-        self._partial: dict[int, bytes] = {}
-        for path in self._files():
-            if status := _identify(path):
-                self._offsets[status[0]] = status[1]
 
     async def poll(self) -> str | None:
-        for path in self._files():
-            for line in self._new_lines(path):
-                self._left -= bool(self._pattern.search(line))
-                if not self._left:
-                    return line.strip()
+        for line in self._tail.read():
+            self._left -= bool(self._pattern.search(line))
+            if not self._left:
+                return line.strip()
         return None
-
-    def _new_lines(self, path: Path) -> list[str]:
-        inode, size = _identify(path) or (0, 0)
-        offset = self._offsets.get(inode, 0)
-        if size == offset:
-            return []
-        try:
-            with path.open("rb") as file:
-                file.seek(offset if offset < size else 0)  # A shorter file has been truncated.
-                *lines, rest = (self._partial.get(inode, b"") + file.read()).split(b"\n")
-                self._offsets[inode], self._partial[inode] = file.tell(), rest[-LINE_BYTES_MAX:]
-        except FileNotFoundError:  # The file has just been rotated.
-            return []
-        return [line.decode(errors="replace") for line in lines]
-
-
-def _identify(path: Path) -> tuple[int, int] | None:
-    """Return the inode number and the size of a file, or None if it does not exist."""
-    try:
-        status = path.stat()
-    except FileNotFoundError:
-        return None
-    return status.st_ino, status.st_size
 
 
 class _Leaders:

@@ -36,10 +36,12 @@ def spawn_tree(
     logs: Path,
     inherited: Sequence[int],
     namespace: Sequence[int],
+    stays_forked: bool = False,
 ) -> NodeTree:
     """Start a node's process under a dedicated child subreaper, which keeps track of all of its descendants.
 
-    The arguments and exceptions are the same as for `Processes.spawn`.
+    The arguments and exceptions are the same as for `Processes.spawn`. With `stays_forked`, the subreaper starts no
+    interpreter of its own. That saves CPU time, but keeps a copy of the harness's memory.
     """
     harness = os.getpid()
     reports, report = os.pipe()
@@ -53,6 +55,8 @@ def spawn_tree(
         parent = os.getpid()
         if main := os.fork():
             os.write(report, b"%10d" % main)
+            if stays_forked:
+                subreaper.main(report)
             os.set_inheritable(report, True)
             os.execv(sys.executable, [sys.executable, "-I", "-S", subreaper.__file__, str(report)])
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)

@@ -111,7 +111,7 @@ class Nodes(NodeGroup):
         self.unexpected_exits: list[NodeExited] = []
         self.assertion_files: list[Path] = []  # One for each start of a process.
         self.processes = Processes(self._process_ended)
-        self.spawn_tree = spawn_tree  # An exploration replaces it with a fork server.
+        self.spawn_tree: Callable[..., NodeTree] = spawn_tree  # An exploration replaces it with a fork server.
         self.configuration = ConfigurationFiles()
         self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers
         self._http = self._http_for_driver(ANSWER_S)

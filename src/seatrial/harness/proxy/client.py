@@ -59,10 +59,18 @@ class ProxyClient:
         await self._ask("POST", "/reset")
 
     async def add_toxic(
-        self, proxy: str, type: str, stream: str, attributes: Mapping[str, float], *, name: str, caller: str | None
+        self,
+        proxy: str,
+        type: str,
+        stream: str,
+        attributes: Mapping[str, float],
+        *,
+        name: str,
+        caller: str | None,
+        toxicity: float = 1.0,
     ) -> None:
         """Add a toxic. `caller` restricts it to the connections that one node has opened."""
-        body = {"name": name, "type": type, "stream": stream, "attributes": dict(attributes)}
+        body = {"name": name, "type": type, "stream": stream, "attributes": dict(attributes), "toxicity": toxicity}
         await self._ask("POST", _path(proxy, "toxics"), body | ({} if caller is None else {"caller": caller}))
 
     async def update_toxic(self, proxy: str, name: str, attributes: Mapping[str, float]) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import cycle, islice
 from typing import Final
 
 from seatrial.env import Rng
@@ -28,13 +29,15 @@ EPISODE_CHANCE: Final = 0.1
 PAUSE_US: Final = 10_000  # between two rounds
 
 
-def draw_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng, *, count: int, has_sites: bool) -> list[Episode]:
-    """Return `count` rounds with a subset of the faults."""
-    if not choices:
+def draw_rounds(
+    choices: Sequence[Choice], setting: Setting, rng: Rng, *, count: int, has_sites: bool, turn: int = 0
+) -> list[Episode]:
+    """Return `count` rounds with a subset of the faults. Those that no shape uses take turns over the trials."""
+    if not (choices and count):
         return []
     stepping = list(dict.fromkeys(weighted(choices)))
     others = [choice for choice in choices if choice not in stepping]
-    others = rng.sample(others, min(len(others), OTHER_KINDS))
+    others = list(islice(cycle(others), turn * OTHER_KINDS, turn * OTHER_KINDS + min(len(others), OTHER_KINDS)))
     omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
     stepping = [choice for choice in stepping if built_in_of(choice.kind) not in omitted] or stepping
     obligations = _obligations(Catalogue([*stepping, *others], setting), rng.child("obligations"))

@@ -5,39 +5,69 @@ Invariant: a trial depends only on the search's options and on its seed, unless 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
+from itertools import islice
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final, Generic, Self, TypeVar
 
 from msgspec.structs import replace
 
 from seatrial.env import Rng
 from seatrial.harness import registry as systems
-from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.exact.execution import Settings, execute
+from seatrial.harness.exact.execution import Settings as EngineSettings
+from seatrial.harness.exact.execution import execute
+from seatrial.harness.faults.base import log_uniform
+from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import FAILOVERS
+from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
+from seatrial.harness.search.cover import covering
+from seatrial.harness.search.extremes import Extreme, absence
 from seatrial.harness.search.rounds import draw_rounds, plan_of
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared, lacks
 from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.settings import option_text
-from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, tuned, workloads_of
+from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, takes_value_size, workloads_of
 
-ROUNDS: Final = 20  # enough to pay for the start of a cluster, and few enough to replay within a minute
-NODE_COUNTS: Final = (3, 3, 3, 3, 1, 1, 5)
+T = TypeVar("T")
+
+# The rounds of a trial must pay for the start of a cluster, and still replay within a minute.
+ROUNDS: Final = 20  # if there can be no storm
+ROUNDS_PER_STORM: Final = 3  # A storm costs about as much as this many other rounds.
+# The weights of the values that the trials cover. The first trial has those with the largest weights.
+USUAL_SIZE_WEIGHT: Final = 6
+OTHER_SIZES: Final = {1: 1, 5: 1}
+STORMS: Final = {6: 2, 1: 1}  # by their number in a trial
+EXTREMES: Final = {Extreme.NONE: 10, Extreme.BACKLOG: 4, Extreme.LARGE_VALUES: 4, Extreme.LONG_OUTAGE: 1}
+SMALL_LIMITS: Final = {True: 7, False: 3}
+REGISTER_WORKLOADS: Final = {"kv": 3.01, "set": 2}  # Any other workload has the weight 1.
+SEQUENCE: Final = 512  # The settings repeat after this many trials.
+LARGE_VALUES: Final = 0  # Among the unusable numbers of nodes, it says that the system rejects large values.
+VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
-SMALL_LIMITS_CHANCE: Final = 0.7
-OTHER_WORKLOAD_CHANCE: Final = 0.4
 RATE: Final = 20.0  # outside the bursts, after the last round
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The settings in which the trials of a search differ, apart from their plans."""
+
+    nodes: int
+    storms: int
+    extreme: Extreme
+    workloads: tuple[str, ...]
+    tunables: dict[str, str]
+
+
+@dataclass(frozen=True, kw_only=True)
 class Space:
     """The trials from which a search draws. They share the settings of `base` that the user has `fixed`.
 
@@ -65,6 +95,8 @@ class Space:
             raise BadTrial("a search requires faults; omit --faults to use all that suit the system")
         if "faults" not in fixed and base.nodes >= 3 and lacks(base, driver, "membership") is None:
             base = replace(base, faults=(*base.faults, "replace-node"))
+        if "faults" not in fixed and Latency.name in base.faults:
+            base = replace(base, faults=(*base.faults, Reorder.name))
         if "workloads" not in fixed:
             base = replace(base, workloads=_single_workloads(base, driver))
         Prepared.of(base)
@@ -84,9 +116,13 @@ class Space:
     def trial(self, seed: int, unusable: Collection[int] = (), avoided: Collection[str] = ()) -> Trial:
         """Return the trial of a seed, without the `unusable` numbers of nodes, and if possible the `avoided` faults."""
         rng = Rng(seed).child("search")
-        nodes = self._nodes(rng.child("nodes"), unusable)
-        trial = replace(self.base, seed=seed, nodes=nodes, workloads=self._workloads(rng.child("workloads")))
-        trial = replace(trial, tunables=self._tunables(trial, rng.child("tunables")), load_shape="bursts", rate=RATE)
+        number = (seed - self.base.seed) % SEQUENCE
+        settings = self._sequence[number]
+        nodes = self.base.nodes if settings.nodes in unusable else settings.nodes
+        trial = replace(self.base, seed=seed, nodes=nodes, workloads=settings.workloads, tunables=settings.tunables)
+        trial = replace(trial, load_shape="bursts", rate=RATE)
+        if settings.extreme is Extreme.LARGE_VALUES and LARGE_VALUES not in unusable:
+            trial = self._with_large_values(trial, rng.child("values"))
         if self.driver.failover_time:  # A single node also needs about that long to serve again.
             longest_s = max(SHORTEST_S, FAILOVERS * self.driver.failover_time)
             trial = replace(trial, fault_duration_s=(SHORTEST_S, longest_s))
@@ -94,7 +130,12 @@ class Space:
         has_sites = trial.environment == "exact"
         choices = self._choices_for(nodes)
         choices = [choice for choice in choices if by_name(choice.kind).name not in avoided] or choices
-        plan = plan_of(draw_rounds(choices, setting, rng.child("rounds"), count=ROUNDS, has_sites=has_sites))
+        catalogue = Catalogue(choices, setting)
+        storms = [catalogue.storm(rng.child(f"storm {n}")) for n in range(settings.storms) if catalogue.storm_kinds]
+        count = ROUNDS - ROUNDS_PER_STORM * len(storms)
+        rounds = draw_rounds(choices, setting, rng.child("rounds"), count=count, has_sites=has_sites, turn=number)
+        extreme = absence(settings.extreme, catalogue, RATE, rng.child("extreme"))
+        plan = plan_of([*extreme, *storms, *rounds])
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
         return with_plan(replace(trial, faults=()), plan)
@@ -105,29 +146,62 @@ class Space:
             choices = [choice for choice in choices if choice.target not in FOLLOWERS]
         return [choice for choice in choices if by_name(choice.kind).nodes_min <= nodes]
 
-    def _nodes(self, rng: Rng, unusable: Collection[int]) -> int:
-        nodes = rng.choice(NODE_COUNTS)
-        if "nodes" in self.fixed or self.driver.node_count:
-            return self.base.nodes
-        if nodes == 1 and not {"kill", "power-failure"} <= set(self.driver.survives_on_all_nodes):
-            return self.base.nodes  # Such a system relies on its replicas for durability.
-        return nodes if nodes not in unusable and self._choices_for(nodes) else self.base.nodes
+    @cached_property
+    def _sequence(self) -> _Lazy[Settings]:
+        return _Lazy(self._covering())
 
-    def _workloads(self, rng: Rng) -> tuple[str, ...]:
-        """Return one workload. `set` is preferred, because no later write can hide one that it has lost."""
+    def _covering(self) -> Iterator[Settings]:
+        """Yield the settings of one trial after another."""
+        tunables = {name: values for name, values in self.driver.tunables.items() if name not in self.base.options}
+        extremes = dict(EXTREMES)
+        if self.base.environment != "exact":  # Minutes are cheap only in virtual time.
+            del extremes[Extreme.LONG_OUTAGE]
+        factors: list[Mapping[Any, float]] = [self._sizes(), STORMS, extremes, self._workloads(), SMALL_LIMITS]
+        factors += [dict.fromkeys(range(len(values)), 1) for values in tunables.values()]
+        for values in covering(factors, Rng(self.base.seed).child("cover")):
+            nodes, storms, extreme, workloads, has_small_limits, *places = values
+            options = {name: tunables[name][place] for name, place in zip(tunables, places, strict=True)}
+            if has_small_limits:  # The options of `explore` make snapshots and new files frequent despite few writes.
+                options |= self.driver.explore_options
+            texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
+            chosen = {name: text for name, text in texts.items() if name not in self.base.options}
+            yield Settings(nodes=nodes, storms=storms, extreme=extreme, workloads=workloads, tunables=chosen)
+
+    def _sizes(self) -> dict[int, float]:
+        sizes: dict[int, float] = {}
+        if "nodes" not in self.fixed and not self.driver.node_count:
+            sizes = {nodes: weight for nodes, weight in OTHER_SIZES.items() if self._choices_for(nodes)}
+        if not set(TOTAL_CRASHES) <= set(self.driver.survives_on_all_nodes):
+            sizes.pop(1, None)  # Such a system relies on its replicas for durability.
+        return sizes | {self.base.nodes: USUAL_SIZE_WEIGHT}
+
+    def _workloads(self) -> dict[tuple[str, ...], float]:
+        """Return the workloads alone, and each of the others together with single writes, which show a loss best."""
         names = self.base.workloads
         if "workloads" in self.fixed:
-            return names
-        if "set" in names and not rng.chance(OTHER_WORKLOAD_CHANCE):
-            return ("set",)
-        return (rng.choice([name for name in names if name != "set"] or names),)
+            return {names: 1}
+        weights: dict[tuple[str, ...], float] = {(name,): REGISTER_WORKLOADS.get(name, 1) for name in names}
+        if "set" in names:
+            weights |= {("set", name): 0.5 for name in names if name not in REGISTER_WORKLOADS}
+        return weights
 
-    def _tunables(self, trial: Trial, rng: Rng) -> dict[str, str]:
-        """Return the seed's options. Those of `explore` make snapshots and new files frequent despite few writes."""
-        picked = dict(tuned(trial, self.driver).tunables or {})
-        if rng.chance(SMALL_LIMITS_CHANCE):
-            picked |= {name: str(option_text(value)) for name, value in self.driver.explore_options.items()}
-        return {name: value for name, value in picked.items() if name not in trial.options}
+    def _with_large_values(self, trial: Trial, rng: Rng) -> Trial:
+        """Return the trial with padded values, unless the user has chosen a size or a workload has no such values."""
+        if trial.value_size is not None or not takes_value_size(trial):
+            return trial
+        return replace(trial, value_size=round(log_uniform(VALUE_BYTES, rng)))
+
+
+class _Lazy(Generic[T]):
+    """The items of an endless iterator, which are generated when they are first needed."""
+
+    def __init__(self, items: Iterator[T]) -> None:
+        self._items = items
+        self._generated: list[T] = []
+
+    def __getitem__(self, index: int) -> T:
+        self._generated.extend(islice(self._items, max(0, index + 1 - len(self._generated))))
+        return self._generated[index]
 
 
 def _single_workloads(base: Trial, driver: Driver) -> tuple[str, ...]:
@@ -162,6 +236,6 @@ def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> s
         if reason := lacks(replace(trial, environment="exact"), driver, by_name(choice.kind).needs):
             return f"{choice.kind}: {reason}"
     try:
-        return execute(["/bin/true"], Settings(seed=0)).failure or ""
+        return execute(["/bin/true"], EngineSettings(seed=0)).failure or ""
     except CannotRunHere as error:
         return str(error)

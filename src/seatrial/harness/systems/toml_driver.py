@@ -136,6 +136,7 @@ class TomlDriver(Driver):
         defaults = {name: values[0] for name, values in self.tunables.items() if isinstance(values, list) and values}
         per_link = self.links == "per_link"
         self._words = Placeholders(self._here, defaults | self.options, self._system.peers, per_link=per_link)
+        self.status_has_digest = bool(self._system.status and self._system.status.digest)
         self._reader = StatusReader(self._system.status or StatusQuery())
         self._joined: set[int] = set()
         self.clients = clients_of(self._system, self._here, problems)

@@ -7,6 +7,7 @@ from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.workloads.base import Workload
@@ -22,6 +23,13 @@ SINGLE_WRITES: Final = 3000
 
 def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
     """Return the trial's load shape, within which each episode gets the load that it states."""
+    shape = _shape_of(trial, plan, failover_s, rng)
+    faults = enumerate(planned.build() for planned in plan.faults)
+    shape.storm_loads = {number: fault.load for number, fault in faults if isinstance(fault, Storm)}
+    return shape
+
+
+def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
     faults = dict(enumerate(plan.faults))
     loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}
     if trial.load_shape == "bursts" and faults:

@@ -16,6 +16,7 @@ import msgspec
 from seatrial.exit_status import explain
 from seatrial.harness.exact.cluster import spawn_exact
 from seatrial.harness.exact.control import Request, control
+from seatrial.harness.exact.event_loop import new_event_loop
 from seatrial.harness.exact.execution import ORDER, WORK_DIRECTORY
 from seatrial.harness.exact.links import unix_bypasses
 from seatrial.harness.report.console import Console, Progress
@@ -76,7 +77,7 @@ def _carry_out(order: Order, run: RunDirectory) -> Outcome:
     prepared = Prepared.of(order.trial)
     relay = _Relay(sys.stderr, quiet=True)
     with client_log_of(run):
-        collected, cluster = cancellation.run(on_processes(prepared, run, relay, True, spawn_exact))
+        collected, cluster = cancellation.run(on_processes(prepared, run, relay, True, spawn_exact), new_event_loop)
     if collected.crashes:
         store_crashes(run, collected.crashes)
     observed = collected.observed

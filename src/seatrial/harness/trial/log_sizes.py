@@ -18,6 +18,7 @@ from seatrial.harness.rundir import RunDirectory
 from seatrial.inputs.cancellation import cancel_and_wait
 
 INTERVAL_S: Final = 0.1
+LISTING_NS: Final = 2_000_000_000  # between two searches for new files
 
 
 class LogSizes:
@@ -26,11 +27,16 @@ class LogSizes:
     def __init__(self, run: RunDirectory) -> None:
         self._run = run
         self._sizes: dict[Path, int] = {}
+        self._paths: list[Path] = []
+        self._listed_ns = -LISTING_NS
 
     def sample(self, time_ns: int) -> None:
         """Record the current sizes. An I/O error costs only the log excerpt of the report, so it is ignored."""
         with suppress(OSError):
-            sizes = {path: path.stat().st_size for path in self._run.node(0).parent.glob("*/*.log")}
+            if time_ns - self._listed_ns >= LISTING_NS:
+                self._listed_ns = time_ns
+                self._paths = list(self._run.node(0).parent.glob("*/*.log"))
+            sizes = {path: path.stat().st_size for path in self._paths}
             changed = [
                 LogSize(time_ns, int(path.parent.name), path.name, size)
                 for path, size in sizes.items()

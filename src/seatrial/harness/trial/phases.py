@@ -212,6 +212,7 @@ async def _nemesis(prepared: Prepared, quiet: QuietCheck, sinks: Sinks) -> None:
     trial = prepared.trial
     cluster = quiet.cluster
     collected = quiet.collected
+    collected.recorder.on_write = cluster.cues.observe_write
     cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
     await run_plan(
         prepared.plan,

@@ -16,6 +16,7 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.local.machine_faults import machine_lacks
+from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.episode_load import enable_probes
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.sizing import plan_for, workloads_of
@@ -53,7 +54,7 @@ class Prepared:
             _set_load(workloads, trial, plan)
             if plan.is_from_catalogue and trial.environment != "sim":
                 enable_probes(workloads, trial)
-            if trial.load_shape == "bursts" and plan.episodes() and driver.gives_digests:
+            if trial.load_shape == "bursts" and plan.episodes() and _has_digests(driver):
                 _sample_reads(workloads)
             options = options_of(trial, plan)
             if options != trial.options:
@@ -117,6 +118,13 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     reuse = trial.rate is not None and not may_duplicate
     fast_http = None if trial.environment == "sim" else partial(LeanHttp, reuse=reuse)
     set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
+    for workload in workloads:
+        if isinstance(workload, KvWorkload):  # A seed of the simulator must keep its history.
+            workload.has_spares = trial.clients is None and trial.environment != "sim"
+
+
+def _has_digests(driver: Driver) -> bool:
+    return driver.gives_digests or (isinstance(driver, TomlDriver) and driver.status_has_digest)
 
 
 def _sample_reads(workloads: tuple[Workload, ...]) -> None:

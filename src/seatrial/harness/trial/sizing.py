@@ -21,7 +21,7 @@ from seatrial.harness.local.projects import ProjectDriver
 from seatrial.harness.trial.model import Generated, Trial
 from seatrial.harness.trial.settings import option_text
 from seatrial.harness.workloads.base import Workload
-from seatrial.harness.workloads.registry import by_names, check_at_level
+from seatrial.harness.workloads.registry import by_names, check_at_level, takes
 from seatrial.harness.workloads.user_workload import UserWorkload
 
 SHORTEST_S = 0.2
@@ -98,6 +98,11 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     return workloads
 
 
+def takes_value_size(trial: Trial) -> bool:
+    """Return whether the values of all the trial's workloads can be padded."""
+    return all(takes(name, "--value-size") for name in trial.workloads)
+
+
 def setting_of(trial: Trial, driver: Driver) -> Setting:
     """Return the facts that shape the trial's episodes. Raises ValueError."""
     if not set(driver.survives_on_all_nodes) <= set(TOTAL_CRASHES):
@@ -112,6 +117,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         snapshot_transfer=driver.log_events.get("snapshot-transfer", ""),
         survives_on_all_nodes=driver.survives_on_all_nodes,
         service_groups=driver.service_groups() if isinstance(driver, ProjectDriver) else (),
+        has_engine=trial.environment == "exact",
     )
 
 

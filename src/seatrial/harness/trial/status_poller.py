@@ -6,19 +6,24 @@ Invariant: a missing response is recorded too, and a request never delays anythi
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import fields
 
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.history import FaultEvent, StatusSample
+from seatrial.inputs.fault_traits import Trait
 
 INTERVAL_S = 0.1
 # Under the engine, a poll costs as much as a client's request. Samples must stay close enough for `checkers.catch_up`.
 EXACT_INTERVAL_S = 0.5
-# A term or an index may fall only briefly. So a fault's target is polled at the shorter interval for this long.
-CLOSE_WATCH_NS = 1_500_000_000
+# A term or an index may fall only briefly. So a restarted node is polled at the shorter interval for this long.
+CLOSE_WATCH_NS = 500_000_000
+# A node's rare log line in a storm may show a new leader, so the node is polled this much later.
+AFTER_CUE_S = 0.005
 UNCHANGED_MAX_NS = 2_000_000_000
 ANSWER_TIMEOUT_S = 0.5
 LAST_ANSWER_S = 10.0  # longer, because there is no later poll
@@ -40,10 +45,17 @@ class StatusPoll:
         # The responses to concurrent requests could be recorded in the wrong order, as if an index had decreased.
         self._asking: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
-        self._watched_until_ns: dict[int, int] = {}
+        self._watched_until_ns: dict[int, float] = {}
+        self._cued: defaultdict[int, asyncio.Event] = defaultdict(asyncio.Event)
 
     def on_fault(self, event: FaultEvent) -> None:
-        self._watched_until_ns |= dict.fromkeys(event.targets, event.time_ns + CLOSE_WATCH_NS)
+        if event.has(Trait.STOPS_PROCESS):
+            until_ns = math.inf if event.type == "inject" else event.time_ns + CLOSE_WATCH_NS
+            self._watched_until_ns |= dict.fromkeys(event.targets, until_ns)
+
+    def _on_cue(self, cue: Cue) -> None:
+        if cue.node is not None and cue.kind is CueKind.LOG:
+            self._cued[cue.node].set()
 
     async def run(self, environment: str = "local") -> None:
         """Poll until cancelled.
@@ -51,7 +63,8 @@ class StatusPoll:
         Each node is polled separately, so that an unresponsive one does not slow the others.
         """
         interval_s = EXACT_INTERVAL_S if environment == "exact" else INTERVAL_S
-        await asyncio.gather(*(self._follow(node, interval_s) for node in self._cluster.nodes))
+        with self._cluster.cues.listening(self._on_cue):
+            await asyncio.gather(*(self._follow(node, interval_s) for node in self._cluster.nodes))
 
     async def _follow(self, node: int, interval_s: float) -> None:
         while True:
@@ -59,7 +72,18 @@ class StatusPoll:
             await self.ask(node)
             pause_s = INTERVAL_S if began_ns < self._watched_until_ns.get(node, 0) else interval_s
             # On an overloaded host, slow responses make the polls rarer, which leaves more time for the clients.
-            await asyncio.sleep(min(max(pause_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
+            await self._pause(node, min(max(pause_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
+
+    async def _pause(self, node: int, seconds: float) -> None:
+        """Wait for this long, or until shortly after a cue of the node."""
+        cued = self._cued[node]
+        timer = asyncio.get_running_loop().call_later(max(0, seconds - AFTER_CUE_S), cued.set)
+        try:
+            await cued.wait()
+        finally:
+            timer.cancel()
+        await asyncio.sleep(AFTER_CUE_S)
+        cued.clear()
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:
         """Poll one node once, and record and return its statuses.

@@ -54,7 +54,7 @@ class Bursts(LoadShape):
         elif rng.chance(WRITE_FIRST_CHANCE):
             self._set_steady(True)
 
-    def on_fault(self, event: FaultEvent) -> None:
+    def _follow(self, event: FaultEvent) -> None:
         if event.type == "skip":
             if event.id in self._loaded:
                 self._set_steady(False)

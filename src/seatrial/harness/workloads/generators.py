@@ -122,6 +122,15 @@ class RegisterGenerator:
         """Return a write through this node to a key of its own."""
         return Request("write", self._new_key().name, self.fresh_value(), node)
 
+    def probe(self, node: int | None) -> Request:
+        """Return a request for a node that may be out of date: a read of the last acknowledged write, or a write.
+
+        The write has a key of its own, so its unknown outcome does not make the history harder to check.
+        """
+        if self.reads and self._written is not None and self.rng.chance(0.5):
+            return Request("read", self._written.name, node=node)
+        return self.single_write(node)
+
     def _single_key(self) -> _Key | None:
         """Sometimes return a key for one write. The chance falls as they run out, so that late faults get some too."""
         left = self._single_writes_left

@@ -38,7 +38,7 @@ from seatrial.history import Json, OpType
 
 PREFIX = "kv."
 READS_PER_HIDDEN_NODE = 3
-SAMPLE_KEYS = 60
+SAMPLE_KEYS = 600
 SESSION_LEVELS = ("sessions", "sequential")
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
@@ -61,6 +61,7 @@ class KvWorkload:
         samples: Whether linearizable registers are read back from one node each, and at the end only some of them.
         single_writes: The most writes that get a key of their own.
         retry_pause_s: The wait before a write is sent again in its session.
+        has_spares: Whether further clients send the requests that the others miss while they wait for responses.
     """
 
     kind: type[UserClient] | None = None
@@ -81,6 +82,7 @@ class KvWorkload:
     samples: bool = False
     single_writes: int = 0
     retry_pause_s: float = 0.0
+    has_spares: bool = False
 
     def __post_init__(self) -> None:
         if self.kind is not None:

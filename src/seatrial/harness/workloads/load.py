@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -69,12 +69,20 @@ class LoadShape:
         self._quiet_under: int | None = None  # the id of the fault that began the quiet period
         self._tested: set[str] = set()  # the kinds of fault that have taken effect under load
         self._need_load: set[int] = set()  # the ids of the active faults that rule out a quiet period
+        self.storm_loads: Mapping[int, float] = {}  # by the id of each storm: the factor of the request rate in it
+        self._storm: int | None = None
 
     def on_fault(self, event: FaultEvent) -> None:
-        """React to the injection or healing of a fault by changing the request rate.
+        """React to the injection or healing of a fault. During a storm, the load is steady."""
+        if event.id in self.storm_loads:
+            self._storm = event.id if event.type == "inject" else None
+            self.wake()
+        elif self._storm is not None:
+            return
+        self._follow(event)
 
-        The event may start a burst of requests, or start or end a period without requests.
-        """
+    def _follow(self, event: FaultEvent) -> None:
+        """Start a burst of requests, or start or end a period without requests, if the event calls for that."""
         if event.type == "skip":
             if event.id in self._loaded:  # The clients may be resting for it.
                 self.resume()
@@ -150,7 +158,7 @@ class LoadShape:
     async def wait_while_quiet(self) -> None:
         """Wait until `wake` is called, or the quiet period reaches its planned end."""
         left_s = self._quiet_until - asyncio.get_running_loop().time()
-        if self.is_held or math.isinf(left_s):
+        if self.is_held or self._storm is not None or math.isinf(left_s):
             left_s = QUIET_S_MAX
         with suppress(TimeoutError):
             async with asyncio.timeout(max(left_s, WAIT_S_MIN)):
@@ -169,11 +177,17 @@ class LoadShape:
         """
         return self.is_eased and client >= len(self.directed) and int(now * clients / TURNS_S) % clients != client
 
+    def sits_out(self, client: int, clients: int) -> bool:
+        """Return whether the client with this index sends nothing, because a storm has only a share of the load."""
+        return self._storm is not None and client >= clients * self.storm_loads[self._storm]
+
     def is_quiet(self, now: float) -> bool:
         return self.is_held or self._quiet_from <= now < self._quiet_until
 
     def interval(self, usual_s: float, now: float) -> float:
         """Return the seconds between two requests of one client at time `now`: `usual_s`, or less during a burst."""
+        if self._storm is not None:
+            return usual_s / max(1, self.storm_loads[self._storm])
         return usual_s / BURST_FACTOR if now < self._burst_until else usual_s
 
 

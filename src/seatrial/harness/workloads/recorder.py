@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from threading import RLock
 
+from seatrial.checkers.access import access_of
 from seatrial.env import Clock
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import History, Json, Op, OpType
@@ -30,6 +31,7 @@ class Recorder:
     ) -> None:
         self.history = History()
         self.events = 0
+        self.on_write: Callable[[int | None], None] | None = None  # receives the node of each acknowledged write
         self._keep = keep
         self.counts: Counter[tuple[str, OpType]] = Counter()  # events so far by (f, type)
         self._clock = clock
@@ -97,6 +99,8 @@ class Recorder:
         if self._keep:
             self.history.append(op)
         self.counts[op.f, kind] += 1
+        if self.on_write is not None and kind is OpType.OK and access_of(op) == "write":
+            self.on_write(node)
         if self._sink is not None and op.index == self._sunk:
             try:
                 self._sink(op)

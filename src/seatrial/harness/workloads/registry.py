@@ -188,7 +188,7 @@ def names() -> dict[str, str]:
 
 def protocol_of(name: str, settings: Settings) -> Literal["http", "kafka"] | None:
     """Return the protocol that the nodes must speak for a workload, or None if the user's client decides that."""
-    if name not in _PROTOCOLS or (_takes(name, "--client") and settings.client_of(name)):
+    if name not in _PROTOCOLS or (takes(name, "--client") and settings.client_of(name)):
         return None
     return _PROTOCOLS[name]
 
@@ -198,7 +198,7 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
 
     `arguments` replace those in the table.
     """
-    if settings.open_http is not None and _takes(name, "--client"):
+    if settings.open_http is not None and takes(name, "--client"):
         arguments["open_http"] = settings.open_http
     script = _script(name) if isinstance(name, str) else name
     if script is not None:
@@ -244,7 +244,7 @@ def by_names(spec: str, **options: Any) -> tuple[Workload, ...]:
             "--read-from"
         )
     workloads = tuple(create(name, settings) for name in wanted)
-    if settings.client is not None and not any(_takes(name, "--client") for name in wanted):
+    if settings.client is not None and not any(takes(name, "--client") for name in wanted):
         raise UnknownWorkload(
             f"--client applies only to the workloads {_takers('--client')} and to user-defined workloads; add one "
             "of them, or omit --client"
@@ -319,10 +319,10 @@ def set_load(
     """
     for workload in workloads:
         name = workload.name
-        if value_size is not None and not _takes(name, "--value-size"):
+        if value_size is not None and not takes(name, "--value-size"):
             raise ValueError(f"--value-size applies to the workloads {_takers('--value-size')}, but not to {name}")
         if clients is not None:
-            if not (isinstance(workload, UserWorkload) or _takes(name, "--clients")):
+            if not (isinstance(workload, UserWorkload) or takes(name, "--clients")):
                 raise ValueError(f"--clients does not apply to {name}, whose clients have fixed roles")
             workload.clients = clients
         if rate is not None:
@@ -355,10 +355,10 @@ def _script(name: str) -> Script | None:
     return make() if isinstance(make, type) and issubclass(make, Script) else None
 
 
-def _takes(name: str | Script, option: str) -> bool:
+def takes(name: str | Script, option: str) -> bool:
     """Return whether an option applies to a workload. One that is not in the table is user-defined."""
     return option in (_TABLE[name].options if isinstance(name, str) and name in _TABLE else _OWN)
 
 
 def _takers(option: str) -> str:
-    return ", ".join(name for name in _TABLE if _takes(name, option))
+    return ", ".join(name for name in _TABLE if takes(name, option))

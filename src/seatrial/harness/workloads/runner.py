@@ -1,8 +1,8 @@
 """Runs a workload's clients against a cluster and records everything they do.
 
-Clients are closed loops: each waits for a response before it sends the next request. A stalled cluster therefore causes
-fewer operations, not more slow ones (coordinated omission). Measure a stall by the gap between acknowledgements, not by
-latency percentiles. A client that falls behind its schedule does not catch up.
+Each client waits for a response before it sends the next request, and does not catch up if it falls behind. A stalled
+cluster therefore causes fewer operations, not more slow ones (coordinated omission), although `arrivals` makes up for
+some of them. Measure a stall by the gap between acknowledgements, not by latency percentiles.
 
 Invariant: the event loop is never blocked, a client has one operation at a time, every wait has a deadline, and every
 invocation gets a completion, which is `info` if the outcome is unknown.
@@ -16,7 +16,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from seatrial.env import RealClock, Rng
-from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Request, Workload
+from seatrial.harness.workloads.arrivals import STALLED_S, Arrivals
+from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Generator, Request, Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import LoadShape, PaddingClient
 from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.recorder import Recorder
@@ -65,44 +67,13 @@ async def run_workload(
 
     An exception in a client is a harness bug. The other clients are stopped and the exception is raised here.
     """
-    generator = workload.generator(rng.child("generator"))
-    interval_s = workload.clients / workload.rate if workload.rate else 0.0
     shape = shape or LoadShape()
+    load = _Load(workload, workload.generator(rng.child("generator")), record, stop, shape, value_size)
     clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in range(workload.clients)]
-    if value_size is not None:
-        clients = [PaddingClient(client, value_size) for client in clients]
-
-    async def run(number: int, client: Client) -> None:
-        loop = asyncio.get_running_loop()
-        logical = record.new_client()  # The client's number in the history.
-        offset_s = interval_s * number / len(clients)  # Stagger the clients over one interval.
-        due = loop.time() + offset_s
-        errors = 0
-        while True:
-            is_urgent = isinstance(generator, ReadingBack) and generator.is_urgent(number)
-            await asyncio.sleep(0 if is_urgent else max(due - loop.time(), _pause_s(errors)))
-            if stop.is_set():
-                return
-            now = loop.time()
-            if shape.is_quiet(now):
-                await shape.wait_while_quiet()
-                due = loop.time() + shape.interval(offset_s, loop.time())
-                continue
-            due = max(due + shape.interval(interval_s, now), now)
-            request = generator.next(number)
-            if request is None:
-                await asyncio.sleep(IDLE_S)
-                continue
-            completion = await _attempt(client, shape.direct(request, number), record, logical)
-            generator.completed(request, completion)
-            errors = 0 if completion.type is OpType.OK else errors + 1
-            if completion.type is OpType.INFO:
-                logical = record.new_client()
-                await client.reconnect()
-                while shape.must_wait(number, len(clients), loop.time()) and not stop.is_set():
-                    await asyncio.sleep(IDLE_S)
-
-    tasks = [asyncio.ensure_future(run(number, client)) for number, client in enumerate(clients)]
+    tasks = [asyncio.ensure_future(load.run_client(number, client)) for number, client in enumerate(clients)]
+    if isinstance(workload, KvWorkload) and workload.has_spares and not workload.needs_quiet:
+        arrivals = Arrivals(workload, endpoints, rng.child("spares"), load.perform)
+        tasks.append(asyncio.ensure_future(arrivals.run(load.missed_rate, stop)))
     try:
         await _all_ended(tasks, stop, shape)
     finally:
@@ -111,6 +82,73 @@ async def run_workload(
     for task in tasks:
         if not task.cancelled():
             task.result()
+
+
+@dataclass
+class _Load:
+    """The running clients of one workload."""
+
+    workload: Workload
+    generator: Generator
+    record: Recorder
+    stop: asyncio.Event
+    shape: LoadShape
+    value_size: int | None
+
+    def __post_init__(self) -> None:
+        self._now = asyncio.get_running_loop().time
+        self._clients = self.workload.clients
+        self._interval_s = self._clients / self.workload.rate if self.workload.rate else 0.0
+        self._waiting_since: dict[int, float] = {}  # by the index of each client that has a request in flight
+
+    async def perform(self, client: Client, request: Request, logical: int | None = None) -> Completion:
+        """Perform a request, and record it under the client number `logical`, or a new one."""
+        padded = client if self.value_size is None else PaddingClient(client, self.value_size)
+        return await _attempt(padded, request, self.record, self.record.new_client() if logical is None else logical)
+
+    def missed_rate(self) -> float:
+        """Return the requests per second that the clients would send if they were not waiting for responses."""
+        now = self._now()
+        if self.shape.is_quiet(now) or self.shape.is_eased:
+            return 0.0
+        stalled = sum(now - since >= STALLED_S for since in self._waiting_since.values())
+        return stalled / max(self.shape.interval(self._interval_s, now), IDLE_S)
+
+    def _is_silent(self, number: int, now: float) -> bool:
+        has_equal_clients = isinstance(self.workload, KvWorkload)
+        return self.shape.is_quiet(now) or (has_equal_clients and self.shape.sits_out(number, self._clients))
+
+    async def run_client(self, number: int, client: Client) -> None:
+        shape, generator = self.shape, self.generator
+        logical = self.record.new_client()  # The client's number in the history.
+        offset_s = self._interval_s * number / self._clients  # Stagger the clients over one interval.
+        due = self._now() + offset_s
+        errors = 0
+        while True:
+            is_urgent = isinstance(generator, ReadingBack) and generator.is_urgent(number)
+            await asyncio.sleep(0 if is_urgent else max(due - self._now(), _pause_s(errors)))
+            if self.stop.is_set():
+                return
+            now = self._now()
+            if self._is_silent(number, now):
+                await shape.wait_while_quiet()
+                due = self._now() + shape.interval(offset_s, self._now())
+                continue
+            due = max(due + shape.interval(self._interval_s, now), now)
+            request = generator.next(number)
+            if request is None:
+                await asyncio.sleep(IDLE_S)
+                continue
+            self._waiting_since[number] = now
+            completion = await self.perform(client, shape.direct(request, number), logical)
+            del self._waiting_since[number]
+            generator.completed(request, completion)
+            errors = 0 if completion.type is OpType.OK else errors + 1
+            if completion.type is OpType.INFO:
+                logical = self.record.new_client()
+                await client.reconnect()
+                while shape.must_wait(number, self._clients, self._now()) and not self.stop.is_set():
+                    await asyncio.sleep(IDLE_S)
 
 
 async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event, shape: LoadShape) -> None:

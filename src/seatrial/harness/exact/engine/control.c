@@ -27,6 +27,7 @@ enum {
     RELEASE_SITE,
     SET_BLOCK_TABLES,
     START_PREEMPTION,
+    WATCH_CUES,
 };
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -69,6 +70,7 @@ long call_control(Thread *t) {
     case RELEASE_SITE: return release_site(args[0], args[1]);
     case SET_BLOCK_TABLES: return set_table_directory(t, args[0]);
     case START_PREEMPTION: start_preemption(); return 0;
+    case WATCH_CUES: return watch_cues(t, args[0]);
     case SET_LINK:
     case LINK_COUNT:
     case RESET_CONNECTIONS: return control_link(request, node, args);

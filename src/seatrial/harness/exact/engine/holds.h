@@ -24,3 +24,9 @@ bool stops_at_clock(int node);
 void visit_site(Thread *t);
 bool watches_code(int node);
 bool hold_in_code(Thread *t, uint32_t key, uint32_t offset, bool is_chosen);
+void make_template(const char *text, char *template, size_t capacity);
+
+/* cues.c */
+long watch_cues(Thread *t, u64 silence);
+void cue_message(int from, int to, size_t size);
+void cue_call(Thread *t);

@@ -10,10 +10,15 @@ Link *link_between(int from, int to) {
     return &links[from][to];
 }
 
+bool straggles(const Link *link) {
+    return link->settings[LINK_STRAGGLERS] && draw(NETWORK, MILLION) < link->settings[LINK_STRAGGLERS];
+}
+
 u64 arrival_time(Link *link, size_t size) {
     const u64 *settings = link->settings;
     u64 sent = NOW, delay = settings[LINK_LATENCY] + draw(NETWORK, 2 * settings[LINK_JITTER]);
     delay -= MIN(delay, settings[LINK_JITTER]);
+    if (straggles(link)) delay += draw(NETWORK, settings[LINK_STRAGGLE]);
     if (settings[LINK_RATE]) {
         sent = MAX(NOW, link->busy_until) + size * SECOND / settings[LINK_RATE];
         link->busy_until = sent;

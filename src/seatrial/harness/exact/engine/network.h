@@ -34,16 +34,35 @@ typedef struct Socket {
     struct Option *options;
 } Socket;
 
-typedef enum { LINK_HELD, LINK_RESETS, LINK_LATENCY, LINK_JITTER, LINK_RATE, LINK_SETTINGS } LinkSetting;
-typedef enum { BYTES_HELD, BYTES_DELAYED, CONNECTIONS_RESET, PACKETS_LOST, UNIX_CONTACTS, LINK_COUNTERS } LinkCounter;
+typedef enum {
+    LINK_HELD,
+    LINK_RESETS,
+    LINK_LATENCY,
+    LINK_JITTER,
+    LINK_RATE,
+    LINK_STRAGGLERS, /* The share of the messages that are late, in millionths. */
+    LINK_STRAGGLE,   /* Their longest delay. */
+    LINK_SETTINGS
+} LinkSetting;
+typedef enum {
+    BYTES_HELD,
+    BYTES_DELAYED,
+    CONNECTIONS_RESET,
+    PACKETS_LOST,
+    UNIX_CONTACTS,
+    PACKETS_DROPPED, /* At random, whereas a cut loses all. */
+    PACKETS_DUPLICATED,
+    LINK_COUNTERS
+} LinkCounter;
 
 /* One direction between two nodes. The rate is in bytes per second, and 0 means unlimited. */
 typedef struct {
-    u64 settings[LINK_SETTINGS], counters[LINK_COUNTERS], busy_until, last_arrival;
+    u64 settings[LINK_SETTINGS], counters[LINK_COUNTERS], busy_until, last_arrival, last_sent, last_delivered;
 } Link;
 
 /* links.c */
 Link *link_between(int from, int to);
+bool straggles(const Link *link);
 u64 arrival_time(Link *link, size_t size);
 long set_link(int from, int to, u64 setting, u64 value);
 

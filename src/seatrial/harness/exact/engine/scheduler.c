@@ -104,6 +104,7 @@ static void take_turn(Thread *t) {
     if (t->in_call && !t->dead) {
         apply_rules(t);
         visit_site(t);
+        cue_call(t);
     }
     if (turn != TURN_BEFORE_STALL || !t->in_call) return;
     bool stalls = t->call.number == SYS_sched_yield;

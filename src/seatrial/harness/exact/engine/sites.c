@@ -115,7 +115,7 @@ static u64 hash_callers(const Thread *t, u64 frame) {
 }
 
 /* Copy the start of the first line, with * in place of each word that has a digit. */
-static void make_template(const char *text, char *template) {
+void make_template(const char *text, char *template, size_t capacity) {
     size_t used = 0;
     while (*text && *text != '\n') {
         size_t size = 0;
@@ -123,7 +123,7 @@ static void make_template(const char *text, char *template) {
         size = MAX(size, 1);
         bool varies = strcspn(text, "0123456789") < size || !isprint((unsigned char)*text);
         size_t kept = varies ? 1 : size;
-        if (used + kept >= TEXT_BYTES) break;
+        if (used + kept >= capacity) break;
         memcpy(template + used, varies ? "*" : text, kept);
         used += kept;
         text += size;
@@ -161,12 +161,12 @@ static Kind classify(const Thread *t, char *text) {
     if (number == SYS_write && (args[0] == STDOUT_FILENO || args[0] == STDERR_FILENO)) {
         char line[LOG_BYTES + 1] = "";
         if (!peek(t, args[1], line, MIN(args[2], LOG_BYTES))) return NO_SITE;
-        make_template(line, text);
+        make_template(line, text, TEXT_BYTES);
         return LOG_SITE;
     }
     if (decode_file_operation(t, &operation)) {
         if (is_scratch(operation.path)) return NO_SITE;
-        make_template(strrchr(operation.path, '/') + 1, text);
+        make_template(strrchr(operation.path, '/') + 1, text, TEXT_BYTES);
         return FILE_SITE;
     }
     if (!is_socket(operation.path)) return NO_SITE;

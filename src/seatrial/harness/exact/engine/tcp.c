@@ -2,6 +2,7 @@
  *
  * As with a proxy, a connection over a link that is cut opens at once, and its data waits until the link is restored.
  */
+#include "holds.h"
 #include "inspection.h"
 
 #include <sys/epoll.h>
@@ -70,6 +71,7 @@ static void enqueue(End *end, Kind kind, const char *data, size_t size) {
     memcpy(segment->data, data, size);
     static const char *const kinds[] = {[DATA] = "data", [FINISH] = "close", [RESET] = "reset"};
     segment->message = log_segment(kinds[kind], end->socket, end->other->socket, data, size);
+    if (kind == DATA) cue_message(end->socket->node, end->other->socket->node, size);
     if (end->first) end->last->next = segment;
     else end->first = segment;
     end->last = segment;
@@ -312,7 +314,7 @@ static bool deliver(Segment *segment, End *to) {
         send_reset(to);
         return true;
     }
-    if (taken) to->other->progressed_at = NOW;
+    if (taken) to->other->progressed_at = link_from(to->other)->last_delivered = NOW;
     segment->delivered += taken;
     segment->due = NOW + FULL_RETRY_NS;
     segment->was_stalled = segment->delivered < segment->size;

@@ -1,4 +1,5 @@
 /* UDP. A Unix socket queues few datagrams, so the engine keeps them. The socket holds empty ones, as wake-ups. */
+#include "holds.h"
 #include "inspection.h"
 
 #define PAYLOAD_MAX 65507
@@ -9,6 +10,7 @@
 typedef struct Datagram {
     struct Datagram *next;
     Socket *receiver;
+    Link *link;
     Address source;
     u64 due, message;
     size_t size;
@@ -42,6 +44,21 @@ void drain_wakeups(Socket *socket, int fd) {
     for (; socket->wakeups > needed; socket->wakeups--) recv(fd, NULL, 0, MSG_DONTWAIT);
 }
 
+static void dispatch(Party from, Party to, Socket *receiver, const void *data, size_t size) {
+    Link *link = link_between(from.node, to.node);
+    Datagram *datagram = allocate(sizeof *datagram + size);
+    *datagram = (Datagram){.receiver = receiver, .link = link, .source = from.address, .size = size};
+    datagram->message = log_sent("udp", from, to, data, size);
+    datagram->due = arrival_time(link, size);
+    memcpy(datagram->data, data, size);
+    if (from.node == to.node) { /* Only a network reorders datagrams. */
+        datagram->due = MAX(datagram->due, link->last_arrival);
+        link->last_arrival = datagram->due;
+    }
+    append(&under_way, datagram);
+    next_datagram = MIN(next_datagram, datagram->due);
+}
+
 long send_datagram(Socket *socket, Address target, const void *data, size_t size) {
     if (size > (target.is_ipv6 ? PAYLOAD_MAX_IPV6 : PAYLOAD_MAX)) return -EMSGSIZE;
     Address source = source_address(socket, target);
@@ -53,23 +70,20 @@ long send_datagram(Socket *socket, Address target, const void *data, size_t size
         }
         return size;
     }
-    u64 message = log_sent("udp", (Party){socket->node, source}, (Party){receiver->node, target}, data, size);
     Link *link = link_between(socket->node, receiver->node);
-    if (link->settings[LINK_HELD] || link->settings[LINK_RESETS]) {
-        link->counters[PACKETS_LOST]++;
-        log_fate(message, false);
+    Party from = {socket->node, source}, to = {receiver->node, target};
+    cue_message(from.node, to.node, size);
+    bool is_cut = link->settings[LINK_HELD] || link->settings[LINK_RESETS];
+    if (is_cut || straggles(link)) {
+        link->counters[is_cut ? PACKETS_LOST : PACKETS_DROPPED]++;
+        log_fate(log_sent("udp", from, to, data, size), false);
         return size;
     }
-    Datagram *datagram = allocate(sizeof *datagram + size);
-    *datagram = (Datagram){.receiver = receiver, .source = source, .due = arrival_time(link, size), .size = size};
-    datagram->message = message;
-    memcpy(datagram->data, data, size);
-    if (socket->node == receiver->node) { /* Only a network reorders datagrams. */
-        datagram->due = MAX(datagram->due, link->last_arrival);
-        link->last_arrival = datagram->due;
+    dispatch(from, to, receiver, data, size);
+    if (straggles(link)) {
+        link->counters[PACKETS_DUPLICATED]++;
+        dispatch(from, to, receiver, data, size);
     }
-    append(&under_way, datagram);
-    next_datagram = MIN(next_datagram, datagram->due);
     return size;
 }
 
@@ -110,6 +124,7 @@ static void deliver(Datagram *datagram) {
         free(datagram);
         return;
     }
+    datagram->link->last_delivered = NOW;
     receiver->received_bytes += datagram->size + OVERHEAD_BYTES;
     append(&receiver->received, datagram);
 }

@@ -1,0 +1,71 @@
+"""Cues are the events of a running cluster to which a storm reacts, such as an election or a rare log line."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import StrEnum
+
+from seatrial.harness.cluster.status import NodeStatus
+
+
+class CueKind(StrEnum):
+    """The sources of cues. Those of a node's activity count only the first occurrence after a silence."""
+
+    LOG = "log"
+    MESSAGE = "message"  # only under the engine
+    SYNC = "sync"  # only under the engine
+    ELECTION = "election"  # A node's status names a leader in a new term.
+    COMMIT = "commit"  # A write has been acknowledged.
+    RECOVERY = "recovery"  # One of the storm's faults has ended.
+    CLOCK = "clock"  # The storm's own timer has expired.
+    START = "start"  # The storm begins.
+
+
+@dataclass(frozen=True, slots=True)
+class Cue:
+    """An event on a node. `what` completes a sentence about that node, and is equal for events of the same sort."""
+
+    kind: CueKind
+    node: int | None = None
+    what: str = ""
+    peer: int | None = None  # the receiver of a message
+
+
+class Cues:
+    """Passes the cues of one cluster to its listeners."""
+
+    def __init__(self) -> None:
+        self.leader: int | None = None  # the node of the last election
+        self._elected: dict[str, tuple[int, int | None]] = {}  # the latest leader of each group, and its term
+        self._listeners: list[Callable[[Cue], None]] = []
+
+    def emit(self, cue: Cue) -> None:
+        if cue.kind is CueKind.ELECTION:
+            self.leader = cue.node
+        for listener in tuple(self._listeners):
+            listener(cue)
+
+    def observe_status(self, status: NodeStatus) -> None:
+        """Emit a cue if the status shows a leader that is newer than the last one."""
+        leader = status.node if status.role == "leader" else status.leader
+        last_leader, last_term = self._elected.get(status.group, (None, None))
+        if status.term is not None and last_term is not None:
+            is_new = status.term > last_term
+        else:
+            is_new = status.role == "leader" and leader != last_leader
+        if leader is not None and is_new:
+            self._elected[status.group] = leader, status.term
+            self.emit(Cue(CueKind.ELECTION, leader, "became the leader"))
+
+    def observe_write(self, node: int | None) -> None:
+        self.emit(Cue(CueKind.COMMIT, node, "acknowledged a write"))
+
+    @contextmanager
+    def listening(self, listener: Callable[[Cue], None]) -> Iterator[None]:
+        self._listeners.append(listener)
+        try:
+            yield
+        finally:
+            self._listeners.remove(listener)

@@ -1,0 +1,79 @@
+"""The description of a storm: rules by which faults follow the events of a cluster, and overlap without a heal.
+
+`storm_draws` generates these rules, and `storm_runner` executes them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import StrEnum
+from typing import Annotated, Any, ClassVar
+
+import msgspec
+
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.cues import CueKind
+from seatrial.harness.faults.base import Delay, Fault, Period
+from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
+
+REACTIONS_MAX = 32
+
+
+class Aim(StrEnum):
+    """The nodes that a reaction hits. For a cue without a node, the leader takes that node's place."""
+
+    NODE = "node"  # the node of the cue
+    LINK = "link"  # that node, and in a network fault only its link to the cue's peer or to a random node
+    OTHER = "other"  # one of the other nodes
+    OTHERS = "others"
+    LEADER = "leader"
+    ONE = "one"
+    ALL = "all"
+
+
+class Reaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One rule of a storm: the cue `on` starts a fault. Each time is drawn log-uniformly from its range.
+
+    Attributes:
+        pick: Selects one sort of cue among those of that kind, such as one log line. With 0, all of them count.
+        chance: The probability that a cue starts the fault.
+        delay_ms: The time from the cue to the fault. For the cue `clock`, it is the time between two faults.
+        replaces: Whether each fault ends the previous one of this rule.
+    """
+
+    on: CueKind
+    kind: str
+    aim: Aim = Aim.NODE
+    settings: dict[str, Any] = {}
+    pick: int = 0
+    chance: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
+    delay_ms: tuple[Delay, Delay] = (0, 0)
+    duration_ms: tuple[Delay, Delay]
+    replaces: bool = False
+
+    def __post_init__(self) -> None:
+        if self.on is CueKind.CLOCK and min(self.delay_ms) < 1:
+            raise ValueError("a reaction to the clock requires a delay_ms of at least 1")
+
+
+class Storm(Fault):
+    """Inject overlapping faults in reaction to the cluster's events, for as long as writes keep succeeding.
+
+    `failover_ms` is the time scale of the system. After `patience` such times without an acknowledged write, the storm
+    pauses until there is one. With `restores_majority`, the oldest outages end soon after the last majority has been
+    lost. `load` scales the clients' request rate.
+    """
+
+    reactions: Annotated[tuple[Reaction, ...], msgspec.Meta(max_length=REACTIONS_MAX)] = ()
+    failover_ms: Period = 1000
+    patience: Annotated[float, msgspec.Meta(gt=0)] = 3
+    restores_majority: bool = False
+    load: Annotated[float, msgspec.Meta(gt=0, le=1000)] = 1
+
+    traits: ClassVar[Collection[Trait]] = (Trait.NEEDS_LOAD,)
+    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
+    takes_out: ClassVar[bool] = False
+
+    def unavailable(self, cluster: Cluster) -> str | None:
+        return "a storm is an episode of a plan, and cannot be injected as a single fault"

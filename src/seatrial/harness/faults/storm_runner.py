@@ -1,0 +1,226 @@
+"""Executes a storm: it listens to a cluster's cues, and starts the faults with which the storm's rules react.
+
+Invariants:
+- No fault starts after the storm's end, and all of them have been undone when `run` returns.
+- Two faults never stop or freeze one process at the same time.
+- If the system or a checker may need a majority to survive, the storm only takes out a minority at a time, on its
+  clock, and lets the cluster recover in between.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.cues import Cue, CueKind
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.survival import NOT_TESTED
+from seatrial.harness.faults.base import Effect, Fault, log_uniform
+from seatrial.harness.faults.plan import build_fault
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.storm import Aim, Reaction, Storm
+from seatrial.harness.faults.targets import budget_of
+from seatrial.inputs.fault_traits import Trait
+
+# These times are in failover times.
+SILENCE: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.
+NO_MAJORITY: Final = 0.1  # While no majority is connected, the oldest outage ends after this long.
+CALM_MAX: Final = 3.0  # A storm that has paused continues after this long, even without an acknowledged write.
+# A rule may start this many faults at once, and regains one in each `REFILL`. Otherwise its own faults could feed it.
+BURST: Final = 3
+REFILL: Final = 0.5
+_SUSPENDING: Final = frozenset({Trait.STOPS_PROCESS, Trait.FREEZES_PROCESS})
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Strike:
+    """One fault of a storm. It is undone when `over` is set."""
+
+    kind: str
+    fault: Fault
+    nodes: tuple[int, ...]
+    cause: str  # the cue that it follows, as a sentence, or ""
+    over: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+@dataclass(slots=True)
+class _Rule:
+    """A reaction, and its state in a running storm."""
+
+    reaction: Reaction
+    rng: Rng
+    exhausted_until: float = -math.inf
+    picked: tuple[float, str] = (math.inf, "")  # the rank and the text of the sort of cue that it reacts to
+    ranks: dict[str, float] = field(default_factory=dict)
+    last: Strike | None = None
+
+    def matches(self, cue: Cue) -> bool:
+        """Return whether the cue is of the picked sort, which is the one with the lowest random rank so far."""
+        if cue.kind is not self.reaction.on:
+            return False
+        if not self.reaction.pick:
+            return True
+        if cue.what not in self.ranks:
+            self.ranks[cue.what] = Rng(self.reaction.pick).child(cue.what).random()
+            self.picked = min(self.picked, (self.ranks[cue.what], cue.what))
+        return cue.what == self.picked[1]
+
+
+class StormRunner:
+    """One execution of a storm. `inject` keeps a strike's fault active until it is over, and records it."""
+
+    def __init__(self, storm: Storm, cluster: Cluster, rng: Rng, inject: Callable[[Strike], Awaitable[None]]) -> None:
+        self._counted: Counter[str] = Counter(faults=0, elections=0, commits=0)
+        self._storm = storm
+        self._cluster = cluster
+        self._inject = inject
+        self._failover_s = storm.failover_ms / 1000
+        self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
+        objections = (cluster.survival.objection(by_name(reaction.kind).traits) for reaction in storm.reactions)
+        self._objection = next(filter(None, objections), "")
+        self._loop = asyncio.get_running_loop()
+        self._committed_at = self._loop.time()
+        self._healed_at = -math.inf
+        self._is_over = False
+        self._last_error = ""
+        self._active: list[Strike] = []
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def run(self, until_end: Callable[[], Awaitable[object]]) -> None:
+        """React to cues until `until_end` returns, and then undo all faults."""
+        try:
+            async with self._cluster.watching_nodes(SILENCE * self._failover_s):
+                with self._cluster.cues.listening(self._on_cue):
+                    self._on_cue(Cue(CueKind.START))
+                    for rule in self._rules:
+                        if rule.reaction.on is CueKind.CLOCK:
+                            self._loop.call_soon(self._tick, rule)
+                    await until_end()
+        finally:
+            self._is_over = True
+            for strike in self._active:
+                strike.over.set()
+            await asyncio.gather(*self._tasks)
+
+    def effect(self) -> Effect:
+        """Return what the storm has reached. It has tested something only if writes succeeded between its faults."""
+        details = {"last_error": self._last_error, NOT_TESTED: self._objection}
+        has_tested = self._counted["faults"] > 0 and self._counted["commits"] > 0
+        return Effect(
+            counted=self._counted,
+            details={name: text for name, text in details.items() if text},
+            bit=has_tested or bool(self._objection),
+        )
+
+    def _tick(self, rule: _Rule) -> None:
+        if self._is_over:
+            return
+        if rule.rng.chance(rule.reaction.chance):
+            self._strike(rule, Cue(CueKind.CLOCK))
+        self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._tick, rule)
+
+    def _on_cue(self, cue: Cue) -> None:
+        now = self._loop.time()
+        self._counted["elections"] += cue.kind is CueKind.ELECTION
+        if cue.kind is CueKind.COMMIT:
+            self._counted["commits"] += 1
+            since_s, self._committed_at = now - self._committed_at, now
+            if since_s < SILENCE * self._failover_s:
+                return
+        for rule in self._rules:
+            if rule.matches(cue) and rule.rng.chance(rule.reaction.chance):
+                self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._strike, rule, cue)
+
+    def _is_calm(self) -> bool:
+        """Return whether the storm pauses, because no write has been acknowledged for too long."""
+        failovers = (self._loop.time() - self._committed_at) / self._failover_s
+        return failovers % (self._storm.patience + CALM_MAX) >= self._storm.patience
+
+    def _strike(self, rule: _Rule, cue: Cue) -> None:
+        now, refill_s = self._loop.time(), REFILL * self._failover_s
+        if self._is_over or self._is_calm() or rule.exhausted_until > now + (BURST - 1) * refill_s:
+            return
+        reaction = rule.reaction
+        nodes, settings = self._aim(reaction, cue, rule.rng)
+        if reaction.replaces and rule.last is not None and rule.last.nodes != nodes:
+            rule.last.over.set()
+        fault = build_fault(reaction.kind, settings)
+        if not self._can_inject(fault, nodes) or (self._objection and not self._is_harmless(fault, nodes, cue)):
+            return
+        rule.exhausted_until = max(rule.exhausted_until, now) + refill_s
+        cause = f"node {cue.node} {cue.what}" if cue.node else ""
+        rule.last = strike = Strike(kind=reaction.kind, fault=fault, nodes=nodes, cause=cause)
+        self._active.append(strike)
+        self._loop.call_later(log_uniform(reaction.duration_ms, rule.rng) / 1000, strike.over.set)
+        self._tasks.append(asyncio.ensure_future(self._execute(strike)))
+        if fault.takes_out:
+            self._loop.call_later(NO_MAJORITY * self._failover_s, self._restore_majority)
+
+    def _restore_majority(self) -> None:
+        """End one outage after another until a majority is connected, because nothing happens without one."""
+        outages = [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
+        if self._storm.restores_majority and outages and self._cluster.connected_majority() is None:
+            outages[0].over.set()
+            self._loop.call_later(NO_MAJORITY * self._failover_s / 10, self._restore_majority)
+
+    def _aim(self, reaction: Reaction, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
+        """Return the targets of a reaction's fault, and its settings."""
+        everyone = self._cluster.nodes
+        leader = self._cluster.cues.leader or rng.choice(everyone)
+        node = cue.node or leader
+        others = tuple(other for other in everyone if other != node) or everyone
+        settings = dict(reaction.settings)
+        has_peers = "peers" in by_name(reaction.kind).__struct_fields__
+        if reaction.aim is Aim.LINK and has_peers and not self._objection:
+            settings["peers"] = [cue.peer or rng.choice(others)]
+        targets = {
+            Aim.NODE: (node,),
+            Aim.LINK: (node,),
+            Aim.OTHER: (rng.choice(others),),
+            Aim.OTHERS: others,
+            Aim.LEADER: (leader,),
+            Aim.ONE: (rng.choice(everyone),),
+            Aim.ALL: everyone,
+        }
+        return tuple(target for target in targets[reaction.aim] if target in everyone), settings
+
+    def _can_inject(self, fault: Fault, nodes: tuple[int, ...]) -> bool:
+        if not nodes or (fault.needs != "links" and not set(nodes) <= set(self._cluster.running())):
+            return False
+        if any((one.fault, one.nodes) == (fault, nodes) and not one.over.is_set() for one in self._active):
+            return False
+        suspended = {node for one in self._active if _suspends(one) for node in one.nodes}
+        return not (_SUSPENDING.intersection(fault.traits) and suspended.intersection(nodes))
+
+    def _is_harmless(self, fault: Fault, nodes: Sequence[int], cue: Cue) -> bool:
+        """Return whether this is a plain outage of a minority, in a cluster that has recovered from the last one."""
+        has_recovered = not self._active and self._committed_at > self._healed_at + self._failover_s
+        is_plain = cue.kind is CueKind.CLOCK and Trait.OUTAGE in fault.traits
+        return has_recovered and is_plain and len(nodes) <= budget_of(len(self._cluster.nodes))
+
+    async def _execute(self, strike: Strike) -> None:
+        try:
+            await self._inject(strike)
+            self._counted["faults"] += 1
+        except ClusterError as error:  # For example, the node has just exited.
+            self._counted["faults_not_injected"] += 1
+            self._last_error = str(error)
+            return
+        finally:
+            self._active.remove(strike)
+            self._healed_at = self._loop.time()
+        for node in strike.nodes if strike.fault.takes_out else ():
+            self._on_cue(Cue(CueKind.RECOVERY, node, f"was back after a {strike.fault.name}"))
+
+
+def _suspends(strike: Strike) -> bool:
+    """Return whether the fault holds its targets' processes. One whose restart has begun may be stopped again."""
+    if Trait.FREEZES_PROCESS in strike.fault.traits:
+        return True
+    return Trait.STOPS_PROCESS in strike.fault.traits and not strike.over.is_set()

@@ -1,0 +1,104 @@
+"""Keeps requests arriving at every node while a workload's clients wait for responses.
+
+A client sends one request at a time, so all of them soon wait for the one node that does not respond. Spare clients
+then send the requests that the others miss, to each node in turn.
+
+Invariant: a node gets at most `RATE_PER_NODE` such requests per second, and has at most `PENDING_MAX` in flight.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from itertools import cycle
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.history import OpType
+from seatrial.inputs.cancellation import cancel_and_wait
+
+RATE_PER_NODE: Final = 10.0
+STALLED_S: Final = 0.1  # A client that has waited this long for a response is missing its next requests.
+PENDING_MAX: Final = 32  # enough for `RATE_PER_NODE` until the built-in clients time out
+USERS_PENDING_MAX: Final = 4  # A user's client may need a thread or a process.
+
+
+@dataclass(slots=True)
+class _Lane:
+    """The spare clients of one node."""
+
+    node: int | None
+    idle: list[Client] = field(default_factory=list)
+    pending: int = 0
+
+
+class Arrivals:
+    """Sends the missed requests of one workload. `perform` performs a request and records it."""
+
+    def __init__(
+        self,
+        workload: KvWorkload,
+        endpoints: Sequence[Endpoint],
+        rng: Rng,
+        perform: Callable[[Client, Request], Awaitable[Completion]],
+    ) -> None:
+        self._workload = workload
+        self._endpoints = endpoints
+        self._rng = rng
+        self._perform = perform
+        self._pending_max = PENDING_MAX if workload.kind is None else USERS_PENDING_MAX
+        self._lanes = [_Lane(node) for node in workload.addressed_nodes(endpoints)]
+        self._opened: list[Client] = []
+        self._sending: set[asyncio.Task[None]] = set()
+
+    async def run(self, missed_rate: Callable[[], float], stop: asyncio.Event) -> None:
+        """Send requests until `stop` is set, and wait for their outcomes.
+
+        `missed_rate` returns the requests per second that the ordinary clients are currently missing.
+        """
+        tick_s = 1 / (RATE_PER_NODE * len(self._lanes))
+        lanes = cycle(self._lanes)
+        missed = 0.0
+        try:
+            while not stop.is_set():
+                rate = missed_rate()
+                missed += min(1.0, rate * tick_s)
+                if missed >= 1:
+                    missed -= 1
+                    self._send_to(next(lanes))
+                self._collect()
+                await asyncio.sleep(tick_s if rate else STALLED_S)
+            await asyncio.gather(*self._sending)
+        finally:
+            await cancel_and_wait(list(self._sending))
+            await asyncio.gather(*(client.close() for client in self._opened))
+
+    def _collect(self) -> None:
+        """Forget the finished requests, and raise the exception of a client that has failed."""
+        for task in [task for task in self._sending if task.done()]:
+            self._sending.remove(task)
+            task.result()
+
+    def _send_to(self, lane: _Lane) -> None:
+        if lane.pending >= self._pending_max:
+            return
+        lane.pending += 1
+        client = lane.idle.pop() if lane.idle else self._open()
+        self._sending.add(asyncio.ensure_future(self._send(lane, client)))
+
+    def _open(self) -> Client:
+        number = 2 * (self._workload.clients + len(self._opened)) + 1  # Odd clients have no session, so never retry.
+        self._opened.append(self._workload.client(self._endpoints, number, self._rng.child(f"spare {number}")))
+        return self._opened[-1]
+
+    async def _send(self, lane: _Lane, client: Client) -> None:
+        request = self._workload.registers.probe(lane.node)
+        completion = await self._perform(client, request)
+        self._workload.registers.completed(request, completion)
+        if completion.type is OpType.INFO:
+            await client.reconnect()
+        lane.pending -= 1
+        lane.idle.append(client)

@@ -1,0 +1,196 @@
+"""Storms: what is drawn, and how the rules are executed on real processes."""
+
+import asyncio
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cues import Cue, CueKind
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.faults.catalogue import Catalogue
+from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.plan import FaultPlan, parse_kinds
+from seatrial.harness.faults.planner import generate_episodes
+from seatrial.harness.faults.storm import Aim, Reaction, Storm
+from seatrial.harness.faults.storm_draws import planned_storm
+from seatrial.harness.spawn import spawn_cluster
+
+DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
+THREE = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), has_engine=True)
+LONG = (60_000, 60_000)
+
+
+def storms(faults, count=200):
+    catalogue = Catalogue(parse_kinds(faults), THREE)
+    return [catalogue.storm(Rng(seed)).faults[0] for seed in range(count)]
+
+
+def test_a_storm_has_only_requested_faults_that_may_overlap():
+    drawn = storms("kill,partition,latency,disk-full,pause:leader")
+    assert {kind for storm in drawn for kind in storm.kinds} == {"kill", "partition", "latency"}
+    assert len({frozenset(storm.kinds) for storm in drawn}) == 6, "each subset with an outage occurs"
+
+
+def test_a_storm_depends_only_on_its_seed_and_survives_storage():
+    drawn = storms("kill,isolate,reorder", 20)
+    assert drawn == storms("kill,isolate,reorder", 20)
+    assert all(FaultPlan.from_data([storm.to_data()]).faults == (storm,) for storm in drawn)
+
+
+def test_durations_span_orders_of_magnitude_and_every_cue_gets_reactions():
+    reactions = [reaction for storm in storms("kill,latency") for reaction in storm.build().reactions]
+    assert {reaction.on for reaction in reactions} == set(CueKind)
+    assert min(reaction.duration_ms[0] for reaction in reactions) < 2
+    assert max(reaction.duration_ms[1] for reaction in reactions) > 2000
+
+
+@pytest.mark.parametrize(
+    ("faults", "nodes", "expected"),
+    [("kill,partition", 3, True), ("kill", 1, False), ("latency", 3, False), ("kill:one", 3, False)],
+)
+def test_storms_fill_the_time_after_the_obligations(faults, nodes, expected):
+    setting = Setting(nodes=nodes, duration_range_us=THREE.duration_range_us)
+    plan = generate_episodes(parse_kinds(faults), setting, duration_us=90_000_000, seed=1)
+    assert any(fault.kind == "storm" for fault in plan.faults) == expected
+
+
+@pytest.mark.parametrize(
+    ("reaction", "message"),
+    [
+        ({"on": "log", "kind": "disk-full"}, "disk-full cannot be part of a storm"),
+        ({"on": "log", "kind": "storm"}, "storm cannot be part of a storm"),
+        ({"on": "log", "kind": "kil"}, "kil"),
+        ({"on": "log", "kind": "kill", "settings": {"mode": "hold"}}, "mode"),
+        ({"on": "clock", "kind": "kill"}, "requires a delay_ms"),
+        ({"on": "vote", "kind": "kill"}, "vote"),
+    ],
+)
+def test_a_wrong_rule_is_rejected(reaction, message):
+    settings = {"reactions": [{"duration_ms": [1, 2], **reaction}]}
+    with pytest.raises(ValueError, match=message):
+        FaultPlan.from_data([{"kind": "storm", "target": "all", "at_us": 0, "duration_us": 1, "settings": settings}])
+
+
+def test_a_storm_cannot_be_requested_as_a_kind():
+    with pytest.raises(ValueError, match="a storm consists of other faults"):
+        parse_kinds("storm")
+
+
+def run_storm(reactions, script, *, majority_assumed_by="", **settings):
+    """Run a storm until `script` returns, and return its events. The script gets the cluster and a way to wait."""
+
+    async def main():
+        events, stop = [], asyncio.Event()
+
+        async def until(kind, count):
+            async with asyncio.timeout(60):
+                while sum(event.type == kind and event.fault != "storm" for event in events) < count or not events:
+                    await asyncio.sleep(0.01)
+
+        async with spawn_cluster(ClusterSpec(system=DUMMY)) as cluster:
+            cluster.survival.majority_assumed_by = majority_assumed_by
+            storm = Storm(reactions=tuple(reactions), **{"patience": 1000, **settings})
+            began = time.monotonic_ns()
+            plan = FaultPlan((planned_storm(storm, 100_000_000),))
+            running = asyncio.ensure_future(
+                run_plan(
+                    plan, cluster, events.append, now_ns=lambda: time.monotonic_ns() - began, rng=Rng(1), stop=stop
+                )
+            )
+            try:
+                await until("inject", 0)
+                await script(cluster, until)
+            finally:
+                stop.set()
+                await running
+            assert (cluster.running(), cluster.links.cuts.links()) == (cluster.nodes, ())
+        return events
+
+    return asyncio.run(main())
+
+
+def summary(events):
+    return [(event.type, event.fault, *event.targets) for event in events]
+
+
+def elect(cluster, node):
+    cluster.cues.emit(Cue(CueKind.ELECTION, node, "became the leader"))
+
+
+@pytest.mark.slow
+def test_faults_follow_cues_overlap_and_are_all_undone():
+    async def script(cluster, until):
+        for node in (1, 2, 3):
+            elect(cluster, node)
+            await until("inject", node)
+        cluster.cues.emit(Cue(CueKind.COMMIT, 3))
+
+    events = run_storm([Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=LONG)], script)
+    assert summary(events[:4]) == [("inject", "storm"), *(("inject", "isolate", node) for node in (1, 2, 3))]
+    assert events[3].majority is None
+    assert events[1].evidence == {"trigger": "node 1 became the leader"}
+    assert Counter(event.id for event in events) == dict.fromkeys(range(4), 2)
+    assert (events[-1].evidence, events[-1].bit) == ({"faults": 3, "elections": 3, "commits": 1}, True)
+
+
+@pytest.mark.slow
+def test_a_fault_can_end_the_previous_one_and_a_storm_without_commits_has_no_effect():
+    async def script(cluster, until):
+        elect(cluster, 1)
+        await until("inject", 1)
+        elect(cluster, 2)
+        await until("heal", 1)
+        await until("inject", 2)
+        assert cluster.connected_majority() == (1, 3)
+
+    events = run_storm([Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=LONG, replaces=True)], script)
+    assert (events[-1].fault, events[-1].bit) == ("storm", False)
+
+
+@pytest.mark.slow
+def test_a_rare_log_line_is_a_cue_and_a_fault_can_hit_one_link():
+    async def script(cluster, until):
+        with cluster.log_files(2)[1].open("a") as log:
+            print("voted for n3 in term 17", file=log)
+        await until("inject", 1)
+        assert len(cluster.links.cuts.links()) == 2
+
+    events = run_storm([Reaction(on=CueKind.LOG, kind="partition", aim=Aim.LINK, duration_ms=LONG)], script)
+    assert events[1].evidence == {"trigger": "node 2 logged: voted for * in term *"}
+
+
+@pytest.mark.slow
+def test_a_storm_pauses_until_a_write_is_acknowledged():
+    async def script(cluster, until):
+        await asyncio.sleep(0.7)
+        elect(cluster, 1)
+        await asyncio.sleep(0.05)
+        cluster.cues.emit(Cue(CueKind.COMMIT, 3))
+        elect(cluster, 2)
+        await until("inject", 1)
+
+    reaction = Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=LONG)
+    events = run_storm([reaction], script, failover_ms=60_000, patience=0.01)
+    assert [event.targets for event in events if event.type == "inject"] == [(), (2,)]
+
+
+@pytest.mark.slow
+def test_a_storm_spares_a_majority_that_a_checker_may_assume():
+    async def script(cluster, until):
+        await until("inject", 1)
+        for node in cluster.nodes:
+            elect(cluster, node)
+        await asyncio.sleep(0.2)
+
+    reactions = [
+        Reaction(on=CueKind.CLOCK, kind="isolate", aim=Aim.ONE, delay_ms=(10, 10), duration_ms=LONG),
+        Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=LONG),
+    ]
+    events = run_storm(reactions, script, majority_assumed_by="the checker mine")
+    assert len(events) == 4
+    assert all(event.majority for event in events)
+    assert "the checker mine may assume" in events[-1].evidence["not_tested"]

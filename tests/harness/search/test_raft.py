@@ -1,0 +1,89 @@
+"""Storms find the classic mistakes in a small Raft, and nothing in its sound variants."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+import tomli_w
+
+from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.exact.execution import Settings, execute
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+RAFT = Path(__file__).with_name("raft")
+MISTAKES = (
+    *("ack-by-index", "always-truncate", "long-lease", "match-at-reply"),
+    *("old-term-commit", "snapshot-without-sessions", "vote-not-saved"),
+)
+
+
+@pytest.fixture(scope="module")
+def raft(tmp_path_factory):
+    """Build the store, and return a function that gives the options for it with some mistakes."""
+    try:
+        failure = execute(["/bin/true"], Settings(seed=0)).failure
+    except CannotRunHere as error:
+        failure = str(error)
+    if failure:
+        pytest.skip(failure)
+    program = tmp_path_factory.mktemp("raft") / "raftkv"
+    subprocess.run([shutil.which("cc") or "gcc", "-O1", "-o", program, RAFT / "raftkv.c"], check=True)
+
+    def options(mistakes):
+        system = program.with_name("raftkv.toml")
+        template = (RAFT / "raftkv.toml").read_text()
+        system.write_text(template.replace("PROGRAM", str(program)).replace("MISTAKES", mistakes))
+        return "--system", system, "--nodes", 3, "--seed", 1
+
+    return options
+
+
+def anomalies_of(verdict):
+    return {anomaly["name"] for checker in verdict["checkers"] for anomaly in checker["anomalies"]}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("mistakes", "validity"), [("old-term-commit", "INVALID"), ("none", "VALID")])
+def test_cutting_off_each_new_leader_leads_to_figure_8(raft, result_of, tmp_path, mistakes, validity):
+    cut = {"kind": "isolate", "settings": {"mode": "reset"}}
+    reactions = [
+        {"on": "start", "aim": "leader", "duration_ms": [700, 700], **cut},
+        {"on": "election", "delay_ms": [5, 20], "duration_ms": [3000, 3000], "replaces": True, **cut},
+    ]
+    settings = {"reactions": reactions, "patience": 6}
+    storm = {"kind": "storm", "target": "all", "at_us": 500_000, "duration_us": 30_000_000, "settings": settings}
+    (tmp_path / "storm.toml").write_text(tomli_w.dumps({"plan": [storm]}))
+    options = ("--env", "exact", "--no-bundle", "--plan", "storm.toml", "--duration", "31s", "--rate", 10)
+    verdict = result_of("run", *raft(mistakes), *options, "--option", "snapshot_every=1000")
+    assert verdict["validity"] == validity
+    assert verdict["faults"]["injected"]["isolate"] > 5
+
+
+@pytest.mark.full
+def test_requests_reach_a_successor_while_the_clients_wait_for_the_old_leader(raft, result_of, tmp_path):
+    cuts = [
+        {"kind": "isolate", "target": "leader", "at_us": (1 + 3 * turn) * 10**6, "duration_us": 2 * 10**6}
+        for turn in range(3)
+    ]
+    (tmp_path / "cuts.toml").write_text(tomli_w.dumps({"plan": cuts}))
+    options = ("--env", "exact", "--no-bundle", "--plan", "cuts.toml", "--duration", "10s", "--rate", 50)
+    assert "nonlinearizable" in anomalies_of(result_of("run", *raft("long-lease"), *options))
+    assert result_of("run", *raft("none"), *options, "--unavailability-max", "1400ms")["validity"] == "VALID"
+
+
+@pytest.mark.full
+def test_the_first_trial_of_a_default_search_finds_one_of_all_mistakes(raft, result_of):
+    assert result_of("search", *raft(",".join(MISTAKES)), "--repeat", 1)["findings"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_a_default_search_finds_each_mistake(raft, result_of, mistake):
+    assert result_of("search", *raft(mistake), "--repeat", 24, "--jobs", 2)["findings"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("variant", ["none", "late-noop"])
+def test_a_default_search_passes_a_sound_raft(raft, result_of, variant):
+    assert result_of("search", *raft(variant), "--repeat", 12, "--jobs", 2)["validity"] == "VALID"

@@ -1,0 +1,93 @@
+"""Requests keep arriving at every node while the clients wait for one that does not respond. Time is virtual."""
+
+import asyncio
+from collections import Counter
+from itertools import pairwise
+
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.node import Address, Node
+from seatrial.harness.workloads import arrivals
+from seatrial.harness.workloads.base import Completion
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import run_workload
+from seatrial.history import OpType
+from seatrial.sim import simulate
+
+NODES = [Node(id=node, directory=None, ports={"http": Address("node", node)}, http="http://node") for node in (1, 2, 3)]
+
+
+class LoopClock:
+    def now_us(self):
+        return round(asyncio.get_running_loop().time() * 1e6)
+
+
+class Store(KvWorkload):
+    """Node 1 gets every request that names no node. From the first second on, it takes `stall_s` to fail."""
+
+    stall_s = 2.0
+
+    def __post_init__(self):
+        super().__post_init__()
+        self.pending = self.most_pending = 0
+        self.began = asyncio.get_running_loop().time()
+
+    def client(self, endpoints, number, rng):
+        return self
+
+    async def perform(self, request):
+        if request.node in (2, 3) or asyncio.get_running_loop().time() < self.began + 1 or not self.stall_s:
+            await asyncio.sleep(0.001)
+            return Completion(type=OpType.OK, value=request.value, node=request.node or 1)
+        self.pending += request.node == 1
+        self.most_pending = max(self.most_pending, self.pending)
+        await asyncio.sleep(self.stall_s)
+        self.pending -= request.node == 1
+        return Completion(type=OpType.INFO, node=1)
+
+    async def reconnect(self):
+        pass
+
+    async def close(self):
+        pass
+
+
+def run(*, has_spares=True, stall_s=2.0):
+    async def main(network):
+        store, stop, recorder = Store(has_spares=has_spares), asyncio.Event(), Recorder(LoopClock())
+        store.stall_s = stall_s
+        asyncio.get_running_loop().call_later(5, stop.set)
+        await run_workload(store, NODES, record=recorder, rng=Rng(1), stop=stop)
+        return store, list(recorder.history)
+
+    return simulate(main, seed=1).value
+
+
+def test_the_other_nodes_get_requests_throughout_a_stall():
+    _, history = run()
+    for node in (2, 3):
+        times = [1.0, *(op.time_ns / 1e9 for op in history if op.type is OpType.OK and op.node == node), 5.0]
+        assert max(later - earlier for earlier, later in pairwise(times)) < 0.35
+    assert {op.f for op in history if op.node == 2} == {"read", "write"}
+
+
+@pytest.mark.parametrize("settings", [{"has_spares": False}, {"stall_s": 0}])
+def test_there_are_no_spare_requests_without_a_stall_or_with_explicit_clients(settings):
+    _, history = run(**settings)
+    assert {op.node for op in history} == {None, 1}
+
+
+def test_the_pending_requests_of_a_node_are_bounded_and_all_get_an_outcome():
+    store, history = run(stall_s=60)
+    assert store.most_pending == arrivals.PENDING_MAX
+    types = Counter(op.type for op in history)
+    assert types[OpType.INVOKE] == types[OpType.OK] + types[OpType.INFO]
+
+
+def test_a_spare_write_has_a_key_of_its_own():
+    _, history = run()
+    writes = [op for op in history if op.type is OpType.INVOKE and op.f != "read"]
+    uses = Counter(op.key for op in writes)
+    assert {uses[op.key] for op in writes if op.node is not None} == {1}
