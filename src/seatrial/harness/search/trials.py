@@ -88,7 +88,8 @@ class Space:
         request = {"faults": (ALL_KINDS,), **options}
         base = resolve(request, None, binary, upgrade_from)
         driver = systems.by_name(base.system, base.version, base.options)
-        obstacle = "" if "environment" in fixed else exact_obstacle(base, driver, has_named_faults="faults" in fixed)
+        has_named_faults = ALL_KINDS not in request["faults"]
+        obstacle = "" if "environment" in fixed else exact_obstacle(base, driver, has_named_faults=has_named_faults)
         if "environment" not in fixed and not obstacle:
             base = resolve(request | {"environment": "exact"}, None, binary, upgrade_from)
         if not base.faults:
