@@ -65,7 +65,7 @@ async def held_put(cluster: ProcessCluster, calls: set[int]) -> asyncio.Future[s
         return False
 
     async def is_counted() -> bool:  # The thread blocks before the supervisor has received its call.
-        disks = cluster._local._calls()
+        disks = cluster.disk_calls()
         (rule,) = disks._hit
         return bool((await disks.ask(1, "hits", rule=rule))["hit"])
 

@@ -12,6 +12,14 @@ def own_state_directory(tmp_path, monkeypatch):
 
 
 @pytest.fixture
+def home(tmp_path, monkeypatch):
+    """Return an empty directory that stands for the user's home."""
+    (directory := tmp_path / "home").mkdir()
+    monkeypatch.setenv("HOME", str(directory))
+    return directory
+
+
+@pytest.fixture
 def explore(tmp_path, capsys):
     """Return a function that runs the command and returns its JSON verdict."""
     if reason := unavailable():

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.harness.explore.recordings import log_store
+from tests.harness.explore.recordings import LOG, log_store
 
 from seatrial.harness.cluster.logs import complaint_in
 from seatrial.harness.explore import damage
@@ -95,5 +95,6 @@ def test_each_damaged_file_is_listed_once_and_can_be_damaged_alone():
         "log": "is empty; 30000 bytes were written",
         "snapshot": "is empty; 8 bytes were written",
     }
-    tree = Tree(damage.only(state, "snapshot").operations)
-    assert (len(tree.content("log")), tree.content("snapshot")) == (30000, b"")
+    spared = damage.without(state, Injection("power", Point("", "", 1)), [LOG])
+    assert list(damage.differences(spared)) == ["snapshot"]
+    assert Tree(spared.operations).content("log") == Tree(state.before).content("log")

@@ -122,7 +122,7 @@ def test_reads_in_the_middle_of_a_file_fail_too():
     recorded = log_store()
     recorded.operations += [Operation("read", "log", 1, phase="command")] * 9
     faults = [entry.experiment.trail[0] for entry in NodePlan(recorded, ["EIO"], {}).entries]
-    assert {fault.at.nth for fault in faults if fault.at.kind == "read"} == {1, 2, 5, 8, 9}
+    assert {fault.at.nth for fault in faults if fault.at.kind == "read"} == set(range(1, 10))
 
 
 def test_a_fault_keeps_its_request_when_others_are_omitted():

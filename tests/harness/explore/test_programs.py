@@ -1,5 +1,6 @@
 """Exploring ordinary programs and stores in other languages, and the scripts that reproduce the findings."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -83,6 +84,23 @@ def test_only_the_file_that_a_command_runs_is_taken_from_the_current_directory()
     )
 
 
+@pytest.mark.parametrize(
+    ("command", "is_script"),
+    [
+        ("python3 -S -X dev -Wignore NAME", True),
+        ("LANG=C env A='b c' bash -eu -o pipefail NAME", True),
+        ("node --no-warnings NAME", True),
+        ("java -Xmx1g -jar NAME", True),
+        ("python3 -m NAME", False),
+        ("python3 -Sc NAME", False),
+        ("perl -pi -e1 NAME", False),
+    ],
+)
+def test_a_script_is_found_after_the_options_of_its_interpreter(command, is_script):
+    moved = Commands(command=command, check="true").with_files(lambda file: "/here" / file)
+    assert moved.command == (command.replace("NAME", "/here/NAME") if is_script else command)
+
+
 @pytest.mark.full
 @pytest.mark.parametrize(("way", "validity"), [("atomic", "VALID"), ("in-place", "INVALID"), ("garbage", "UNKNOWN")])
 def test_a_store_that_speaks_json_lines_is_explored(explore, project, way, validity):
@@ -128,9 +146,15 @@ def test_a_script_tells_the_bug_from_a_fix_and_from_a_program_that_cannot_run(ex
     (project / "edit.sh").write_text(bug)
     (finding,) = explore(*SETUP, "--faults", mode, "--", "sh", "edit.sh")["findings"]
     directory = Path(finding["directory"])
-    for status, text in enumerate(("echo new > tmp && sync tmp && mv tmp conf", bug, "exit 127")):
+    fix, wrong_fix = "echo new > tmp && sync tmp && mv tmp conf", "echo new > tmp && rm conf && cat tmp > conf"
+
+    def status_with(text, **variables):
         (directory / "code/edit.sh").write_text(text)
-        assert subprocess.run([directory / "reproduce.sh"], capture_output=True, timeout=120).returncode == status
+        script = [directory / "reproduce.sh"]
+        return subprocess.run(script, capture_output=True, timeout=120, env=os.environ | variables).returncode
+
+    assert [status_with(text) for text in (fix, bug, wrong_fix, "exit 127")] == [0, 1, 1, 2]
+    assert status_with(bug, SEATRIAL="") == 1 and status_with(wrong_fix, SEATRIAL="") != 0
 
 
 @pytest.mark.full

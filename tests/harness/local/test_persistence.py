@@ -25,6 +25,7 @@ def files(operations, mode, **options):
         (Mode.POWER, {"log": b"kept", "new": b""}),
         (Mode.ROLLBACK, {"log": b"kept"}),
         (Mode.POSIX, {}),
+        (Mode.ZEROS, {"log": b"kept" + bytes(4), "new": b""}),
         (Mode.TORN, None),
         (Mode.HOLE, None),
     ],

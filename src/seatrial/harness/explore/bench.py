@@ -16,7 +16,7 @@ import msgspec
 
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.logs import last_words
-from seatrial.harness.explore import random_names
+from seatrial.harness.explore import private_home, random_names
 from seatrial.harness.explore.embedded import disconnect, without_redirection
 from seatrial.harness.explore.forking import ForkServer
 from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Launch, Outcome, State, Symptom
@@ -24,11 +24,14 @@ from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.interruptions import BY_FILTER, EINTR_TEXT
 from seatrial.harness.local.linux.disk_faults import CallFault, Recording
-from seatrial.harness.local.persistence import Operation, Tree
+from seatrial.harness.local.linux.seccomp_confinement import Observation
+from seatrial.harness.local.persistence import TEMPORARY, Operation, Tree
+from seatrial.harness.local.projects import ProjectCluster
 from seatrial.inputs.terminal import printable_line
 
 NODE: Final = 1  # The only node of a bench that is not a cluster.
 LOG_BYTES: Final = 32_000
+BLOCK_BYTES: Final = 512
 MOVED_IN: Final = "{} was written outside the directory, so its writes were not tested. Check TMPDIR."
 
 
@@ -50,6 +53,11 @@ class Bench(ABC):
         self.recordings: dict[int, Recording] = {}
         self.armed: dict[int, list[int]] = {}  # Each node's triggers. The first one injects the fault.
         self.other_runs: list[Sequence[Operation]] = []  # Earlier runs without faults, which show what names vary.
+        self.observed: set[Observation] = set()  # The actions that were kept out since `take_observed`.
+        # The time of a command without faults. If it is unknown, a command gets the full timeout after an error.
+        self.command_s: float | None = None
+        # A container cannot reach the user's files.
+        self._is_confined = not (cluster.driver.container or isinstance(cluster, ProjectCluster))
         self._modified_ns: dict[int, dict[str, int]] = {}  # The times of each node's files before its start.
 
     @abstractmethod
@@ -66,6 +74,40 @@ class Bench(ABC):
 
     def learn(self, **features: Any) -> None:
         self.subject = msgspec.structs.replace(self.subject, **features)
+
+    def bytes_stored(self, node: int) -> int:
+        return sum(path.lstat().st_blocks * BLOCK_BYTES for path in self.cluster.data_directory(node).rglob("*"))
+
+    def take_observed(self) -> frozenset[Observation]:
+        observed, self.observed = frozenset(self.observed), set()
+        return observed
+
+    def copy_more_of_home(self) -> bool:
+        """From now on, copy the files in the user's home that the node tried to change. Return whether any is new."""
+        copies = {*self.subject.home_copies, *private_home.wanted(self.observed)}
+        if len(copies) == len(self.subject.home_copies):
+            return False
+        self.learn(home_copies=tuple(sorted(copies)))
+        self.observed.clear()
+        return True
+
+    async def start(self, node: int, timeout: float) -> None:
+        """Start a node with its private HOME and TMPDIR, unless the driver chooses them."""
+        if self._is_confined:
+            private = private_home.variables(self.cluster.data_directory(node))
+            names = private.keys() - self.cluster.preview_command(node).environment.keys()
+            self.cluster.next_environment[node] = {name: private[name] for name in names}
+        await self.cluster.start(node, timeout)
+
+    async def confine(self, node: int, *, only_home: bool = False) -> None:
+        """Keep a stopped node from changing the user's files, until `release`."""
+        if self._is_confined:
+            directory, own = self.cluster.data_directory(node), self.cluster.run.root
+            calls = self.cluster.disk_calls()
+            await calls.confine(node, directory, own=own, user_home=private_home.user_home(), only_home=only_home)
+
+    async def release(self, node: int) -> None:
+        self.observed.update(await self.cluster.disk_calls().release(node))
 
     def _configure(self, node: int) -> dict[str, bytes]:
         """Return the files that the driver writes before the first start of a node."""
@@ -86,11 +128,19 @@ class Bench(ABC):
     def lay_out(self, node: int, state: State | None) -> None:
         """Replace a node's directory with the files after a crash, or remove it for a first boot."""
         directory = self.cluster.data_directory(node)
-        if directory.exists():
-            shutil.rmtree(directory)
-        if state is None:
-            return
-        Tree(state.operations).lay_out(directory)
+        private = private_home.places(directory) if self._is_confined else ()
+        for old in filter(Path.exists, (directory, *private)):
+            shutil.rmtree(old)
+        if state is not None:
+            self._restore(node, state)
+        elif private:
+            private_home.create(directory, self.subject.home_copies)
+        if private:
+            private_home.link_the_rest(directory, self.subject.home_copies)
+
+    def _restore(self, node: int, state: State) -> None:
+        directory = self.cluster.data_directory(node)
+        Tree(state.operations).lay_out(directory, private=True)
         for name, content in self.configuration[node].items():
             path, original = directory / name, state.configuration.get(name)
             if content != original and path.is_file() and path.read_bytes() == original:
@@ -108,6 +158,7 @@ class Bench(ABC):
     async def begin(self, node: int, triggers: Sequence[CallFault], **options: Any) -> Recording:
         """Record a stopped node from its next start on. `options` are those of `DiskCalls.record`."""
         self._modified_ns[node] = _modification_times(self.cluster.data_directory(node))
+        await self.confine(node)
         recording = self.recordings[node] = await self.cluster.record_files(node, **options)
         masks = random_names.masks_of(self.subject.random_names)
         self.armed[node] = [await recording.inject(replace(trigger, masks=masks)) for trigger in triggers]
@@ -138,6 +189,7 @@ class Bench(ABC):
         record.problems = await recording.problems()
         # Reuse the operation objects of `history`, so that all recoveries share them in memory.
         own = list(_with_times((await recording.finish())[len(history) :], self._modified_ns[node]))
+        await self.release(node)
         if moved_in := _moved_in(own):
             record.problems = [*record.problems, MOVED_IN.format(own[moved_in[-1]].path)]
         for index in moved_in:  # Such a file is never empty under its new name, so its creation is no crash point.
@@ -159,7 +211,7 @@ class Bench(ABC):
                 raise WorkloadFailed(
                     f"the recorded file operations do not reproduce these files: {printable_line(files)}"
                 )
-            if all(operation.external or operation.kind in NOT_SITES for operation in recorded.operations):
+            if not any(map(_is_lasting_change, recorded.operations)):
                 who = "the command" if self.subject.program else f"node {node}"
                 raise WorkloadFailed(f"{who} wrote no file below its data directory, so there is no crash point")
             recorded.operations = random_names.masked(recorded.operations, patterns)
@@ -171,6 +223,12 @@ class Bench(ABC):
             who = "cluster" if self.subject.nodes > 1 else "node"
             logged = last_words(log, "; its log reports: ")
             raise WorkloadFailed(f"without any fault, the {who} {kind.replace('-', ' ')}: {details[0]}{logged}")
+
+
+def _is_lasting_change(operation: Operation) -> bool:
+    if operation.external or operation.kind in NOT_SITES:
+        return False
+    return not (operation.target or operation.path).startswith((TEMPORARY, "/"))
 
 
 def _modification_times(directory: Path) -> dict[str, int]:

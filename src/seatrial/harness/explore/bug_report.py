@@ -12,7 +12,7 @@ from seatrial.harness.explore.node_bench import SECOND_START
 from seatrial.harness.explore.programs import Commands
 from seatrial.harness.explore.records import OUTAGES, Harm, Injection, Outcome, Phase, Step
 from seatrial.harness.explore.registers import Registers
-from seatrial.harness.explore.reproducer import CANNOT_VERIFY, FROM_SAVED, LOG, requests_of
+from seatrial.harness.explore.reproducer import LOG, requests_of
 from seatrial.harness.explore.subject import Subject
 from seatrial.inputs.terminal import printable_line
 from seatrial.inputs.wording import plural
@@ -57,7 +57,7 @@ def format_report(subject: Subject, trail: Sequence[Injection], outcome: Outcome
         "## Reproduction",
         f"The failure was reproduced {finding['confirmed']}. {_script(finding)}",
         "It was found by crash-point exploration with Seatrial. `seatrial explore --replay . --allow-code` in the "
-        "attached directory repeats the experiment, and `node.log` holds the output of each run.",
+        "attached directory verifies a fix, and `node.log` holds the output of each run.",
     ]
     return "\n\n".join(filter(None, sections)) + "\n"
 
@@ -75,8 +75,8 @@ def _script(finding: Mapping[str, Any]) -> str:
     result = f"The attached `reproduce.sh` shows it {how}, and `{LOG}` is its output."
     if not Path(finding["directory"], LOG).exists():
         result = f"The attached `reproduce.sh` should show it {how}, but the budget left no time to run it."
-    statuses = "It exits with 1 on the bug, with 0 after a fix, and with 2 if it cannot run."
-    return f"{saved} {result} {CANNOT_VERIFY if how == FROM_SAVED else statuses}"
+    statuses = "It exits with 1 on the bug. It exits with 0 only if Seatrial is installed and has verified a fix."
+    return f"{saved} {result} {statuses}"
 
 
 def _command_steps(program: Commands, fault: Injection) -> Iterator[str]:

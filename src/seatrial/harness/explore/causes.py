@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import posixpath
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.random_names import shown, shown_path
@@ -24,7 +23,6 @@ class Cause:
 
     title: str
     key: tuple[str, ...]
-    order: dict[str, Any] | None = None  # For a missing sync, the rule that `call_order` checks.
     unsynced: str = ""  # The masked path under which the file was written, if one unsynced file is the cause.
 
 
@@ -47,22 +45,13 @@ def _success(fault: Injection) -> str:
     return "the command exits" if fault.at.phase == Phase.COMMAND else "the write is acknowledged"
 
 
-def pattern_of_path(path: str, masks: tuple[str, ...]) -> str:
-    """Return a regular expression for the paths that this file can have in another run."""
-    return ".*".join(map(re.escape, re.split(r"[#*]", mask_path(path, masks))))
-
-
 def _error(fault: Injection, state: State, symptom: str) -> Cause:
     place = f"`{fault.shown or fault.at.label}`"
     event = f"a short {place}" if fault.mode == "short" else f"a failed {place}"
     key = ("error", fault.mode, fault.at.phase, fault.at.label, symptom)
     position = max((index for index, one in enumerate(state.before) if one.error), default=len(state.before))
     if fault.mode == "EIO+power" and state.acknowledged > position:
-        order = {
-            "file": pattern_of_path(state.before[position].path, state.before[position].masks),
-            "before": "success",
-        }
-        return Cause(f"A failed {place} is ignored, and {_success(fault)}", key, order)
+        return Cause(f"A failed {place} is ignored, and {_success(fault)}", key)
     if fault.at.phase == Phase.COMMAND and state.has_data:
         return Cause(f"The command exits with 0 after {event}", key)
     existing = Tree(state.before[:position]).paths()
@@ -105,11 +94,11 @@ def _power_failure(fault: Injection, state: State, culprit: str | None) -> Cause
     dropped = set(map(id, damage.dropped(state)))
     lost = {index: one for index, one in enumerate(state.before) if id(one) in dropped}
     paths = Tree(state.operations).paths()
-    files = set(paths.values()) if culprit is None else {paths[culprit]}
+    files = {paths[culprit]} if culprit and culprit in paths else set(paths.values())
     writes = [index for index, one in lost.items() if one.kind == "write" and one.file in files]
     metadata = [index for index, one in lost.items() if one.kind != "write"]
     if metadata and not (culprit and writes):
-        return _unsynced_name(fault, state, metadata)
+        return _unsynced_name(state, metadata)
     position = min(writes or lost)
     write = lost[position]
     if len({lost[index].label for index in writes}) > 1:
@@ -118,13 +107,11 @@ def _power_failure(fault: Injection, state: State, culprit: str | None) -> Cause
     return _unsynced_write(fault, state, position, [one for one in survivors if not one.error])
 
 
-def _unsynced_name(fault: Injection, state: State, positions: Sequence[int]) -> Cause:
+def _unsynced_name(state: State, positions: Sequence[int]) -> Cause:
     acknowledged = [index for index in positions if index < state.acknowledged]
     change = state.before[(acknowledged or positions)[-1]]
     title = f"The {'directory' if change.kind in NAMES else 'file'} is not synced after `{shown(change)}`"
-    file = pattern_of_path(change.target or change.path, change.masks)
-    order = {"file": file, "change": change.kind, "before": "success"}
-    return Cause(title, ("unsynced", change.label), order if acknowledged and fault.mode != "posix" else None)
+    return Cause(title, ("unsynced", change.label))
 
 
 def _unsynced_write(fault: Injection, state: State, position: int, survivors: Sequence[Operation]) -> Cause:
@@ -132,27 +119,21 @@ def _unsynced_write(fault: Injection, state: State, position: int, survivors: Se
     write = state.before[position]
     unsynced = mask_path(write.path, write.masks)
 
-    def missing_sync(event: str, **order: object) -> Cause:
-        title = f"{_name(write)} is not synced before {event}"
-        return Cause(
-            title, ("unsynced", write.label), {"file": pattern_of_path(write.path, write.masks), **order}, unsynced
-        )
+    def missing_sync(event: str) -> Cause:
+        return Cause(f"{_name(write)} is not synced before {event}", ("unsynced", write.label), unsynced)
 
     for one in survivors:
         if one.file == write.file and one.target:
-            target = pattern_of_path(one.target, one.masks)
-            return missing_sync(f"it becomes {_name(one, one.target)}", file=target, before="named")
+            return missing_sync(f"it becomes {_name(one, one.target)}")
     inputs = {one.file for one in state.before if one.external} if fault.at.phase == Phase.COMMAND else set()
     for one in survivors:
         if one.kind == "unlink" and one.file in inputs:
-            return missing_sync(f"{_name(one)} is deleted", before="unlink", other=pattern_of_path(one.path, one.masks))
+            return missing_sync(f"{_name(one)} is deleted")
     if position < state.acknowledged:
-        return missing_sync(_success(fault), before="success")
+        return missing_sync(_success(fault))
     for one in reversed(survivors):
-        other = pattern_of_path(one.target or one.path, one.masks)
         if one.file != write.file and one.kind in ("write", *damage.DESTRUCTIVE):
-            return missing_sync(f"`{shown(one)}`", before=one.kind, other=other)
+            return missing_sync(f"`{shown(one)}`")
         if one.kind == "write" and one.offset < write.offset:
-            event = f"the write at offset {one.offset}, which depends on earlier writes"
-            return missing_sync(event, before="write", other=other, offset=one.offset)
+            return missing_sync(f"the write at offset {one.offset}, which depends on earlier writes")
     return Cause(f"A partly written {_name(write)} is not recovered after a power failure", ("torn", write.label))

@@ -200,7 +200,7 @@ class _Trial(Run):
     async def _start(self, nodes: Iterable[int]) -> None:
         async def start(node: int) -> None:
             try:
-                await self.cluster.start(node, self.timeout)
+                await self.bench.start(node, self.timeout)
             except DeadlineExceeded:
                 self.suspect = node
                 raise

@@ -21,12 +21,13 @@ import rich.console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from seatrial.checkers import assertions
-from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.explore import provenance
 from seatrial.harness.explore.bench import WorkloadFailed
 from seatrial.harness.explore.confirmation import LIVE, MODELLED, SECOND_TRIAL
-from seatrial.harness.explore.explorer import Checkpoint, Limits, explore, replay
+from seatrial.harness.explore.explorer import Checkpoint, Exploration, Limits, explore, replay
+from seatrial.harness.explore.findings import describe
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.programs import Commands
 from seatrial.harness.explore.records import (
@@ -38,13 +39,13 @@ from seatrial.harness.explore.records import (
     Harm,
     Outcome,
 )
-from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
+from seatrial.harness.explore.results import RECIPE, Files, Recipe, format_finding, write_results
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.explore.verdict import extent, headline
+from seatrial.harness.explore.verdict import extent, headline, verdict_on_fix
 from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.report.console import PLAIN_LINE_EVERY_S
 from seatrial.harness.report.junit import junit
-from seatrial.harness.rundir import RunDirectory, client_log_of, write_whole
+from seatrial.harness.rundir import RunDirectory, client_log_of
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import BadTrial
 from seatrial.harness.trial.output_directory import claimed, new_output
@@ -53,6 +54,7 @@ from seatrial.harness.workloads.base import Unsupported
 from seatrial.inputs import cancellation, plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.terminal import printable, printable_line
+from seatrial.inputs.wording import plural
 
 DETAILS_SHOWN = 2
 PROBLEMS_SHOWN = 3
@@ -62,6 +64,7 @@ DEFAULT_JOBS = min(os.cpu_count() or 1, 8)  # One harness process cannot drive m
 CLUSTER_SIZES = range(3, 10)
 CHECKPOINT = "progress.json"
 REPLAY_ATTEMPTS = 2
+REPLAY_BUDGET_S = 600.0
 
 
 def modes_of(names: Sequence[str]) -> tuple[str, ...]:
@@ -120,16 +123,44 @@ def _explore(
 def _explore_in(
     root: Path, subject: Subject, limits: Limits, resumed: Checkpoint | None, *, quiet: bool
 ) -> dict[str, Any]:
-    def save(checkpoint: Checkpoint) -> None:
-        write_whole(root / CHECKPOINT, msgspec.json.encode(checkpoint).decode())
+    files = Files()
+    saved: list[Exploration] = []
+
+    def save(result: Exploration) -> None:
+        saved[:] = [result]
+        checkpoint = result.checkpoint()
+        files.write(root / CHECKPOINT, msgspec.json.encode(checkpoint).decode())
         provenance.remember(msgspec.json.encode(checkpoint.subject), root, checkpoint.subject)
 
     if not quiet:
         options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
         print(f"exploring {subject.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
-    with client_log_of(RunDirectory(root)), _progress_bar(quiet=quiet) as progress:
-        result = cancellation.run(explore(subject, limits, progress, save, resumed))
-    return write_results(result, root)
+    try:
+        with client_log_of(RunDirectory(root)), _progress_bar(quiet=quiet) as progress:
+            result = cancellation.run(explore(subject, limits, progress, save, resumed))
+        verdict = write_results(result, root, files)
+    except KeyboardInterrupt:
+        if not saved:
+            raise
+        verdict = _interrupted(saved[0], root)
+    for path, reason in files.unwritten.items():
+        print_error(f"cannot write {path}: {reason}")
+    if files.unwritten and verdict["validity"] == "VALID":
+        return {"validity": "UNKNOWN", "reason": f"no failure was found, but the results in {root} are incomplete"}
+    return verdict
+
+
+def _interrupted(result: Exploration, root: Path) -> dict[str, Any]:
+    """Return the verdict of an exploration that was interrupted, with its failures so far."""
+    result.regroup()
+    firsts = (finding.first for finding in result.findings if not finding.first.is_remark)
+    failures = [describe(first.symptom.kind, first.entry.experiment.trail) for first in firsts]
+    resume = shlex.join(["seatrial", "explore", "--resume", str(root)])
+    count = plural(len(result.plan.outcomes()), "experiment")
+    found = "These failures were seen:" if failures else "No failure was seen."
+    lines = [f"Interrupted after {count}. {found}", *(f"   {one}" for one in failures), f"Continue with `{resume}`."]
+    summary = "\n".join(map(printable_line, lines))
+    return error_object(INTERRUPTED) | {"summary": summary, "failures": failures, "resume": resume}
 
 
 def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file: Path | None) -> int:
@@ -152,9 +183,42 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
             for _ in range(REPLAY_ATTEMPTS):
                 if (outcome := cancellation.run(replay(subject, Experiment(trail=recipe.trail)))).symptoms:
                     break
-        return replay_verdict(recipe, outcome) | {"replay": str(directory)}
+            needs_exploring = _needs_exploring(recipe, outcome)
+            verdict = (
+                _explore_again(subject, recipe, quiet=json) if needs_exploring else replay_verdict(recipe, outcome)
+            )
+        return verdict | {"replay": str(directory)}
 
     return _conclude(run, json=json, junit_file=junit_file)
+
+
+def _needs_exploring(recipe: Recipe, outcome: Outcome) -> bool:
+    """Return whether a replay that did not fail leaves it open whether the bug has only moved.
+
+    For a cluster, whose exploration takes many minutes, a replay that injects its faults is taken as the answer.
+    """
+    if _is_remark(recipe) or not recipe.replays or outcome.kinds - {Harm.PARTIAL}:
+        return False
+    return recipe.subject.nodes == 1 or not outcome.reached
+
+
+def _is_remark(recipe: Recipe) -> bool:
+    return recipe.trail[-1].mode == "posix" or recipe.symptom == Harm.PARTIAL
+
+
+def _explore_again(subject: Subject, recipe: Recipe, *, quiet: bool) -> dict[str, Any]:
+    """Explore the phases of a finding with its kinds of fault, and return the verdict on the fix."""
+    modes = {fault.mode for fault in recipe.trail}
+    if any(not fault.is_live and fault.mode not in ("kill", *CORRUPTIONS) for fault in recipe.trail):
+        modes.add("power")  # A change can remove the sync or the long write that the fault needs.
+    phases = {fault.at.phase for fault in recipe.trail}
+    limits = Limits(
+        modes=modes, phases=phases, budget_s=REPLAY_BUDGET_S, jobs=DEFAULT_JOBS, may_overrun=True, stops_at_failure=True
+    )
+    with _progress_bar(quiet=quiet) as progress:
+        start = Checkpoint(subject=subject, modes=tuple(modes))
+        result = cancellation.run(explore(subject, limits, progress, lambda _: None, start))
+    return verdict_on_fix(result)
 
 
 def replay_verdict(recipe: Recipe, outcome: Outcome) -> dict[str, Any]:
@@ -163,10 +227,9 @@ def replay_verdict(recipe: Recipe, outcome: Outcome) -> dict[str, Any]:
         raise WorkloadFailed(outcome.error or "the program no longer performs the operation of this finding")
     anomalies = [{"name": one.kind, "message": text} for one in outcome.symptoms for text in one.details]
     summary = f"Reproduced: {recipe.description}" if recipe.symptom in outcome.kinds else "The finding did not recur."
-    is_remark = recipe.trail[-1].mode == "posix" or recipe.symptom == Harm.PARTIAL
     fails = recipe.trail[-1].mode != "posix" and any(one.kind != Harm.PARTIAL for one in outcome.symptoms)
     verdict = {"validity": "INVALID" if fails else "VALID", "anomalies": anomalies}
-    if not (fails or is_remark or recipe.replays):
+    if not (fails or _is_remark(recipe) or recipe.replays):
         reason = "A replay did not reliably show it when it was stored either, so this does not prove a fix."
         verdict, summary = verdict | {"validity": "UNKNOWN", "reason": reason}, f"{summary} {reason}"
     lines = [summary, *(f"   {one['name']}: {one['message']}" for one in anomalies)]
@@ -207,6 +270,8 @@ def _conclude(run: Callable[[], dict[str, Any]], *, json: bool, junit_file: Path
         verdict = run()
     except (WorkloadFailed, ClusterError, Unsupported, NoWorkers, plugins.BadExtension) as error:
         verdict = {"validity": "UNKNOWN", "reason": f"could not explore: {error}"}
+    except MemoryError:
+        verdict = {"validity": "UNKNOWN", "reason": "could not explore: the recorded files do not fit into memory"}
     except KeyboardInterrupt:
         verdict = {"validity": "UNKNOWN", "reason": INTERRUPTED}
     if junit_file is not None:

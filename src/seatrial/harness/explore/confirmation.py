@@ -6,9 +6,12 @@ Invariant: a failure after faults that can be injected into a live process is co
 from __future__ import annotations
 
 import time
+from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
 from typing import Final
+
+import msgspec
 
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.bench import Bench
@@ -18,6 +21,7 @@ from seatrial.harness.explore.findings import Failure
 from seatrial.harness.explore.omissions import Omissions
 from seatrial.harness.explore.plan import Plan
 from seatrial.harness.explore.records import (
+    MODE_GROUPS,
     NOT_SITES,
     OUTAGES,
     Experiment,
@@ -26,13 +30,13 @@ from seatrial.harness.explore.records import (
     State,
     strongest_mode,
 )
-from seatrial.harness.local.persistence import Mode, surviving
+from seatrial.harness.local.persistence import Mode, mask_path, surviving
 
 LIVE: Final = "on a live process and its real directory"
 MODELLED: Final = "in a new recording, with the persistence model"
 SECOND_TRIAL: Final = "in a second live trial"
 NO_FLUSH: Final = "ext4 with noauto_da_alloc, and others that do not flush a file when it replaces another"
-SUSPECTS_MAX: Final = 8
+CONTROLS_MAX: Final = 24
 SHRINK_ATTEMPTS: Final = 24
 SHRINK_TIMEOUTS: Final = 4  # The limit on the attempts that end by waiting for a timeout.
 
@@ -47,7 +51,7 @@ class Confirmation:
     file_systems: str = ""  # It is set if fewer file systems allow the failure than allow its fault.
     replays: bool = False  # Whether the first attempt of the procedure that `--replay` follows reproduced it.
     second_start: bool | None = None  # Whether the check passed after one more start.
-    culprit: str | None = None  # The file whose damage alone causes the failure.
+    needed: State | None = None  # The state without the damage that the failure does not need, if there is any.
     shortest: Confirmation | None = None  # The same failure after fewer requests.
 
     @property
@@ -55,8 +59,14 @@ class Confirmation:
         assert self.outcome.state is not None
         return self.outcome.state
 
+    @property
+    def culprit(self) -> str | None:
+        """The file whose damage alone causes the failure, if others were damaged too."""
+        paths = list(damage.differences(self.needed)) if self.needed else []
+        return paths[0] if len(paths) == 1 else None
+
     def cause(self, symptom: str) -> Cause:
-        return cause_of(self.trail[-1], self.state, symptom, self.culprit)
+        return cause_of(self.trail[-1], self.needed or self.state, symptom, self.culprit)
 
 
 class Contradicted(Exception):
@@ -80,6 +90,19 @@ class Confirmer:
     async def _recurs(self, experiment: Experiment, timeout: float | None = None) -> bool:
         self.last = await run_experiment(self._bench, experiment, timeout or self._patience)
         return self._failure.symptom.kind in self.last.kinds
+
+    async def fails_without_damage(self) -> tuple[Experiment, Outcome] | None:
+        """Run the control of a power failure, a kill at the same point. Return it if it fails in the same way."""
+        failure, experiment = self._failure, self._failure.entry.experiment
+        if failure.fault.mode not in MODE_GROUPS["power-failure"] or self._bench.subject.nodes > 1:
+            return None
+        kill = msgspec.structs.replace(failure.fault, mode="kill", lost=())
+        intact = replace(failure.state, operations=failure.state.before, unsynced_remain=True)
+        control = replace(experiment, trail=(*experiment.trail[:-1], kill), state=intact, pending=())
+        if not await self._recurs(control):
+            return None
+        explains_all = failure.symptom.facts <= self.last.symptom(failure.symptom.kind).facts
+        return (control, self.last) if explains_all else None
 
     async def confirm(self, plan: Plan) -> Confirmation | None:
         """Return how the failure was reproduced, or None if it was not. Raises Contradicted."""
@@ -140,9 +163,9 @@ class Confirmer:
         with self._bench.fork_server.in_use():
             if await self._file_systems(experiment, new.state) != found.file_systems:
                 return False
-            new = replace(new, culprit=await self._culprit(experiment, new.outcome))
+            new = replace(new, needed=await self._needed_damage(experiment, new.outcome))
         old_cause, new_cause = found.cause(kind), new.cause(kind)
-        return (new_cause.key, new_cause.order) == (old_cause.key, old_cause.order)
+        return (new_cause.key, _without_numbers(new_cause.title)) == (old_cause.key, _without_numbers(old_cause.title))
 
     async def _compare_with_model(self) -> None:
         """Raise Contradicted if the live run that just passed fails when its files are computed instead."""
@@ -163,11 +186,11 @@ class Confirmer:
             found = replace(found, second_start=None if self.last.error else passes)
         if replays:
             found = replace(found, file_systems=await self._file_systems(experiment, found.state))
-        return replace(found, culprit=await self._culprit(experiment, found.outcome))
+        return replace(found, needed=await self._needed_damage(experiment, found.outcome))
 
     async def _file_systems(self, experiment: Experiment, state: State) -> str:
         """Return NO_FLUSH if ext4's default option `auto_da_alloc` prevents the failure, or else nothing."""
-        if strongest_mode(experiment.trail) not in ("power", "rollback", "reorder"):
+        if strongest_mode(experiment.trail) not in ("power", "rollback", "zeros", "reorder"):
             return ""
         flushed = replace(experiment, auto_da_alloc=True)
         if len(experiment.trail) == self._bench.subject.nodes == 1:  # The workload need not run again.
@@ -179,21 +202,43 @@ class Confirmer:
             return ""
         return NO_FLUSH if self.last.reached and not self.last.error else ""
 
-    async def _culprit(self, experiment: Experiment, outcome: Outcome) -> str | None:
-        """Return a file whose damage causes the failure even if all other files are intact."""
-        state = outcome.state
-        damaged = damage.differences(state) if state else {}
-        if state is None or len(damaged) < 2 or self._bench.subject.nodes > 1:
+    async def _needed_damage(self, experiment: Experiment, outcome: Outcome) -> State | None:
+        """Undo the damage to each file that the failure does not need, and return the state that remains.
+
+        Return None if that is the state of `outcome`. Many files are undone in groups, which are halved.
+        """
+        assert outcome.state is not None
+        state, fault = outcome.state, experiment.trail[-1]
+        files = damage.damaged_files(state)
+        if len(files) < 2 or fault.file or self._bench.subject.nodes > 1:
             return None
-        details = outcome.symptom(self._failure.symptom.kind).details
-        alone = ((path, damage.only(state, path)) for path in damaged)
-        suspects = []
-        for path, partial in islice((one for one in alone if one[1] is not None), SUSPECTS_MAX):
-            if await self._recurs(replace(experiment, state=partial, pending=()), self._timeout):
-                if any(one.details == details for one in self.last.symptoms):
-                    return path
-                suspects.append(path)
-        return next(iter(suspects), None)
+        needed, repaired = None, set[int]()
+        groups = deque(_halves(files))
+        for _ in range(CONTROLS_MAX):
+            if not groups:
+                break
+            group = groups.popleft()
+            if len(repaired | set(group)) == len(files):
+                groups += _halves(group)
+                continue
+            candidate = damage.without(state, fault, repaired | set(group))
+            control = replace(experiment, state=candidate, pending=())
+            if candidate is not None and await self._recurs(control, self._timeout):
+                needed = candidate
+                repaired.update(group)
+            else:
+                groups += _halves(group)
+        return needed
+
+
+def _without_numbers(title: str) -> str:
+    return mask_path(title, ())
+
+
+def _halves(files: Sequence[int]) -> list[Sequence[int]]:
+    """Split several files into two groups, the later ones first."""
+    middle = len(files) // 2
+    return [files[middle:], files[:middle]] if middle else []
 
 
 def _smaller(requests: list[int]) -> list[list[int]]:

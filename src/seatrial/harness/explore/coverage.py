@@ -18,7 +18,7 @@ PASSED, NOT_REACHED, REMARK, UNKNOWN, FAILED = STATUSES = ("passed", "not reache
 def _status(outcome: Outcome | None) -> str:
     if outcome is None or not outcome.reached:
         return NOT_REACHED
-    return UNKNOWN if outcome.error or outcome.symptoms else PASSED
+    return UNKNOWN if outcome.error or outcome.symptoms or outcome.hung_s else PASSED
 
 
 def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[Finding]) -> dict[str, Any]:
@@ -42,6 +42,8 @@ def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[F
         "sites": len(rows),
         "sites_reached": len({site for entry in injected for site, _ in entry.cells}),
         "uncrashed": len(plan.uncrashed()),
+        "unfailed": len(plan.unfailed()),
+        "repetitions": plan.repetitions,
         "tried": [mode for mode in plan.modes if mode in tried],
         "untried": [mode for mode in plan.modes if mode in planned - tried],
         "inapplicable": [mode for mode in plan.modes if mode not in planned],
@@ -70,6 +72,8 @@ def gaps_in(coverage: Mapping[str, Any]) -> list[str]:
         gaps.append("none of the fault modes applies to a file operation of this workload")
     if coverage["uncrashed"]:
         gaps.append(f"the program was not yet crashed at {plural(coverage['uncrashed'], 'site')}")
+    if coverage["unfailed"]:
+        gaps.append(f"no error was injected yet at {plural(coverage['unfailed'], 'place')} where files are changed")
     if 2 * coverage["not_triggered"] > coverage["live_experiments"]:
         gaps.append("most faults were not injected, because the program did not repeat the operation")
     return gaps

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Final
 
 from seatrial.harness.explore.records import CHANGES, Injection, State
-from seatrial.harness.local.persistence import PAGE, File, Operation, Tree, mask_path
+from seatrial.harness.local.persistence import PAGE, File, Mode, Operation, Tree, mask_path, surviving
 
 DESTRUCTIVE: Final = {"unlink": "deleted", "rename": "replaced", "truncate": "truncated"}
 
@@ -55,16 +55,20 @@ def _first_difference(old: File, new: File) -> int | None:
     return None
 
 
-def only(state: State, path: str) -> State | None:
-    """Return the state in which the crash damaged only the content of this file, or None if it lost the name."""
-    left = Tree(state.operations)
-    identity = left.paths().get(path, -1)
-    if identity not in left.files or Tree(state.before).paths().get(path) != identity:
+def damaged_files(state: State) -> list[int]:
+    """Return the identity of each file that lost a change in the crash."""
+    return list(dict.fromkeys(one.file for one in dropped(state)))
+
+
+def without(state: State, fault: Injection, files: Collection[int]) -> State | None:
+    """Return the state after a power failure that spares these files, or None if that leaves no such crash."""
+    marked = [one._replace(external=True) if one.file in files else one for one in state.before]
+    mode = Mode.POWER if fault.is_error else Mode(fault.mode)
+    kept = surviving(marked, mode, lost=fault.lost)
+    if kept is None:
         return None
-    file = left.files[identity]
-    pages = [Operation("write", path, identity, offset=n * PAGE, data=page) for n, page in file.pages.items()]
-    rewrite = [Operation("truncate", path, identity), *pages, Operation("truncate", path, identity, offset=file.size)]
-    return replace(state, operations=[*state.before, *rewrite])
+    originals = dict(zip(map(id, marked), state.before, strict=True))
+    return replace(state, operations=[originals.get(id(one), one) for one in kept])
 
 
 def kinds_of_file(operations: Sequence[Operation]) -> dict[str, tuple[str, int, File]]:

@@ -65,7 +65,8 @@ async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -
         elif verdict.validity is not Validity.VALID:
             outcome = replace(outcome, error=outcome.error or verdict.reason)
     launch = bench.launch(outcome.node) if symptoms else None
-    return replace(outcome, symptoms=symptoms, launch=launch, seconds=time.monotonic() - began)
+    seconds = time.monotonic() - began
+    return replace(outcome, symptoms=symptoms, launch=launch, observed=bench.take_observed(), seconds=seconds)
 
 
 def take_verdict(bench: Bench, trail: Sequence[Injection] = ()) -> Verdict | None:

@@ -15,8 +15,10 @@ from typing import TypeVar
 import msgspec
 
 from seatrial.checkers.base import Verdict
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.logs import routine_patterns
-from seatrial.harness.explore.bench import Bench
+from seatrial.harness.explore import ledger
+from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.budget import CANCEL_AT, REQUIRED_FROM, SHRINKING, Budget
 from seatrial.harness.explore.cluster_bench import LAGGING
 from seatrial.harness.explore.confirmation import LIVE, SHRINK_TIMEOUTS, Confirmation, Confirmer, Contradicted
@@ -35,6 +37,7 @@ from seatrial.harness.explore.records import (
     Phase,
 )
 from seatrial.harness.explore.subject import Subject
+from seatrial.harness.local.linux.seccomp_confinement import Observation, Seen
 from seatrial.harness.local.persistence import NAMES
 from seatrial.harness.trial.dask_runner import on_workers
 from seatrial.inputs import cancellation
@@ -48,6 +51,8 @@ DEADLINE_POLL_S = 0.1
 CHECKPOINT_EVERY_S = 30.0
 WORKLOAD_SHARE = 0.05
 OPERATIONS_MIN = 12
+HOME_ROUNDS = 8  # Each recording can reveal further files that the program changes in the home directory.
+LARGE_FILES_BYTES = 32 << 20
 BATCH = 8  # Experiments per Dask task.
 
 
@@ -61,6 +66,8 @@ class Limits:
     on: str | None = None
     may_shorten: bool = False  # Whether a slow store may get fewer operations.
     may_overrun: bool = False  # Whether the exploration outlasts the budget until it has crashed every site.
+    phases: Collection[str] = ()  # If there are any, only these phases get faults.
+    stops_at_failure: bool = False
 
     def operations(self, wanted: int, write_s: float) -> int:
         """Return the length of a workload that leaves most of the budget to the experiments, which may repeat it."""
@@ -75,10 +82,12 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     modes: tuple[str, ...]
     settled: dict[str, bool] = {}  # The argument `earlier` of `Plan`.
     findings: list[tuple[Injection, ...]] = []  # The faults of each finding so far.
+    observed: frozenset[Observation] = frozenset()  # These two are the ledger of the experiments that have passed.
+    unchecked: tuple[ledger.Untested, ...] = ()
 
 
 Progress = Callable[[str, Sequence[Entry]], None]  # It receives the name of the current activity, and the plan.
-Save = Callable[[Checkpoint], None]
+Save = Callable[["Exploration"], None]
 
 
 @dataclass(slots=True, kw_only=True)
@@ -99,6 +108,13 @@ class Exploration:
     jobs: int = 1  # The number of experiments that ran at a time.
     timeout: float  # The limit of each wait for a node.
     earlier_findings: Sequence[tuple[Injection, ...]] = ()  # Those of a resumed run that have not run again yet.
+    observed: set[Observation] = field(default_factory=set)
+    unchecked: dict[str, ledger.Untested] = field(default_factory=dict)  # The damaged files of the user, by kind.
+
+    def untested(self) -> list[ledger.Untested]:
+        """Return the entries of the ledger."""
+        hangs = ledger.of_hangs((entry.experiment.trail[-1], outcome) for entry, outcome in self.plan.outcomes())
+        return [*hangs, *self.unchecked.values(), *ledger.of_observations(self.observed, self.subject)]
 
     def checkpoint(self) -> Checkpoint:
         firsts = (one.first for one in group(self.plan.entries, self.routine) if not one.first.is_remark)
@@ -107,6 +123,8 @@ class Exploration:
             modes=tuple(self.plan.modes),
             settled=self.plan.settled(),
             findings=list(dict.fromkeys((*self.earlier_findings, *(one.entry.experiment.trail for one in firsts)))),
+            observed=frozenset(self.observed),
+            unchecked=tuple(self.unchecked.values()),
         )
 
     def confirmation(self, finding: Finding) -> Confirmation | None:
@@ -133,17 +151,14 @@ async def explore(
         progress("recording", ())
         home = await stack.enter_async_context(open_bench(subject))
         budget = Budget(limits.budget_s, may_overrun=limits.may_overrun)  # The installation does not count.
-        if resumed is None:
-            await home.probe()
-            home.learn(operations=limits.operations(subject.operations, home.write_s))
-        recorded = await home.record()
+        recorded = await _record(home, limits, probes=resumed is None)
         recording_s = budget.spent_s
         earlier = resumed.settled if resumed else {}
         plan: Plan
         if subject.nodes == 1:
-            plan = NodePlan(recorded[0], limits.modes, earlier, subject.seed)
+            plan = NodePlan(recorded[0], limits.modes, earlier, subject.seed, limits.phases)
         else:
-            plan = ClusterPlan(recorded, limits.modes, earlier)
+            plan = ClusterPlan(recorded, limits.modes, earlier, limits.phases)
         result = Exploration(
             subject=home.subject,
             recorded=recorded,
@@ -154,14 +169,16 @@ async def explore(
             recording_s=recording_s,
             notes=_notes(home.subject, recorded),
             assertions=take_verdict(home),
+            observed={*home.take_observed(), *(resumed.observed if resumed else ())},
+            unchecked={one.kind: one for one in (resumed.unchecked if resumed else ())},
         )
         if (count := home.subject.operations) < subject.operations:
             result.notes.append(f"Writes are slow for this budget, so the workload has only {count} operations.")
         result.earlier_findings = resumed.findings if resumed else ()
-        stack.callback(lambda: save(result.checkpoint()))
+        stack.callback(save, result)
         others = limits.jobs - 1 or (limits.on is not None)
         benches = [home, *[await stack.enter_async_context(open_bench(home.subject)) for _ in range(others)]]
-        explorer = _Explorer(result, benches, progress, save)
+        explorer = _Explorer(result, benches, progress, save, stops_at_failure=limits.stops_at_failure)
         portable = await explorer.run_baseline()
         usable = benches[: limits.jobs] if portable else [home]
         result.jobs = len(usable)
@@ -174,6 +191,36 @@ async def explore(
             "These experiments checked only that the whole cluster heals it."
         )
     return result
+
+
+async def _record(bench: Bench, limits: Limits, *, probes: bool) -> Sequence[Incarnation]:
+    """Record the workload, and repeat that while it needs more copies of the user's files. Raises WorkloadFailed."""
+    wanted, rounds = bench.subject.operations, itertools.count(1)
+    while True:
+        may_repeat = next(rounds) < HOME_ROUNDS
+        try:
+            if probes:
+                await bench.probe()
+                bench.learn(operations=limits.operations(wanted, bench.write_s))
+            recorded = await bench.record()
+        except (WorkloadFailed, ClusterError, MemoryError) as error:
+            if may_repeat and bench.copy_more_of_home():
+                continue
+            if hint := _likely_cause(bench):
+                raise WorkloadFailed(f"{str(error) or 'out of memory'}; {hint}") from error
+            raise
+        if not (may_repeat and bench.copy_more_of_home()):
+            return recorded
+
+
+def _likely_cause(bench: Bench) -> str:
+    """Return a limit of explorations that may have made a recording fail, or nothing."""
+    if paths := ledger.outside_paths(bench.observed):
+        return f"the program may not change {paths}, so keep such files in its directory, HOME or TMPDIR"
+    size = sum(map(bench.bytes_stored, bench.cluster.nodes))
+    if size < LARGE_FILES_BYTES:
+        return ""
+    return f"the files hold {size / 1e6:.0f} MB and a recording needs several times as much memory, so use less data"
 
 
 async def replay(subject: Subject, experiment: Experiment) -> Outcome:
@@ -202,7 +249,12 @@ def _notes(subject: Subject, recorded: Sequence[Incarnation]) -> list[str]:
 
 
 class _Explorer:
-    def __init__(self, result: Exploration, benches: Sequence[Bench], progress: Progress, save: Save) -> None:
+    def __init__(
+        self, result: Exploration, benches: Sequence[Bench], progress: Progress, save: Save, *, stops_at_failure: bool
+    ) -> None:
+        self._stops_at_failure = stops_at_failure
+        self._user_files = ledger.UserFiles(result.recorded[0], result.subject.home_copies)
+        self._hang_is_confirmed = False
         self._result = result
         self._plan = result.plan
         self._budget = result.budget
@@ -218,7 +270,7 @@ class _Explorer:
         self._contradiction = ""
         self._long_timeout = result.timeout
         for bench in benches:
-            bench.passed = benches[0].passed
+            bench.passed, bench.command_s = benches[0].passed, benches[0].command_s
 
     async def run_baseline(self) -> bool:
         """Run the first experiment, a simple kill, and derive the timeouts from the time that its recovery takes.
@@ -228,6 +280,11 @@ class _Explorer:
         """
         result, baseline, (home, *others) = self._result, self._plan.baseline, self._benches
         outcome = await run_experiment(home, baseline.experiment, result.timeout)
+        self._enter_in_ledger(baseline, outcome)
+        if outcome.symptoms and not result.subject.program and (paths := ledger.outside_paths(result.observed)):
+            raise WorkloadFailed(
+                f"the node does not recover from a kill, and may need {paths}; keep its data in its directory"
+            )
         healthy = [log for _, log in outcome.logs if outcome.kinds.isdisjoint(OUTAGES)]
         result.routine = routine_patterns("\n".join([*(run.log for run in result.recorded), *healthy]))
         if outcome.recovery_s:
@@ -236,6 +293,9 @@ class _Explorer:
         self._plan.complete(baseline, outcome)
         if not others or baseline.experiment.state is None:
             return True
+        if shared := sorted(one.name for one in result.observed if one.kind is Seen.TEMPORARY):
+            result.notes.append(f"Parallel runs could share {shared[0]}, so one experiment ran at a time.")
+            return False
         # Remove the original directory, so that absolute paths in the node's files cannot lead back to it.
         home.lay_out(1, None)
         moved = await run_experiment(others[0], baseline.experiment, result.timeout)
@@ -270,14 +330,45 @@ class _Explorer:
         while True:
             await (self.run_queue(benches) if scheduler is None else self.run_on_workers(scheduler))
             await self.confirm_findings(benches)
+            if await self._confirm_hangs(benches):
+                await self.confirm_findings(benches)
+            if self._is_decided():
+                return
             await _share(benches, partial(next, iter(self._result.findings), None), self._shrink)
             self._budget.release()
             if not self._budget.allows_experiment() or all(entry.taken for entry in self._plan.entries):
                 return
 
+    def _is_decided(self) -> bool:
+        return self._stops_at_failure and self._has_failure()
+
+    async def _confirm_hangs(self, benches: Sequence[Bench]) -> bool:
+        """Give the commands that seemed to hang the full timeout, until one uses it up. Return whether any ran."""
+        hung = [entry for entry, outcome in self._plan.outcomes() if outcome.hung_s]
+        if not hung or self._hang_is_confirmed or self._is_decided():
+            return False
+        self._progress("waiting for a command that may hang", self._plan.entries)
+        for bench in benches:
+            bench.command_s = None
+        for entry in hung:
+            outcome = await run_experiment(benches[0], entry.experiment, self._long_timeout)
+            self._complete(entry, outcome)
+            if outcome.hung_s:
+                self._hang_is_confirmed = True
+                break
+        return True
+
+    def _enter_in_ledger(self, entry: Entry, outcome: Outcome) -> None:
+        self._result.observed |= outcome.observed
+        fault = entry.experiment.trail[-1]
+        if outcome.state is None or outcome.symptoms or fault.mode == "posix" or fault.file:
+            return
+        for damaged in self._user_files.damaged(fault, outcome.state.operations):
+            self._result.unchecked.setdefault(damaged.kind, damaged)
+
     def _next(self) -> Entry | None:
         budget = self._budget
-        if self._is_stopped:
+        if self._is_stopped or self._is_decided():
             return None
         if not budget.allows_experiment():
             return self._plan.pop_required() if budget.may_overrun else None
@@ -287,12 +378,13 @@ class _Explorer:
         return self._plan.pop()
 
     def _complete(self, entry: Entry, outcome: Outcome) -> None:
+        self._enter_in_ledger(entry, outcome)
         self._plan.complete(entry, outcome)
         if entry.experiment.mode != "posix":
             self._budget.reserve(entry.experiment.trail[-1], outcome, self._result.recording_s)
         self._progress("exploring", self._plan.entries)
         if time.monotonic() > self._save_at:
-            self._save(self._result.checkpoint())
+            self._save(self._result)
             self._save_at = time.monotonic() + CHECKPOINT_EVERY_S
 
     async def repeat_findings(self, benches: Sequence[Bench]) -> None:
@@ -370,6 +462,9 @@ class _Explorer:
     async def _confirm(self, bench: Bench, failure: Failure) -> None:
         entry, kind = failure.entry, failure.symptom.kind
         confirmer = Confirmer(bench, failure, self._result.timeout, self._long_timeout)
+        if control := await confirmer.fails_without_damage():
+            entry.experiment, entry.outcome = control
+            return
         try:
             confirmation = await confirmer.confirm(self._plan)
         except Contradicted as contradiction:

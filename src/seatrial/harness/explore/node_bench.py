@@ -31,6 +31,7 @@ from seatrial.harness.explore.records import (
 )
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
 from seatrial.harness.local.linux.disk_faults import CallFault
+from seatrial.harness.local.linux.seccomp_confinement import Observation, Seen
 from seatrial.harness.local.persistence import Tree
 
 # Each file operation is delayed by this much, so that a response that does not wait for it arrives first.
@@ -41,7 +42,7 @@ QUIET_SHARE: Final = 0.25  # Even this fraction of the timeout is at least as lo
 SECOND_START: Final = "a second start, after new writes and a kill"  # The title of that log.
 # These modes get a second restart. Recovery may skip damaged data without removing it, and later writes are then lost
 # at the next start.
-RESTARTED_TWICE: Final = ("short", "torn", "hole", "reorder")
+RESTARTED_TWICE: Final = ("short", "torn", "hole", "zeros", "reorder")
 ERRNOS: Final = ("ENOSPC", "EMFILE", "EIO")
 
 
@@ -66,6 +67,7 @@ class NodeBench(Bench):
         sooner: list[tuple[Injection, State]] = []
         logs: list[tuple[str, str]] = []
         remarks: list[Symptom] = []
+        hung_s = 0.0
         if state is not None:
             self.lay_out(NODE, state)
         for fault in experiment.pending:
@@ -75,11 +77,12 @@ class NodeBench(Bench):
                 return Outcome(reached=False)
             if not fault.is_live:  # Otherwise the real directory is already correct.
                 self.lay_out(NODE, state)
+            hung_s = faulty.hung_s
             sooner = list(_sooner(faulty, fault, state))
             logs.append((f"the run with {fault.describe()}", faulty.log))
             remarks = [one for one in faulty.symptoms if fault.is_error and one.facts - experiment.inherited]
         assert state is not None
-        outcome = Outcome(state=state, start=start, sooner=sooner, logs=logs)
+        outcome = Outcome(state=state, start=start, sooner=sooner, logs=logs, hung_s=hung_s)
         # A node that stops at an error often leaves files that an earlier experiment has already checked.
         if not experiment.pending or experiment.mode not in ERRNOS or state.identity() not in self.passed:
             outcome = await self._check(experiment, state, outcome, timeout)
@@ -171,10 +174,14 @@ class _Run(Run):
         if progress != self._progress:
             self._progress, self._progress_at, self._failures = progress, time.monotonic(), self.talk.failures
         rejects = self.talk.failures - self._failures >= REJECTIONS
-        return time.monotonic() - self._progress_at > (QUIET_SHARE if rejects else 1) * self.timeout
+        if time.monotonic() - self._progress_at <= (QUIET_SHARE if rejects else 1) * self.timeout:
+            return False
+        if self.fault and self.talk.failures == self._failures:
+            self.bench.observed.add(Observation(Seen.STALLED, self.fault.describe().replace("`", "")))
+        return True
 
     async def _start(self, *, recovering: bool = False) -> None:
-        await self.cluster.start(NODE, self.timeout)
+        await self.bench.start(NODE, self.timeout)
         self.stage = Harm.NO_SERVICE
         if self._record.set_up_at is None:  # Repeating a setup that the node has acknowledged could hide a loss.
             await self.set_up(recovering=recovering)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -41,7 +41,11 @@ DEPTH = 2  # The maximum number of faults in one experiment: one in the workload
 # The latest occurrence of an operation that is failed. Later ones risk more data, but take longer to reach.
 ERROR_NTH_MAX = 8
 OCCURRENCES_MAX = 30  # How many of a site's last occurrences are searched for one at which a crash mode applies.
-REPEATS_MAX = 16  # How many occurrences of a site within one request, recovery or command get their own crashes.
+REPEATS_MAX = 16  # How many occurrences of a site within one request or recovery get their own crashes.
+# In one command, and in one request of a store, so many calls with one label fail at each end of their sequence. A call
+# between them fails only if it differs from those, in its size or in the calls around it.
+ENDS_OF_COMMAND, ENDS_OF_REQUEST = 128, 12
+SHAPES_MAX = 32
 PIECES_ENOUGH = 6  # `reorder` prefers the occurrence with the most unsynced pieces, up to this number.
 LOSSES_REPEATED = 6  # The subsets that `reorder` tries again after a later operation, or after a recovery.
 LARGE_OPERATIONS = 3000
@@ -84,6 +88,17 @@ class Place(NamedTuple):
         return repr((mode, tuple(self) if self.repeat else self[:3]))
 
 
+class Shape(NamedTuple):
+    """The properties that tell apart the places in a program that perform operations with one label."""
+
+    request: str  # See `Place.request`.
+    position: int  # The number of operations with this label since the request, command or phase began.
+    remaining: int  # The number of those that follow.
+    previous: str  # The labels of the changes before and after the operation.
+    following: str
+    size: int
+
+
 @dataclass(slots=True, eq=False)
 class Entry:
     """An experiment in the plan, and its outcome once it has run."""
@@ -95,6 +110,7 @@ class Entry:
     outcome: Outcome | None = None
     taken: bool = False
     skipped: bool = False
+    fails_place: tuple[str, str, int] | None = None  # For an error in a change, its phase, label and position.
     expand: Callable[[], None] | None = None  # For a placeholder, the function that queues the real experiment.
     number: int = 0  # The position in the order of completion, from 1.
     followers: Sequence[Entry] = ()  # The experiments that its outcome added to the plan.
@@ -107,17 +123,19 @@ class Plan:
     and then the lanes take turns.
 
     `earlier` holds the experiments of a resumed exploration, by key, and whether each passed. Those that passed are not
-    repeated, and the others come last.
+    repeated, and the others come last. If there are `phases`, only they get faults.
     """
 
     baseline: Entry
 
-    def __init__(self, modes: Collection[str], earlier: Mapping[str, bool]) -> None:
+    def __init__(self, modes: Collection[str], earlier: Mapping[str, bool], phases: Collection[str] = ()) -> None:
         self.entries: list[Entry] = []
         self.sites: dict[Site, None] = {}
         self.names: dict[str, str] = {}  # For each label, an operation that has it, with its real name.
         self.modes = [mode for mode in MODES if mode in modes]
         self.earlier = earlier
+        self.repetitions = 0  # The calls in long loops that get no error of their own.
+        self._phases = phases
         self._queues: dict[tuple[Lane, str], list[tuple[int, int, Entry]]] = {}
         self._served: Counter[Lane] = Counter()
         self._tried: set[str] = set()
@@ -178,7 +196,13 @@ class Plan:
         for entry in reversed(self.entries):
             if entry.outcome is None and not entry.skipped:
                 untried.update((mode, entry) for _, mode in entry.cells if mode not in tried)
-        return list(dict.fromkeys((*untried.values(), *self.uncrashed().values())))
+        return list(dict.fromkeys((*untried.values(), *self.uncrashed().values(), *self.unfailed())))
+
+    def unfailed(self) -> list[Entry]:
+        """Return an experiment for each place in the program that changes a file, and has had no error yet."""
+        done = {entry.fails_place for entry, _ in self.outcomes()}
+        waiting = {one.fails_place: one for one in reversed(self.entries) if one.fails_place not in done}
+        return [entry for place, entry in reversed(waiting.items()) if place is not None]
 
     def _urgency(self, name: tuple[Lane, str]) -> tuple[float, ...]:
         (lane, mode), (priority, arrival, _) = name, self._queues[name][0]
@@ -204,7 +228,7 @@ class Plan:
             return entry.skipped or (has_run and all(map(is_done, entry.followers)))
 
         return dict(self.earlier) | {
-            entry.key: outcome.reached and not outcome.symptoms and not outcome.error
+            entry.key: outcome.reached and not (outcome.symptoms or outcome.error or outcome.hung_s)
             for entry, outcome in self.outcomes()
             if entry.key and is_done(entry)
         }
@@ -212,6 +236,9 @@ class Plan:
     def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
         """Yield simpler sequences of faults that may have the same effect as `trail`."""
         yield from ()
+
+    def _includes(self, phase: str) -> bool:
+        return not self._phases or phase in self._phases
 
     def _push(self, entry: Entry, lane: Lane, priority: int) -> None:
         self.entries.append(entry)
@@ -232,9 +259,14 @@ class NodePlan(Plan):
     """The queue of experiments for a single node. It grows, because faults are also injected into each recovery."""
 
     def __init__(
-        self, recorded: Incarnation, modes: Collection[str], earlier: Mapping[str, bool], seed: int = 0
+        self,
+        recorded: Incarnation,
+        modes: Collection[str],
+        earlier: Mapping[str, bool],
+        seed: int = 0,
+        phases: Collection[str] = (),
     ) -> None:
-        super().__init__(modes, earlier)
+        super().__init__(modes, earlier, phases)
         self._rng = Rng(seed).child("orderings")
         self._recorded = recorded
         self._by_state: dict[tuple[object, ...], Entry] = {}
@@ -311,7 +343,8 @@ class NodePlan(Plan):
         self, run: Incarnation, parent: Experiment, points: Mapping[int, Point], places: Mapping[Place, list[int]]
     ) -> None:
         # Sort by position, so that a state that several sites share is reported under the earliest site.
-        new = sorted(places.keys() - self._crashed, key=lambda place: places[place][-1])
+        wanted = {place for place in places if self._includes(place.site.phase)}
+        new = sorted(wanted - self._crashed, key=lambda place: places[place][-1])
         self._crashed.update(new)
 
         def add_crash(
@@ -372,7 +405,9 @@ class NodePlan(Plan):
             # A program rarely takes a failed fstat for a missing file, as it does with the other lookups.
             priority = (start is None) + 2 * (not is_new) + 2 * (not has_data) + fault.at.label.startswith("fstat")
             entry = Entry(experiment, index, [(site, fault.mode)], repr((fault.mode, fault.at[:2], which)))
-            self._push(entry, _error_lane(fault) if is_new else Lane.OTHER, priority)
+            if fault.at.kind not in NOT_SITES:
+                entry.fails_place = (fault.at.phase, fault.at.label, which)
+            self._push(entry, _error_lane(fault) if is_new else Lane.OTHER, priority + min(which, 4))
 
     def _add_crash(self, entry: Entry, place: Place, *, is_suspect: bool) -> None:
         state, mode = entry.experiment.state, entry.experiment.mode
@@ -423,16 +458,62 @@ class NodePlan(Plan):
             if point.phase != Phase.RECOVERED and point[:2] not in self._failed and not run.operations[index].mapped:
                 occurrences.setdefault(point[:2], []).append((index, point))
         self._failed.update(occurrences)
+        shapes = _shapes(run)
         for (phase, _), found in occurrences.items():
+            if not self._includes(phase):
+                continue
             chosen = dict(found[n] for n in _occurrences_to_fail(found[0][1], len(found)))
+            if phase == Phase.COMMAND or found[0][1].kind not in NOT_SITES:
+                chosen |= self._other_places(dict(found), chosen, shapes)
             for (which, (index, point)), mode in product(enumerate(chosen.items()), self.modes):
                 if run.operations[index].kind in MODES[mode].fails:
                     graceful = mode != "EIO+power" and phase not in (Phase.SHUTDOWN, Phase.COMMAND)
                     yield index, which, Injection(mode, point, graceful=graceful, shown=shown(run.operations[index]))
 
+    def _other_places(
+        self, found: Mapping[int, Point], chosen: Collection[int], shapes: Mapping[int, Shape]
+    ) -> dict[int, Point]:
+        """Return an occurrence of an operation for each place in the program that `chosen` does not cover."""
+        first = next(iter(found.values()))
+        ends = ENDS_OF_COMMAND if first.phase == Phase.COMMAND else ENDS_OF_REQUEST
+        by_place: dict[tuple[object, ...], list[int]] = {}
+        in_loops: dict[tuple[object, ...], list[int]] = {}
+        for index in found:
+            shape = shapes[index]
+            if shape.position < ends:
+                by_place.setdefault((shape.request, shape.previous, shape.position), []).append(index)
+            elif shape.remaining < ends:
+                by_place.setdefault((shape.request, shape.previous, -1 - shape.remaining), []).append(index)
+            else:
+                in_loops.setdefault((shape.request, shape.previous, shape.following, shape.size), []).append(index)
+        rare = sorted(in_loops.values(), key=len)[:SHAPES_MAX]
+        if any(first.kind in MODES[mode].fails for mode in self.modes):
+            self.repetitions += sum(map(len, in_loops.values())) - len(rare)
+        uncovered = (indexes for indexes in (*by_place.values(), *rare) if set(indexes).isdisjoint(chosen))
+        return {index: found[index] for index in (one[min(len(one) // 2, ERROR_NTH_MAX)] for one in uncovered)}
+
+
+def _shapes(run: Incarnation) -> dict[int, Shape]:
+    """Return the shape of each operation of a run, by its index."""
+    points = run.points()
+    starts = sorted([*(step.sent for step in run.steps), *(position for position, _, _ in run.maintenance)])
+    sequences: dict[tuple[object, ...], list[int]] = {}
+    for index, point in points.items():
+        sequences.setdefault((point[:2], bisect_right(starts, index)), []).append(index)
+    changes = [index for index, point in points.items() if point.kind not in NOT_SITES]
+    labels = ["", *(points[index].label for index in changes), ""]
+    shapes = {}
+    for indexes in sequences.values():
+        request = _context(run, indexes[0])[0]
+        for position, index in enumerate(indexes):
+            previous, following = labels[bisect_left(changes, index)], labels[bisect_right(changes, index) + 1]
+            remaining, size = len(indexes) - 1 - position, len(run.operations[index].data)
+            shapes[index] = Shape(request, position, remaining, previous, following, size)
+    return shapes
+
 
 def _occurrences_to_fail(first: Point, total: int) -> list[int]:
-    """Return which of the occurrences of an operation get an error, counted from 0."""
+    """Return which of the occurrences of an operation get the first errors, counted from 0."""
     middle = total // 2
     if first.phase not in (Phase.RECOVERY, Phase.COMMAND):
         chosen = [min(middle, ERROR_NTH_MAX)]
@@ -453,7 +534,8 @@ def _places(run: Incarnation, site_of: Mapping[int, Site]) -> dict[Place, list[i
     for index, site in reversed(list(site_of.items())):
         context = _context(run, index)
         scope = (site, context, bisect_right(requests, index))
-        places.setdefault(Place(site, *context, min(repeats[scope], REPEATS_MAX)), []).append(index)
+        limit = 2 * ENDS_OF_COMMAND if site.phase == Phase.COMMAND else REPEATS_MAX
+        places.setdefault(Place(site, *context, min(repeats[scope], limit)), []).append(index)
         repeats[scope] += 1
     return {place: indexes[::-1] for place, indexes in places.items()}
 
@@ -464,7 +546,7 @@ def _unsynced_size(run: Incarnation, index: int) -> int:
 
 def _understates(twin: Entry, mode: str) -> bool:
     """Return whether an experiment would report a state as less likely than it is, since `mode` leaves it too."""
-    return twin.experiment.mode in ("reorder", "posix") and RANK[mode] < RANK[twin.experiment.mode]
+    return twin.experiment.mode in ("zeros", "reorder", "posix") and RANK[mode] < RANK[twin.experiment.mode]
 
 
 def _error_lane(fault: Injection) -> Lane:
@@ -480,7 +562,9 @@ def _crash_order(mode: str, place: Place, earlier_faults: int, *, has_data: bool
     if mode == "reorder":
         return Lane.ORDERINGS, 1 + 2 * earlier_faults + 2 * (not has_data)
     names = _changes_names(place.site)
-    priority = 1 + 2 * (not names) + 2 * earlier_faults + (not has_data) + {"hole": 2, "posix": 9}.get(mode, 0)
+    priority = (
+        1 + 2 * (not names) + 2 * earlier_faults + (not has_data) + {"hole": 2, "zeros": 2, "posix": 9}.get(mode, 0)
+    )
     if place.repeat:
         return Lane.LAST, priority + place.repeat
     if mode in ("kill", "posix"):
@@ -505,8 +589,14 @@ class ClusterPlan(Plan):
     still tested at its first occurrence after each different operation.
     """
 
-    def __init__(self, recordings: Sequence[Incarnation], modes: Collection[str], earlier: Mapping[str, bool]) -> None:
-        super().__init__([mode for mode in modes if mode not in SINGLE_NODE_MODES], earlier)
+    def __init__(
+        self,
+        recordings: Sequence[Incarnation],
+        modes: Collection[str],
+        earlier: Mapping[str, bool],
+        phases: Collection[str] = (),
+    ) -> None:
+        super().__init__([mode for mode in modes if mode not in SINGLE_NODE_MODES], earlier, phases)
         found = [(run, index, point) for run in recordings for index, point in _first_occurrences(run).items()]
         large = any(map(_is_large, recordings))
         found.sort(key=lambda one: (one[2].stage, one[2].phase, one[1]))
@@ -539,6 +629,8 @@ class ClusterPlan(Plan):
                     self._plan(fault, site, index, priority)
 
     def _plan(self, fault: Injection, site: Site, position: int, priority: int) -> None:
+        if not self._includes(site.phase):
+            return
         key = repr(fault).partition(", lost=")[0] + ")"  # Stored checkpoints name only the fields before that one.
         entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, fault.mode)], key)
         self._push(entry, Lane.OTHER, priority)
@@ -548,7 +640,7 @@ class ClusterPlan(Plan):
         kind, seen = run.operations[index].kind, set()
         for mode in self.modes:
             if MODES[mode].fails:
-                if kind in MODES[mode].fails and point.nth == 1:
+                if kind in MODES[mode].fails and (point.nth == 1 or kind == "write"):
                     yield mode
             elif kind in NOT_SITES or mode in CORRUPTIONS or not _may_apply(mode, run.operations[index]):
                 continue
@@ -596,7 +688,7 @@ def _crash(
 ) -> Injection:
     later = range(index + 1, len(run.operations))
     following = next((one for one in later if one in points and not run.operations[one].mapped), None)
-    computed = mode == "kill" and any(one.mapped for one in run.operations[index + 1 : following])
+    computed = any(one.mapped for one in run.operations[index + 1 : following])
     return Injection(
         mode,
         points[index],

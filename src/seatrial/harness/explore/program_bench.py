@@ -6,10 +6,13 @@ The setup, the program and the check each run as the node, in its data directory
 from __future__ import annotations
 
 import asyncio
+import shutil
+import stat
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from seatrial.harness.cluster.errors import NodeExited
@@ -35,6 +38,9 @@ from seatrial.history import OpType
 
 POLL_S: Final = 0.005
 VERSION_S: Final = 5.0
+EMPTY_CHECK_S: Final = 5.0
+SLOWDOWN_MAX: Final = 4  # A command that takes this many times as long after an error is suspected to hang.
+ACCEPTS_NOTHING: Final = "The check also accepts an empty directory, so it may not notice a loss of data."
 KILLED: Final = 137  # The status that a shell reports for a process that got SIGKILL.
 
 
@@ -45,6 +51,8 @@ def status_in(state: State) -> int:
 
 class ProgramBench(NodeBench):
     """A reusable directory for experiments on an ordinary program."""
+
+    _last_run_s = 0.0
 
     async def probe(self) -> None:
         await self._set_up()
@@ -57,12 +65,16 @@ class ProgramBench(NodeBench):
     async def record(self) -> Sequence[Incarnation]:
         self._commands.version = self._commands.version or await self._version()
         runs = [await self._inject(None, None, self.full_timeout) for _ in range(2)]
+        self.command_s = self._last_run_s
         if not random_names.have_same_names(runs[0].operations, runs[1].operations):
             runs.append(await self._inject(None, None, self.full_timeout))
         self.other_runs = [run.operations for run in runs[:-1]]
         recorded = self.accept(runs[-1:])
         for symptom in (await self._run_check(0, self.full_timeout))[0]:
             raise WorkloadFailed(f"without any fault, {symptom.details[0]}")
+        self.lay_out(NODE, None)
+        if not (await self._run_check(KILLED, min(EMPTY_CHECK_S, self.full_timeout)))[0] and _has_input(recorded[0]):
+            recorded[0].problems = [*recorded[0].problems, ACCEPTS_NOTHING]
         return recorded
 
     async def _check(self, experiment: Experiment, state: State, outcome: Outcome, timeout: float) -> Outcome:
@@ -77,20 +89,31 @@ class ProgramBench(NodeBench):
         return self.cluster.driver
 
     async def _version(self) -> str | None:
-        self.cluster.data_directory(NODE).mkdir(exist_ok=True)
+        self.lay_out(NODE, None)
+        await self.confine(NODE)
         status = await self._execute(self._commands.version_query(), VERSION_S)
+        await self.cluster.disk_calls().release(NODE)
         line = self._take_log(NODE).strip().partition("\n")[0]
         return line[:LINE_MAX] if line and status == 0 else None
 
     async def _set_up(self) -> None:
         self.lay_out(NODE, None)
-        status, log = await self._execute(self._commands.commands.setup, self.full_timeout), self._take_log(NODE)
+        status, log = await self._run_helper(self._commands.commands.setup, self.full_timeout)
         if status != 0:
             raise WorkloadFailed(_failure("--setup", status, log))
+        _separate_from_outside(self.cluster.data_directory(NODE))
+
+    async def _run_helper(self, command: str, timeout: float) -> tuple[int | None, str]:
+        """Run the setup or the check, and return its exit status and its output."""
+        await self.confine(NODE, only_home=True)
+        try:
+            return await self._execute(command, timeout), self._take_log(NODE)
+        finally:
+            await self.release(NODE)
 
     async def _run_check(self, status: int, timeout: float) -> tuple[list[Symptom], str]:
         self._commands.command_status = status
-        result, log = await self._execute(self._commands.commands.check, timeout), self._take_log(NODE)
+        result, log = await self._run_helper(self._commands.commands.check, timeout)
         symptom = Symptom(Harm.CHECK_FAILS, (_failure("the check", result, log),), timed_out=result is None)
         return [] if result == 0 else [symptom], log
 
@@ -98,11 +121,16 @@ class ProgramBench(NodeBench):
         """Run the setup and then the program, with an optional fault, and return the recording of the program."""
         await self._set_up()
         await self.begin(NODE, triggers_of(fault), phase=Phase.COMMAND, reads=not fault or fault.at.kind in NOT_SITES)
+        is_error = fault is not None and fault.is_error
+        after_fault_s = self._patience(timeout) if is_error else 0.0  # Any other trigger freezes the command.
+        began = time.monotonic()
         try:
-            stops = fault is not None and not fault.is_error
-            status = await self._execute(self._commands.commands.command, self.full_timeout, stops=stops)
+            status = await self._execute(self._commands.commands.command, self.full_timeout, after_fault_s)
+            self._last_run_s = time.monotonic() - began
         finally:
             run = await self.finish(NODE, Incarnation(configuration={}, set_up_at=0))
+        if is_error and status is None:
+            run.hung_s = self._last_run_s
         if status != 0 and not run.fired:
             raise WorkloadFailed(f"without any fault, {_failure('the command', status, run.log)}")
         end = max((index + 1 for index, one in enumerate(run.operations) if one.kind not in NOT_SITES), default=0)
@@ -110,14 +138,20 @@ class ProgramBench(NodeBench):
         run.steps.append(Step(Request("run", None), completion, 0, end))
         return run
 
-    async def _execute(self, command: str, timeout: float, *, stops: bool = False) -> int | None:
-        """Run a shell command and return its exit status, or None if it was killed. `stops` if the fault freezes it."""
+    def _patience(self, timeout: float) -> float:
+        return self.full_timeout if self.command_s is None else timeout + SLOWDOWN_MAX * self.command_s
+
+    async def _execute(self, command: str, timeout: float, after_fault_s: float = 0) -> int | None:
+        """Run a shell command and return its exit status, or None if it was killed at one of the two time limits."""
         self.cluster.unexpected_exits.clear()
         self._commands.current, deadline = command, time.monotonic() + timeout
         try:
             with suppress(NodeExited):
-                await self.cluster.start(NODE, timeout)
-            while self.cluster.running() and time.monotonic() < deadline and not (stops and await self.victim()):
+                await self.start(NODE, timeout)
+            while self.cluster.running() and time.monotonic() < deadline and not await self.victim():
+                await asyncio.sleep(POLL_S)
+            deadline = min(deadline, time.monotonic() + after_fault_s)
+            while self.cluster.running() and time.monotonic() < deadline:
                 await asyncio.sleep(POLL_S)
         finally:
             self._commands.current = self._commands.commands.command
@@ -125,6 +159,28 @@ class ProgramBench(NodeBench):
                 await self.cluster.kill(NODE)
         exited = self.unexpected_exit()
         return None if exited is None else exited.exit_status if exited.exit_status >= 0 else 128 - exited.exit_status
+
+
+def _has_input(run: Incarnation) -> bool:
+    """Return whether the setup left any file. Otherwise the check has to accept an empty directory."""
+    return any(one.external and one.kind == "create" for one in run.operations)
+
+
+def _separate_from_outside(directory: Path) -> None:
+    """Replace each file that also has a name outside the directory with a copy, since writes would reach both."""
+    names: dict[int, list[Path]] = {}
+    for path in directory.rglob("*"):
+        status = path.lstat()
+        if stat.S_ISREG(status.st_mode) and status.st_nlink > 1:
+            names.setdefault(status.st_ino, []).append(path)
+    for paths in names.values():
+        if paths[0].stat().st_nlink == len(paths):
+            continue
+        shutil.copy2(paths[0], copy := directory.with_name("separate"))
+        for path in paths:
+            path.unlink()
+            path.hardlink_to(copy)
+        copy.unlink()
 
 
 def _failure(name: str, status: int | None, log: str) -> str:

@@ -17,8 +17,17 @@ from seatrial.harness.node import Node
 STATUS_VARIABLE: Final = "SEATRIAL_COMMAND_STATUS"
 # The start of a command that runs a file: a path to a program, or the script of an interpreter.
 _WORD: Final = r"""'[^']*'|[^\s'"$`;&|<>()]+"""
+# Each interpreter, with those of its options that neither hold a program nor end the options.
+_INTERPRETERS: Final = (
+    r"(?:python|pypy)[\d.]*(?:\s+(?:-[bBdEiIOPqRsSuvx]*[XW]\s*\S+|-[bBdEiIOPqRsSuvx]+))*",
+    r"(?:ba|da|k|z)?sh(?:\s+(?:[-+][aefuvxC]*o\s+\w+|[-+][aefuvxC]+|--(?:posix|norc|noprofile)))*",
+    r"node(?:\s+--(?!eval|print)[\w-]+(?:=\S+)?)*",
+    r"(?:ruby|perl)(?:\s+(?:-[IMr]\S+|-[wWTtlnpa]+|-[wlnp]*i\S*|--[\w=-]+))*",
+    r"java(?:\s+-[DX]\S+)*\s+-jar",
+)
+_VARIABLES: Final = r"""(?:(?:env|exec)\s+|\w+=(?:'[^']*'|"[^"]*"|[^\s'";&|()])*\s+)*"""
 _SCRIPT: Final = re.compile(
-    rf"\s*(?:(?:\S*/)?(?:python[\d.]*|(?:ba|da)?sh|node|ruby|perl|java -jar)\s+({_WORD})|({_WORD}))"
+    rf"\s*{_VARIABLES}(?:(?:\S*/)?(?:{'|'.join(_INTERPRETERS)})(?:\s+--)?\s+(?!-)({_WORD})|({_WORD}))"
 )
 # Prints the version of the program "$1", or else that of its package.
 _VERSION: Final = """

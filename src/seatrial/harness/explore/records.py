@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from seatrial.harness.local.linux.seccomp_confinement import Observation
 from seatrial.harness.local.persistence import (
     ATTRIBUTES,
     INSPECTIONS,
@@ -44,7 +45,7 @@ class Harm(StrEnum):
 
 OUTAGES: Final = (Harm.NO_START, Harm.NO_SERVICE, Harm.NO_WRITES, Harm.NOT_HEALED)
 CORRUPTIONS: Final = ("flip", "cut")
-SINGLE_NODE_MODES: Final = ("reorder", "posix")
+SINGLE_NODE_MODES: Final = ("zeros", "reorder", "posix")
 CHANGES: Final = NAMES | ATTRIBUTES | {"write", "truncate"}
 NOT_SITES: Final = INSPECTIONS | {"close"}
 
@@ -72,6 +73,9 @@ MODES: Final[Mapping[str, FaultMode]] = {
     "torn": FaultMode("a power failure that tears the last write", "likely", "ext4, XFS"),
     "EIO+power": FaultMode("a power failure after EIO", "likely", "ext4, XFS", ("sync",)),
     "hole": FaultMode("a power failure that skips one unsynced page", "possible", "depends on the mount options"),
+    "zeros": FaultMode(
+        "a power failure that keeps the size of a file without its data", "possible", "ext4 with data=writeback"
+    ),
     "reorder": FaultMode(
         "a power failure that keeps only some unsynced writes", "possible", "depends on the mount options"
     ),
@@ -82,7 +86,7 @@ MODES: Final[Mapping[str, FaultMode]] = {
 # The names that stand for several modes. Most stores make no promise about corruption, so `all` omits it.
 MODE_GROUPS: Final[Mapping[str, tuple[str, ...]]] = {
     "all": tuple(mode for mode in MODES if mode not in CORRUPTIONS),
-    "power-failure": ("power", "rollback", "torn", "hole", "reorder"),
+    "power-failure": ("power", "rollback", "torn", "hole", "zeros", "reorder"),
     "disk-full": ("ENOSPC", "short"),
     "disk-error": ("EIO", "EIO+power"),
     "corruption": CORRUPTIONS,
@@ -235,6 +239,7 @@ class Incarnation:
     fired: bool = False
     log: str = ""
     problems: Sequence[str] = ()
+    hung_s: float = 0.0  # See `Outcome.hung_s`.
     omitted: tuple[int, ...] = ()  # See `Injection.omitted`.
 
     def crash(
@@ -324,6 +329,8 @@ class Outcome:
     recovery: Incarnation | None = None
     logs: Sequence[tuple[str, str]] = ()  # A title and the log of each incarnation.
     assertions: Mapping[str, Sequence[str]] | None = None  # The statistics of those in the system's own code.
+    observed: frozenset[Observation] = frozenset()  # The actions that were kept out of the experiment.
+    hung_s: float = 0.0  # If a command did not exit after the fault, the time until it was killed.
     seconds: float = 0.0
     recovery_s: float = 0.0  # The part of `seconds` from the restart to the end of the check.
 

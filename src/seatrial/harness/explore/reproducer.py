@@ -14,11 +14,10 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.harness.explore import call_order, damage, embedded_host, standalone_client
+from seatrial.harness.explore import damage, embedded_host, ledger, private_home, standalone_client
 from seatrial.harness.explore.budget import SCRIPTS_UNTIL
 from seatrial.harness.explore.confirmation import Confirmation
 from seatrial.harness.explore.embedded import ProgramStore
@@ -39,12 +38,10 @@ from seatrial.inputs import plugins
 SCRIPT: Final = "reproduce.sh"
 LOG: Final = "reproduce.log"
 WITH_STRACE: Final = "with strace's fault injection"
-BY_ORDER: Final = "from the saved directory and the order of the program's calls"
 FROM_SAVED: Final = "from the saved directory"
-CANNOT_VERIFY: Final = "This script only reads the saved files, so it cannot verify a fix of the code that writes them."
+VERIFIER: Final = "SEATRIAL"  # The variable that names the command. If it is empty, the script verifies nothing.
 TIMEOUT_S: Final = 40
 NEEDS_STRACE: Final = "strace -o /dev/null true || { echo 'this script needs a working strace' >&2; exit 2; }"
-TRACE: Final = 'strace -f -qq -y -s 0 -e trace=%file,%desc,sync -o "$work/calls"'
 ATTEMPTS: Final = 12
 # The system calls that can perform each kind of operation.
 CALLS: Final = {
@@ -55,12 +52,29 @@ CALLS: Final = {
     "stat": "stat,lstat,newfstatat,statx", "fstat": "fstat,newfstatat,statx", "chmod": "chmod,fchmod,fchmodat",
 }  # fmt: skip
 HEAD: Final = """#!/bin/sh
-# Shows the failure in REPORT.md {how}.
-# The exit status is 1 if the failure shows, 0 if it does not, and 2 if this script cannot run.
-# If the directory `code` exists, the script runs the copies in it. Apply a fix there.
+# Shows the failure in REPORT.md {how}. That needs no Seatrial.
+# To verify a fix, apply it to the copies in `code`, or else install it, and run this script with Seatrial installed.
+# The exit status is 1 if the failure shows, 0 if Seatrial has verified a fix, and 2 otherwise.
 cd "$(dirname "$0")" && here=$PWD && work=$(mktemp -d) && data=$(realpath "$work")/data || exit 2
 trap 'rm -rf "$work"' EXIT
 trap 'exit 2' INT TERM
+seatrial=${{{variable}-$(command -v {seatrial} || command -v seatrial)}}
+(
+export HOME="$work/home" TMPDIR="$work/tmp" PYTHONUSERBASE="${{PYTHONUSERBASE:-$HOME/.local}}"
+unset {base_directories}
+mkdir "$HOME" "$TMPDIR" || exit 2"""
+# A fault that strace injects shows a bug in the current program. The saved files show only that it once had one.
+VERIFY: Final = """)
+shown=$?
+case $shown in {open}) ;; *) exit $shown ;; esac
+if [ -z "$seatrial" ]; then
+  echo 'To verify a fix, install Seatrial and run: seatrial explore --replay . --allow-code'
+  [ $shown = 1 ] && exit 1
+  exit 2
+fi
+echo 'exploring the operation again with the current program'
+XDG_STATE_HOME=$work "$seatrial" explore --replay . --allow-code
+case $? in 0) exit 0 ;; 1) exit 1 ;; *) exit 2 ;; esac
 """
 # Runs the client. A failure other than the reported one does not end the script, but is no proof of a fix either.
 CLIENT: Final = 'client() { python3 client.py "$@"; case $? in 0) ;; 1) exit 1 ;; 3) other=1 ;; *) exit 2 ;; esac; }'
@@ -86,12 +100,10 @@ class Script:
 
     def write(self, directory: Path, finding: Any) -> str | None:
         """Write and run the script. Return how it shows the failure, or None. `finding` is the entry in the verdict."""
-        order = self._found.cause(finding["symptom"]).order
-        scripts = {
-            WITH_STRACE: self._loop(),
-            BY_ORDER: self._order_check() if order else [],
-            FROM_SAVED: [f"echo {shlex.quote(CANNOT_VERIFY)}", *self._steps(None)],
-        }
+        # A script cannot keep the program away from the user's files, and must not carry copies of them.
+        if self._result.subject.home_copies or ledger.outside_paths(self._result.observed):
+            return None
+        scripts = {WITH_STRACE: self._loop(), FROM_SAVED: self._steps(None)}
         if not self._commands:
             case = self._case(directory, finding)
             (directory / "case.json").write_text(json.dumps(case, indent=1))
@@ -99,24 +111,27 @@ class Script:
             if not (self._protocol or case["log"] or finding["symptom"] == Harm.NO_START):
                 # Without requests, only a deletion can show, and the saved directory does not show who deleted.
                 scripts = {WITH_STRACE: scripts[WITH_STRACE]} if case["deleted"] else {}
-        if (scripts.get(WITH_STRACE) or scripts.get(BY_ORDER)) and self._start is not None:
+        if scripts.get(WITH_STRACE) and self._start is not None:
             Tree(self._start.operations).lay_out(directory / "before")
         for how in filter(scripts.get, scripts):
-            lines = [HEAD.format(how=how), *self._control(), *scripts[how], *([] if self._commands else [TAIL])]
-            (directory / SCRIPT).write_text(
-                "\n".join([*lines, "echo 'the failure did not show'\n"]), errors="surrogateescape"
-            )
+            (directory / SCRIPT).write_text(self._text(how, scripts[how]), errors="surrogateescape")
             (directory / SCRIPT).chmod(0o755)
-            if how == BY_ORDER:
-                (directory / "order.json").write_text(json.dumps(order, indent=1))
-                shutil.copy(call_order.__file__, directory)
             if self._may_show_failure(directory):
                 return how
-            for name in ("order.json", "call_order.py"):
-                (directory / name).unlink(missing_ok=True)
         for name in (SCRIPT, "case.json", "client.py", "host.py"):
             (directory / name).unlink(missing_ok=True)
         return None
+
+    def _text(self, how: str, steps: Sequence[str]) -> str:
+        head = HEAD.format(
+            how=how,
+            variable=VERIFIER,
+            seatrial=shlex.quote(str(Path(sys.executable).with_name("seatrial"))),
+            base_directories=" ".join(private_home.BASE_DIRECTORIES),
+        )
+        ending = [] if self._commands else [TAIL]
+        verify = VERIFY.format(open="0" if how == WITH_STRACE else "0|1")
+        return "\n".join([head, *self._control(), *steps, *ending, "echo 'the failure did not show'", verify])
 
     def _may_show_failure(self, directory: Path) -> bool:
         """Run the script. Return True if it shows the failure, or if the budget ends first."""
@@ -124,7 +139,7 @@ class Script:
         if (seconds := min(TIMEOUT_S, budget.left_s(SCRIPTS_UNTIL))) <= 0:
             return True
         path = f"{Path(sys.executable).parent}:{os.environ.get('PATH', os.defpath)}"
-        environment = clean_environment({"PATH": path, "PYTHONDONTWRITEBYTECODE": "1"})
+        environment = clean_environment({"PATH": path, "PYTHONDONTWRITEBYTECODE": "1", VERIFIER: ""})
         command = ["timeout", "-k", "5", str(seconds), "sh", str(directory.absolute() / SCRIPT)]
         ran = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, env=environment)
         if ran.returncode == 1:
@@ -141,42 +156,19 @@ class Script:
             "  { echo 'the set-up, the command or the check fails without any fault' >&2; exit 2; }",
         ]
 
-    def _order_check(self) -> list[str]:
-        """Return commands that trace the program and, if a sync is still missing, show the harm on the saved files."""
-        if not shutil.which("strace") or not (self._commands or self._protocol):
-            return []
-        trace = TRACE
-        if self._fault.is_error:
-            before = takewhile(lambda one: not one.error, self._state.before)
-            number = 1 + sum(one.kind == "sync" and not one.length for one in before)
-            trace += f" -e inject=fsync,fdatasync:error=EIO:when={number}"
-        if self._commands:
-            mark = f"""echo '0 access("{call_order.MARK}")' >> "$work/calls\""""
-            run = [*self._steps(trace)[:3], f'[ "$status" = 0 ] && {mark}' + " || exit 2" * (not self._fault.is_error)]
-        else:
-            saved = " before" if self._start else ""
-            run = [f'client prepare "$data"{saved}', f'{trace} python3 client.py run "$data" || exit 2']
-        return [
-            NEEDS_STRACE,
-            *run,
-            'python3 call_order.py order.json "$work/calls" "$data"',
-            "case $? in 0) exit 0 ;; 1) ;; *) exit 2 ;; esac",
-            "echo 'checking the files that a power failure can then leave'",
-            *self._steps(None),
-        ]
-
     def _steps(self, strace: str | None) -> list[str]:
         """Return the commands that inject the fault with `strace`, or else copy the saved directory, and check."""
         if not self._commands:
             saved = "data" if strace is None else "before" if self._start else ""
             calls = [f'prepare "$data" {saved}'.strip(), *([f'run "$data" {strace}'] if strace else [])]
             calls += ['check "$data"'] * (1 + (self._fault.mode in RESTARTED_TWICE))
-            return [f"client {call}" for call in calls]
+            return [_fresh_private(saved=strace is None), *(f"client {call}" for call in calls)]
         setup, command, check = self._commands
         lines = ['rm -rf "$data" && cp -a data "$data" || exit 2', f"status={status_in(self._state)}"]
         if strace is not None:
             lines = [f'rm -rf "$data" && mkdir "$data" && (cd "$data" && {setup}) || exit 2']
             lines += [f'(cd "$data" && {strace} {command})', "status=$?"]
+        lines[0] = f"{_fresh_private(saved=strace is None)}; {lines[0]}"
         return [*lines, f'(cd "$data" && {STATUS_VARIABLE}=$status {check}) || exit 1']
 
     def _loop(self) -> list[str]:
@@ -195,6 +187,8 @@ class Script:
         same = (recorded.operations[n] for n, one in recorded.points().items() if one == point)
         operation = own[failed] if fault.is_error else next(same, Operation(point.kind, file_of(point.label)))
         path = operation.path
+        if path.startswith(("/", "../")):  # strace matches only paths in the data directory here.
+            return []
         masked = mask_path(path, own[-1].masks if own else ())
         # strace counts each system call separately, so an earlier open of the file would always be hit first.
         opens = ",openat" if point.kind == "truncate" and not operation.offset else ""
@@ -211,7 +205,7 @@ class Script:
             )
             count = '{ split($2, call, "("); n = ++seen[$1 call[1]] } $0 ~ ENVIRON["file"] { print n }'
             lines += ["# The name of the file varies, so a run without a fault finds the numbers of its calls."]
-            lines += self._steps(f'{strace} -y -o "$work/calls"')[:2]
+            lines += self._steps(f'{strace} -y -o "$work/calls"')[: 2 if self._commands else 3]
             lines += [f"numbers=$(file={shlex.quote(file)} awk '{count}' \"$work/calls\" | tail -n {ATTEMPTS} | tac)"]
         else:
             alike = {"create": "open", "open": "create", "stat": "fstat", "fstat": "stat"}.get(point.kind)
@@ -277,6 +271,12 @@ class Script:
             "requests": [*reads, *map(fields, requests_of(state, len(earlier)))] if self._protocol else [],
             "writes": {"data": writes(state.steps), "before": writes(earlier)},
         }
+
+
+def _fresh_private(*, saved: bool) -> str:
+    """Return a command that empties HOME and TMPDIR. If `saved`, it then fills them with the files after the fault."""
+    fill = '; for one in home tmp; do [ ! -d $one ] || cp -a $one "$work"; done' if saved else ""
+    return f'rm -rf "$work/home" "$work/tmp"; mkdir "$work/home" "$work/tmp"{fill}'
 
 
 def _shell_commands(program: Commands) -> list[str]:

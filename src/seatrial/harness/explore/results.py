@@ -8,6 +8,7 @@ import os
 import shlex
 import shutil
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,12 +22,12 @@ from seatrial.harness.explore.coverage import coverage_of
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.node_bench import SECOND_START
-from seatrial.harness.explore.records import MODES, NOT_SITES, Harm, Injection, Outcome, strongest_mode
-from seatrial.harness.explore.reproducer import Script
+from seatrial.harness.explore.records import MODES, NOT_SITES, Harm, Injection, Outcome, State, strongest_mode
+from seatrial.harness.explore.reproducer import SCRIPT, Script
 from seatrial.harness.explore.severity import severity_of
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.explore.verdict import distinct_findings, verdict_of
-from seatrial.harness.local.persistence import Tree
+from seatrial.harness.local.persistence import PRIVATE, Tree
 from seatrial.harness.report.html import render_exploration
 from seatrial.harness.rundir import write_whole
 from seatrial.inputs.terminal import printable_line
@@ -47,20 +48,40 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True, rename={"subject": "targ
     origin: str = ""  # A digest of the original paths, which keeps the findings of two copies of a store apart.
 
 
-def write_results(result: Exploration, root: Path) -> dict[str, Any]:
+class Files:
+    """Writes the files of a run directory. A full disk costs those files, but not the result."""
+
+    def __init__(self) -> None:
+        self.unwritten: dict[str, str] = {}  # The reason for each path.
+
+    @contextmanager
+    def attempt(self, path: Path) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            self.unwritten[str(path)] = error.strerror or str(error)
+        else:
+            self.unwritten.pop(str(path), None)
+
+    def write(self, path: Path, text: str) -> None:
+        with self.attempt(path):
+            write_whole(path, text)
+
+
+def write_results(result: Exploration, root: Path, files: Files) -> dict[str, Any]:
     """Write verdict.json, report.html, the trace and the findings, and return the verdict."""
-    write_whole(root / "trace.txt", "".join(_trace(result)))
+    files.write(root / "trace.txt", "".join(_trace(result)))
     for name in ("findings", "remarks"):  # A resumed exploration keeps those of the run before it.
         if (root / name).exists():
             shutil.rmtree(root / f"earlier-{name}", ignore_errors=True)
             (root / name).rename(root / f"earlier-{name}")
     confirmed = distinct_findings(result)
     remarks = [one for one in result.findings if one.first.is_remark]
-    findings = [_write_finding(result, one, root / "findings" / str(n)) for n, one in enumerate(confirmed, 1)]
-    noted = [_write_finding(result, one, root / "remarks" / str(n)) for n, one in enumerate(remarks, 1)]
+    findings = [_write_finding(result, one, root / "findings" / str(n), files) for n, one in enumerate(confirmed, 1)]
+    noted = [_write_finding(result, one, root / "remarks" / str(n), files) for n, one in enumerate(remarks, 1)]
     verdict = verdict_of(result, root, coverage_of(result.plan, confirmed, remarks), findings, noted)
-    write_whole(root / "verdict.json", json.dumps(verdict, indent=1))
-    write_whole(root / "report.html", render_exploration(verdict))
+    files.write(root / "report.html", render_exploration(verdict))
+    files.write(root / "verdict.json", json.dumps(verdict, indent=1))
     return verdict
 
 
@@ -74,7 +95,7 @@ def _trace(result: Exploration) -> Iterator[str]:
         )
 
 
-def _write_finding(result: Exploration, finding: Finding, directory: Path) -> dict[str, Any]:
+def _write_finding(result: Exploration, finding: Finding, directory: Path, files: Files) -> dict[str, Any]:
     first = finding.first
     whole = result.confirmation(finding) or Confirmation(trail=first.entry.experiment.trail, outcome=first.outcome)
     found = whole.shortest or whole
@@ -86,18 +107,23 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
     mode = MODES[strongest_mode(trail)]
     description = describe(symptom.kind, trail)
     severity = severity_of(finding, whole)
-    Tree(outcome.state.operations).lay_out(directory / "data")
-    write_whole(directory / "node.log", "".join(f"--- {title}\n{log}" for title, log in outcome.logs))
+    with files.attempt(directory / "data"):
+        _save_state(result.subject, outcome.state, directory)
+    files.write(directory / "node.log", "".join(f"--- {title}\n{log}" for title, log in outcome.logs))
+    portable = result.subject
+    with files.attempt(directory / provenance.CODE):
+        portable = provenance.copy_code(result.subject, directory)
     recipe = Recipe(
-        subject=provenance.copy_code(result.subject, directory),
+        subject=portable,
         trail=whole.trail,  # The whole workload is the better test of a fix.
         symptom=symptom.kind,
         description=description,
         replays=found.replays,
         origin=hashlib.sha256(msgspec.json.encode(result.subject.with_absolute_paths())).hexdigest()[:16],
     )
-    write_whole(directory / RECIPE, msgspec.json.format(msgspec.json.encode(recipe)).decode())
-    provenance.remember((directory / RECIPE).read_bytes(), directory, result.subject)
+    with files.attempt(directory / RECIPE):
+        write_whole(directory / RECIPE, msgspec.json.format(msgspec.json.encode(recipe)).decode())
+        provenance.remember((directory / RECIPE).read_bytes(), directory, result.subject)
     dropped = {one.file: one.describe() for one in damage.dropped(outcome.state)}
     others = dict.fromkeys(one.fault.describe() for one in finding.failures)
     data = str(directory.absolute() / "data")
@@ -112,7 +138,7 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
         "site": trail[-1].at._asdict(),
         "phases": list(dict.fromkeys([trail[-1].at.phase, *(one.fault.at.phase for one in finding.failures)])),
         "second_start": found.second_start,
-        "damaged": _damaged(outcome, trail[-1], found.culprit),
+        "damaged": _damaged(found),
         "certainty": mode.certainty,
         "file_systems": found.file_systems or mode.file_systems,
         "confirmed": found.how,
@@ -133,10 +159,18 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
     }
     if found.how is not None:
         if result.subject.nodes == 1:
-            described["script"] = Script(result, found, recipe.subject).write(directory, described)
-        write_whole(directory / "REPORT.md", format_report(result.subject, trail, outcome, described))
-    write_whole(directory / "finding.txt", "\n".join(format_finding(described, limit=None)) + "\n")
+            with files.attempt(directory / SCRIPT):
+                described["script"] = Script(result, found, recipe.subject).write(directory, described)
+        files.write(directory / "REPORT.md", format_report(result.subject, trail, outcome, described))
+    files.write(directory / "finding.txt", "\n".join(format_finding(described, limit=None)) + "\n")
     return described
+
+
+def _save_state(subject: Subject, state: State, directory: Path) -> None:
+    """Write the files after the fault. HOME and TMPDIR are omitted if they are empty or hold the user's files."""
+    tree = Tree(state.operations)
+    has_private = any(name.startswith(PRIVATE) and name not in PRIVATE for name in tree.paths())
+    tree.lay_out(directory / "data", private=has_private and not subject.home_copies)
 
 
 def _cause(outcome: Outcome, fault: Injection, routine: Collection[str]) -> str:
@@ -149,10 +183,11 @@ def _cause(outcome: Outcome, fault: Injection, routine: Collection[str]) -> str:
     return complaint_in("\n".join(log for _, log in outcome.logs), routine)
 
 
-def _damaged(outcome: Outcome, fault: Injection, culprit: str | None) -> list[str]:
-    """Describe each damaged file once. If one file alone causes the failure, describe only that file."""
+def _damaged(found: Confirmation) -> list[str]:
+    """Describe each file whose damage the failure needs."""
+    outcome, fault, culprit = found.outcome, found.trail[-1], found.culprit
     assert outcome.state is not None
-    files = damage.differences(outcome.state)
+    files = damage.differences(found.needed or outcome.state)
     if culprit is not None:
         return [f"{culprit} {files[culprit]} (this alone causes the failure)"]
     if not files and fault.is_error:

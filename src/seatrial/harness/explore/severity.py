@@ -7,7 +7,7 @@ from enum import Enum
 from seatrial.harness.explore.confirmation import NO_FLUSH, Confirmation
 from seatrial.harness.explore.findings import Finding
 from seatrial.harness.explore.records import MODES, OUTAGES, Harm, strongest_mode
-from seatrial.harness.local.persistence import CREATES
+from seatrial.harness.local.persistence import CREATES, PRIVATE, Operation
 
 
 class Severity(Enum):
@@ -29,11 +29,15 @@ class Severity(Enum):
         return "serious" if self.rank < Severity.PREVENTED.rank else "minor"
 
 
+def _is_input(operation: Operation) -> bool:
+    return operation.external and operation.kind in CREATES and operation.path not in PRIVATE
+
+
 def severity_of(finding: Finding, found: Confirmation) -> Severity:
     kind = finding.first.symptom.kind
     if kind == Harm.CHECK_FAILS:
         is_silent = found.state.has_data
-        has_data = is_silent or any(one.external and one.kind in CREATES for one in found.state.before)
+        has_data = is_silent or any(map(_is_input, found.state.before))
     else:
         is_silent = kind not in (*OUTAGES, "assertion-failed")
         has_data = any(one.state.has_data for one in finding.failures if not one.is_remark)

@@ -30,7 +30,7 @@ EXEC = "exec:"
 class Subject(msgspec.Struct, frozen=True, kw_only=True):
     """The system to explore, with its options and workload.
 
-    The fields `abilities`, `failover` and `random_names` are filled in by observing the system's first runs.
+    The fields `abilities`, `failover`, `random_names` and `home_copies` are filled in by observing the first runs.
     """
 
     system: str = "own"
@@ -45,6 +45,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     abilities: Abilities = Abilities()
     failover: bool = True  # Whether a cluster serves while its leader is down.
     random_names: tuple[str, ...] = ()  # The patterns of temporary files (see `random_names`).
+    home_copies: tuple[str, ...] = ()  # The entries of the user's home that the system changes (see `private_home`).
 
     def driver(self) -> Driver:
         """Return a shared driver for looking up its properties. Raises ValueError."""

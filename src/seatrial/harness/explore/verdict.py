@@ -9,12 +9,15 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from seatrial.checkers import assertions
 from seatrial.checkers.base import Validity
-from seatrial.harness.explore.coverage import gaps_in
+from seatrial.harness.explore.coverage import coverage_of, gaps_in
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.severity import severity_of
+from seatrial.inputs.terminal import printable_line
 from seatrial.inputs.wording import plural
 
 ESTIMATE_MARGIN: Final = 2  # The remaining experiments may reveal further sites.
@@ -22,7 +25,8 @@ ESTIMATE_MARGIN: Final = 2  # The remaining experiments may reveal further sites
 
 def _problems(result: Exploration, coverage: Mapping[str, Any]) -> list[str]:
     """Return the reasons why the exploration cannot be VALID, apart from its findings."""
-    problems = [outcome.error for _, outcome in result.plan.outcomes() if outcome.error]
+    problems = [one.text for one in result.untested() if one.prevents_valid]
+    problems += [outcome.error for _, outcome in result.plan.outcomes() if outcome.error]
     for finding in result.findings:
         first = finding.first
         if not first.is_remark and not result.confirmation(finding):
@@ -84,6 +88,7 @@ def verdict_of(
         "remarks": remarks,
         "problems": problems,
         "notes": result.notes,
+        "untested": msgspec.to_builtins(result.untested()),
         "coverage": coverage,
         "checkers": checkers or [{"checker": "explore", "validity": validity, "anomalies": [], "reason": reason}],
     }
@@ -94,6 +99,28 @@ def verdict_of(
     if merged := assertions.merged(filter(None, asserted)):
         verdict |= {"assertions": merged, "summary": f"{verdict['summary']} Assertions: {assertions.describe(merged)}."}
     return verdict
+
+
+def verdict_on_fix(result: Exploration) -> dict[str, Any]:
+    """Return the verdict of an exploration that was to verify a fix. It stores no findings."""
+    anomalies = []
+    for finding in distinct_findings(result):
+        found, kind = result.confirmation(finding), finding.first.symptom.kind
+        assert found is not None
+        anomalies.append({"name": kind, "message": f"{found.cause(kind).title}. {describe(kind, found.trail)}"})
+    if result.assertions:
+        anomalies += [{"name": one.name, "message": one.message} for one in result.assertions.anomalies]
+    coverage = coverage_of(result.plan, (), ())
+    if anomalies:
+        lines = ["The operation still fails, in another way:", *(f"   {one['message']}" for one in anomalies)]
+        return {"validity": "INVALID", "anomalies": anomalies, "summary": "\n".join(map(printable_line, lines))}
+    if reason := "; ".join(_problems(result, coverage)[:3]):
+        summary = printable_line(f"The finding did not recur, but the fix is not verified: {reason}")
+        return {"validity": "UNKNOWN", "anomalies": [], "reason": reason, "summary": summary}
+    experiments = plural(coverage["experiments"], "experiment")
+    summary = f"The finding did not recur. The operation passed {experiments} ({', '.join(coverage['tried'])})."
+    limits = (one.text for one in result.untested())
+    return {"validity": "VALID", "anomalies": [], "summary": printable_line(" ".join([summary, *limits]))}
 
 
 def distinct_findings(result: Exploration) -> list[Finding]:
@@ -126,6 +153,11 @@ def extent(verdict: Mapping[str, Any]) -> dict[str, str]:
     lines = {
         "faults": " ".join(f"{title}: {', '.join(coverage[key])}." for key, title in titles.items() if coverage[key])
     }
+    omitted = [one["text"] for one in verdict["untested"] if not one["prevents_valid"]]
+    if count := coverage["repetitions"]:
+        omitted.append(f"No error was injected into {plural(count, 'call')} in the middle of long loops.")
+    if omitted:
+        lines["limits"] = " ".join(omitted)
     if count := coverage["not_triggered"]:
         who = "command" if verdict["workload"] == "command" else "node"
         lines["missed"] = f"In {plural(count, 'experiment')}, the {who} did not repeat the operation."

@@ -46,6 +46,7 @@ class ProcessCluster(Nodes, Cluster):
         Cluster.__init__(self)
         self.machines = self._local
         self.record_files = self._local.record_files
+        self.disk_calls = self._local.disk_calls
         # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
         self.make_place: Callable[[int], Awaitable[Node]] | None = None
         self.proxies: Links | None = None  # The proxies between the nodes.

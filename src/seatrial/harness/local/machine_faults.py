@@ -141,10 +141,11 @@ class LocalMachines(Machines):
             argv = disk_faults.without_rings(argv)
         if not filtered:
             return argv, ()
-        disks = self._calls()
+        disks = self.disk_calls()
         return disks.wrap(node, self._data(node), argv, lasting="power" in self._needs), disks.inherited
 
-    def _calls(self) -> DiskCalls:
+    def disk_calls(self) -> DiskCalls:
+        """Return the connection to the seccomp supervisor, which starts at its first use."""
         if self._disks is None:
             self._disks = self._open_disks()
         return self._disks
@@ -166,7 +167,7 @@ class LocalMachines(Machines):
             for _ in range(0 if disk_faults.cannot_attach() else ATTACH_ROUNDS):
                 if not (unattached := [pid for pid in family(self._pid(node)) if pid not in attached]):
                     break
-                await self._calls().watch(node, self._data(node), unattached)
+                await self.disk_calls().watch(node, self._data(node), unattached)
                 attached.update(unattached)
 
     async def record_files(
@@ -180,7 +181,7 @@ class LocalMachines(Machines):
             raise CannotRunHere(reason)
         if self._pid(node):
             raise ClusterError(f"node {node} is running; stop it before recording its file operations")
-        return await self._calls().record(
+        return await self.disk_calls().record(
             node, self._data(node), history=history, phase=phase, hold_s=hold_s, reads=reads
         )
 
@@ -216,7 +217,7 @@ class LocalMachines(Machines):
     async def held_call(self, node: int, call: FileCall, *, files: str = "*", nth: int = 1) -> AsyncIterator[HeldCall]:
         self.check("calls")
         kind = {} if call == "any" else {"on": call} if call in ("write", "sync") else {"kind": call}
-        async with self._calls().hit(node, Counter(), action="hold", files=files, nth=nth, times=1, **kind) as held:
+        async with self.disk_calls().hit(node, Counter(), action="hold", files=files, nth=nth, times=1, **kind) as held:
             await self._watch(node)
             yield held
 
@@ -231,14 +232,14 @@ class LocalMachines(Machines):
             return
         for node in untracked:
             await self._watch(node)
-            await self._calls().track(node, self._data(node))
+            await self.disk_calls().track(node, self._data(node))
             self._tracked[node] = self._pid(node)
         await asyncio.sleep(written_back_s)
         self._reject_asynchronous_io(nodes)
 
     async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
         self.check("power")
-        disks = self._calls()
+        disks = self.disk_calls()
         self._reject_asynchronous_io(nodes)
         try:
             await self.track_writes(nodes, written_back_s)
@@ -303,7 +304,7 @@ class LocalMachines(Machines):
     async def _hit(self, node: int, counted: Counter[str], count: str, **rule: Any) -> AsyncIterator[None]:
         self.check("disks")
         found: Counter[str] = Counter()
-        async with self._calls().hit(node, found, **rule):
+        async with self.disk_calls().hit(node, found, **rule):
             await self._watch(node)
             yield
         counted[count] += found["hit"]

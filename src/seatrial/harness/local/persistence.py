@@ -25,6 +25,8 @@ from typing import Final, NamedTuple, TypeAlias
 PAGE: Final = 4096
 EMPTY_PAGE: Final = bytes(PAGE)
 ROOT: Final = 0
+# In an exploration, a node's HOME and TMPDIR are beside its directory. A tree holds them as entries of its root.
+HOME, TEMPORARY = PRIVATE = ("../home", "../tmp")
 CREATES: Final = frozenset({"create", "mkdir", "symlink"})
 NAMES: Final = CREATES | {"link", "unlink", "rename"}
 SYNCS: Final = frozenset({"sync", "sync_all"})
@@ -48,6 +50,7 @@ class Mode(StrEnum):
     TORN = "torn"  # Everything is kept, but the last write ends at a page boundary.
     # Everything is kept, except that the last written file loses the first of its several unsynced pages.
     HOLE = "hole"
+    ZEROS = "zeros"  # As POWER, but each file keeps its size, so unsynced data at its end reads as zeros.
     REORDER = "reorder"  # As POWER, but only a chosen subset of the unsynced data is lost.
     POSIX = "posix"  # As POWER, but a directory entry is kept only if its own directory was synced afterwards.
 
@@ -178,7 +181,10 @@ def surviving(
             kept.append(operation)
         elif operation.kind == "write":
             pages = pages_of(operation.offset, len(operation.data))
-            kept += _parts(operation, [page for page in pages if syncs.cover(index, operation.file, page)])
+            synced = [page for page in pages if syncs.cover(index, operation.file, page)]
+            kept += _parts(operation, synced)
+            if mode == Mode.ZEROS and len(synced) < len(pages):  # A write of no bytes only extends the file.
+                kept.append(operation._replace(offset=operation.offset + len(operation.data), data=b""))
         elif not _is_rolled_back(index, operation, mode, syncs):
             kept.append(operation)
         elif operation.kind in CREATES:
@@ -416,11 +422,12 @@ class Tree:
             digest.update(b"".join(pages.values()))
         return digest.hexdigest()
 
-    def lay_out(self, directory: Path) -> None:
-        """Write the tree into a directory that is absent or empty."""
+    def lay_out(self, directory: Path, *, private: bool = False) -> None:
+        """Write the tree into a directory that is absent or empty. If `private`, write HOME and TMPDIR beside it."""
+        paths = {name: identity for name, identity in self.paths().items() if private or not name.startswith(PRIVATE)}
         directory.mkdir(0o700, parents=True, exist_ok=True)
         written: dict[int, Path] = {}
-        for name, identity in self.paths().items():
+        for name, identity in paths.items():
             path = directory / name
             if identity in self.directories:
                 path.mkdir(0o700)
@@ -438,7 +445,7 @@ class Tree:
             if identity not in self.symlinks:
                 self._set_attributes(path, identity)
         self._set_attributes(directory, ROOT)
-        for name, identity in self.paths().items():
+        for name, identity in paths.items():
             if modified_ns := self.modified_ns.get(identity):
                 os.utime(directory / name, ns=(modified_ns, modified_ns), follow_symlinks=False)
 
@@ -459,7 +466,7 @@ class Tree:
             for path in (Path(parent, name) for name in directories + files)
             if is_modelled(path.lstat())
         }
-        paths = self.paths()
+        paths = {name: identity for name, identity in self.paths().items() if not name.startswith(PRIVATE)}
         unequal = {name for name in real.keys() & paths.keys() if not self._matches(paths[name], real[name])}
         return sorted((real.keys() ^ paths.keys()) | unequal)
 

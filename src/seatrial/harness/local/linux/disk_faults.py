@@ -31,6 +31,7 @@ from seatrial.harness.local.interruptions import Interruption
 from seatrial.harness.local.linux import ptrace, seccomp_attach, seccomp_exec, seccomp_supervisor
 from seatrial.harness.local.linux.host import unsupported_host
 from seatrial.harness.local.linux.io_uring import only_polls, polling_ring
+from seatrial.harness.local.linux.seccomp_confinement import Observation, Seen
 from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
 from seatrial.inputs.cancellation import run_shielded
@@ -209,7 +210,7 @@ class DiskCalls:
         self._numbers = itertools.count(1)
         self._hit: dict[int, int] = {}  # The node of each active rule.
         self._tracked: set[int] = set()
-        self._scopes: dict[int, str] = {}  # The filter scope of each node that is being recorded.
+        self._scopes: dict[int, str] = {}  # The filter scope of each node that is being recorded or confined.
         self._asking = asyncio.Lock()
 
     def close(self) -> None:
@@ -337,6 +338,20 @@ class DiskCalls:
         finally:
             del self._hit[number]
             found.update(await self.ask(node, "remove", rule=number))
+
+    async def confine(self, node: int, directory: Path, *, own: Path, user_home: Path, only_home: bool) -> None:
+        """Keep a stopped node from changing files outside `own`, until `release`. Call it before `record`.
+
+        The arguments are those of `seccomp_confinement.Confinement`.
+        """
+        paths = {"directory": directory, "own": own, "user_home": user_home}
+        await self.ask(node, "confine", only_home=only_home, **{key: str(one.resolve()) for key, one in paths.items()})
+        self._scopes[node] = "confinement"
+
+    async def release(self, node: int) -> list[Observation]:
+        """End the confinement of a stopped node, and return its actions that were kept out."""
+        self._scopes.pop(node, None)
+        return [Observation(Seen(kind), name) for kind, name in (await self.ask(node, "release"))["observed"]]
 
     async def record(
         self,

@@ -16,7 +16,8 @@ import stat
 import struct
 import time
 from collections.abc import Callable, Container
-from typing import Final, TypeAlias
+from enum import Enum, auto
+from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.harness.containers.paths import mounts_of
 from seatrial.harness.local.linux import seccomp_exec
@@ -33,7 +34,7 @@ PIDFD_OPEN, PIDFD_GETFD = 434, 438
 MS_SYNC: Final = 4
 MAP_SYNC: Final = 0x80000
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 0x1, 0x2, 0x10
-AT_SYMLINK_FOLLOW: Final = 0x400
+AT_SYMLINK_NOFOLLOW, AT_SYMLINK_FOLLOW = 0x100, 0x400
 ATTRIBUTE_BYTES_MAX: Final = 1 << 16
 # The fields of a `struct iocb`: RWF flags, command, descriptor, buffer, count and offset.
 AIO_REQUEST: Final = struct.Struct("<12xIH2xIQQq")
@@ -75,6 +76,10 @@ def copy_descriptor(pid: int, descriptor: int) -> int:
         os.close(process)
 
 
+def _nowhere(path: str) -> bool:
+    return False
+
+
 class Request:
     """The file operation that a syscall requests. It has not happened yet, and it can still fail.
 
@@ -108,6 +113,25 @@ class Request:
         return self.submitted and self.direct
 
 
+class Intent(Enum):
+    """The way in which a call changes a path."""
+
+    OPEN = auto()
+    CREATE = auto()  # The call fails if the name exists.
+    REPLACE = auto()  # The name is the target of a rename.
+    ALTER = auto()  # The call fails unless the name exists.
+    LINK = auto()  # The file gets another name.
+
+
+class Change(NamedTuple):
+    """A path that a call would change, wherever it is."""
+
+    intent: Intent
+    path: str
+    named: str  # The absolute path as the program gave it, with its symbolic links.
+    flags: int = 0  # Those of an open.
+
+
 class Call:
     """An intercepted syscall. The callback `open_memory` returns a descriptor for reading a thread's memory."""
 
@@ -120,15 +144,66 @@ class Call:
         self._directory = ""
         self._known: Container[Inode] = ()
         self._reads_data = False
+        self._outside: Callable[[str], bool] = _nowhere
 
-    def decode(self, directory: str, known: Container[Inode], *, reads_data: bool) -> Request | None:
+    def changes(self, directory: str) -> list[Change]:
+        """Return the paths that this call would change, unless the kernel will reject it. Raises OSError."""
+        self._directory = directory + "/"
+        try:
+            return self._changes() if self.name in seccomp_exec.FOR_CONFINEMENT else []
+        except OSError as error:
+            if error.errno in REJECTIONS:
+                return []
+            raise
+
+    def _changes(self) -> list[Change]:
+        name = self.name
+        if name in seccomp_exec.OPENS:
+            directory, address, flags = self._open_arguments()
+            if not flags & seccomp_exec.WRITING_FLAGS:
+                return []
+            follow = not flags & (os.O_NOFOLLOW | os.O_EXCL)
+            return [self._change(Intent.OPEN, directory, address, follow=follow)._replace(flags=flags)]
+        if name in seccomp_exec.NAMES:
+            return self._changed_names()
+        is_relative = name.endswith(("at", "at2"))
+        directory, address, *rest = self.arguments if is_relative else [CURRENT_DIRECTORY, *self.arguments]
+        if name.startswith("f") and not is_relative:
+            directory, address = address, 0
+        if name.startswith("mknod"):
+            return [self._change(Intent.CREATE, directory, address)]
+        flags = {"utimensat": rest[1], "fchmodat2": rest[1], "fchownat": rest[2]}.get(name, 0)
+        follow = not name.startswith("l") and not flags & AT_SYMLINK_NOFOLLOW
+        return [self._change(Intent.ALTER, directory, address, follow=follow)]
+
+    def _changed_names(self) -> list[Change]:
+        kind, (first, second, third, fourth, flags) = self._name_arguments()
+        if kind == "rename":
+            return [self._change(Intent.ALTER, first, second), self._change(Intent.REPLACE, third, fourth)]
+        if kind == "link":
+            source = self._change(Intent.LINK, first, second, follow=bool(flags & AT_SYMLINK_FOLLOW))
+            return [source, self._change(Intent.CREATE, third, fourth)]
+        return [self._change(Intent.CREATE if kind in ("mkdir", "symlink") else Intent.ALTER, first, second)]
+
+    def _change(self, intent: Intent, directory: int, address: int, *, follow: bool = False) -> Change:
+        """Describe the change of a path argument. Without a name, the call changes the descriptor `directory`."""
+        name = self._string(address) if address else ""
+        named = self._absolute(directory, name)
+        return Change(intent, self._resolve(named, follow=follow), os.path.normpath(named))
+
+    def decode(
+        self, directory: str, known: Container[Inode], *, reads_data: bool, outside: Callable[[str], bool] = _nowhere
+    ) -> Request | None:
         """Return the file operation that this system call requests, or None if the call is irrelevant.
 
-        A call is relevant if its file is below `directory` or its inode is in `known`, unless the kernel will reject
-        the call. The data and length of a write are filled in only if `reads_data` is true. Raises OSError if the call
-        cannot be examined.
+        A call is relevant if its file is below `directory`, is accepted by `outside` or has its inode in `known`,
+        unless the kernel will reject the call. The data and length of a write are filled in only if `reads_data` is
+        true. Raises OSError if the call cannot be examined.
         """
         self._directory, self._known, self._reads_data = directory + "/", known, reads_data
+        self._outside = outside
+        if self.name in seccomp_exec.UNRECORDED:
+            return None
         try:
             if self.name.endswith(("truncate", "fallocate")):
                 return self._resize()
@@ -208,7 +283,7 @@ class Call:
         return mounts.on_host(path) if (mounts := mounts_of(self._directory)) else path
 
     def _is_inside(self, path: str) -> bool:
-        return (path + "/").startswith(self._directory)
+        return (path + "/").startswith(self._directory) or self._outside(path)
 
     def _memory(self, *ranges: tuple[int, int], exact: bool = True) -> bytes:
         memory = self._open_memory(self.thread)
@@ -373,14 +448,18 @@ class Call:
                     found[inode_of(request.status)] = request
         return Request("sync_all", self._directory[:-1]) if len(found) > 1 else next(iter(found.values()), None)
 
-    def _open(self) -> Request | None:
+    def _open_arguments(self) -> tuple[int, int, int]:
         directory, address, flags, *_ = (
             self.arguments if "at" in self.name[4:] else [CURRENT_DIRECTORY, *self.arguments]
         )
         if self.name == "creat":
-            flags = os.O_CREAT | os.O_TRUNC
+            flags = os.O_CREAT | os.O_TRUNC | os.O_WRONLY
         elif self.name == "openat2":
             flags = self._integer_at(flags)
+        return directory, address, ctypes.c_int(flags).value
+
+    def _open(self) -> Request | None:
+        directory, address, flags = self._open_arguments()
         if not flags & (os.O_CREAT | os.O_TRUNC):
             return self._on_known_name("open", directory, self._string(address))
         path = self._path(directory, address, follow=True)
@@ -416,7 +495,8 @@ class Call:
                 request.data = self._memory((second, min(third, ATTRIBUTE_BYTES_MAX)))
         return request
 
-    def _change_name(self) -> Request | None:
+    def _name_arguments(self) -> tuple[str, tuple[int, int, int, int, int]]:
+        """Return the kind of a change of names, and its arguments in the order of `linkat`."""
         kind = self.name.removesuffix("2").removesuffix("at")
         first, second, third, fourth, fifth, _ = self.arguments
         if kind == self.name:  # Convert the arguments to those of the variant with directory descriptors.
@@ -425,6 +505,10 @@ class Call:
                 first, second = third, fourth
         elif kind == "symlink":
             first, second = second, third
+        return kind, (first, second, third, fourth, fifth)
+
+    def _change_name(self) -> Request | None:
+        kind, (first, second, third, fourth, fifth) = self._name_arguments()
         path = self._path(first, second, follow=kind == "link" and bool(fifth & AT_SYMLINK_FOLLOW))
         if kind in ("mkdir", "symlink"):
             return Request(kind, path) if self._is_inside(path) and inode_at(path) is None else None

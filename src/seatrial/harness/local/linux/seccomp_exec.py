@@ -26,6 +26,7 @@ ARM64 = {
     "setxattr": 5, "lsetxattr": 6, "fsetxattr": 7, "removexattr": 14, "lremovexattr": 15, "fremovexattr": 16,
     "mmap": 222, "close": 57, "io_setup": 0, "read": 63, "pread64": 67, "readv": 65, "preadv": 69, "preadv2": 286,
     "getdents64": 61, "fstat": 80, "newfstatat": 79, "statx": 291, "faccessat": 48, "seccomp": 277,
+    "utimensat": 88, "fchownat": 54, "fchown": 55, "mknodat": 33,
 }
 # fmt: on
 
@@ -57,20 +58,29 @@ ATTRIBUTES = _native({
     "chmod": 90, "fchmod": 91, "fchmodat": 268, "fchmodat2": 452, "setxattr": 188, "lsetxattr": 189, "fsetxattr": 190,
     "removexattr": 197, "lremovexattr": 198, "fremovexattr": 199,
 })
+# These calls are not recorded, but must not reach a file outside an exploration.
+UNRECORDED = _native({
+    "utime": 132, "utimes": 235, "futimesat": 261, "utimensat": 280, "chown": 92, "fchown": 93, "lchown": 94,
+    "fchownat": 260, "mknod": 133, "mknodat": 259,
+})
 LOOKUPS = _native({
     "stat": 4, "fstat": 5, "lstat": 6, "newfstatat": 262, "statx": 332, "access": 21, "faccessat": 269,
     "faccessat2": 439,
 })
 # fmt: on
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
-FOR_RECORDING = FOR_FAULTS | ATTRIBUTES | _native({"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206})
+FOR_CONFINEMENT = OPENS | NAMES | ATTRIBUTES | UNRECORDED | _native({"truncate": 76})
+FOR_RECORDING = FOR_FAULTS | FOR_CONFINEMENT | _native({"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206})
 MAP_SHARED = 1
 CREATING = {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT)}
+WRITING_FLAGS = os.O_TRUNC | os.O_CREAT | os.O_WRONLY | os.O_RDWR
+WRITING = {"open": (1, WRITING_FLAGS), "openat": (2, WRITING_FLAGS)}
 # The syscalls that each scope intercepts. Some are intercepted only if the argument at a given index matches a bit
 # mask.
 SCOPES = {
     "faults": (FOR_FAULTS, CREATING),
-    "changes": (FOR_RECORDING, {**CREATING, "mmap": (3, MAP_SHARED)}),
+    "confinement": (FOR_CONFINEMENT, WRITING),
+    "changes": (FOR_RECORDING, {**WRITING, "mmap": (3, MAP_SHARED)}),
     "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),
 }
 WITHOUT_RINGS = "without-rings"

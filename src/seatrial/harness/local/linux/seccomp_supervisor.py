@@ -36,13 +36,15 @@ from typing import Any, Final
 from seatrial.harness.local.linux import seccomp_exec
 from seatrial.harness.local.linux.io_uring import only_polls
 from seatrial.harness.local.linux.seccomp_calls import Call, Request, copy_descriptor, read_proc
+from seatrial.harness.local.linux.seccomp_confinement import Confinement, Ruling, Seen
 from seatrial.harness.local.linux.seccomp_tracking import Recorder, Tracker, UnsyncedWrites, relative
 from seatrial.harness.local.persistence import INSPECTIONS, Operation, label_of
 from seatrial.harness.local.unsynced import open_regardless
 
-RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104  # SECCOMP_IOCTL_NOTIF_*
+RECEIVE, SEND, ADD_DESCRIPTOR, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40182103, 0x40082104  # SECCOMP_IOCTL_NOTIF_*
 SYNC_WAKE_UP = 1
 CONTINUE = 1
+ADD_AND_SEND = 2
 MESSAGE_BYTES = 1 << 16
 ASYNCHRONOUS: Final = ("io_uring_setup", "io_uring_enter", "io_setup", "io_submit")
 PROBLEMS_MAX: Final = 20
@@ -108,6 +110,7 @@ class Node:
     interruptions: int
     directory: str = ""
     tracker: Tracker | None = None
+    confinement: Confinement | None = None
     rules: dict[int, Rule] = field(default_factory=dict)
     unexamined: int = 0
     problems: list[str] = field(default_factory=list)
@@ -132,6 +135,11 @@ class Node:
             published = INTERRUPTION.pack(self.interrupted_at, not interrupted)
             os.pwrite(self.interruptions, published, self.number * INTERRUPTION.size)
         self.interrupted = interrupted
+
+    def release(self) -> None:
+        if self.confinement is not None:
+            self.confinement.release()
+        self.confinement = None
 
     def report(self, problem: str) -> None:
         if problem not in self.problems and len(self.problems) < PROBLEMS_MAX:
@@ -185,6 +193,16 @@ class Notification:
         with contextlib.suppress(FileNotFoundError):  # The thread has been killed.
             fcntl.ioctl(self.listener, SEND, struct.pack("<QqiI", self.id, result or 0, -error, flags))
 
+    def respond_with(self, descriptor: int, flags: int) -> None:
+        """Return a duplicate of `descriptor` as the result of an open with these flags, and close it here."""
+        request = struct.pack("<QIIII", self.id, ADD_AND_SEND, descriptor, 0, flags & os.O_CLOEXEC)
+        try:
+            fcntl.ioctl(self.listener, ADD_DESCRIPTOR, request)
+        except OSError as error:
+            self.respond(error=error.errno or errno.EIO)
+        finally:
+            os.close(descriptor)
+
 
 class Supervisor:
     """The event loop over all listeners."""
@@ -203,6 +221,13 @@ class Supervisor:
 
     def serve(self) -> None:
         """Serve until the harness closes the control socket."""
+        try:
+            self._serve()
+        finally:
+            for node in self._nodes.values():
+                node.release()
+
+    def _serve(self) -> None:
         while True:
             left_s = self._waiting[0][0] - time.monotonic() if self._waiting else None
             for descriptor, events in self._poll.poll(None if left_s is None else min(max(0, left_s), 3600) * 1000):
@@ -234,6 +259,8 @@ class Supervisor:
             response = getattr(self, f"_do_{fields.pop('do')}")(node, **fields)
         except OSError as error:
             response = {"failed": str(error)}
+        except MemoryError:
+            response = {"failed": "it ran out of memory"}
         self._control.send(json.dumps(response or {}).encode())
         return True
 
@@ -294,10 +321,19 @@ class Supervisor:
         node.asynchronous = ""
         return response
 
+    def _do_confine(self, node: Node, **fields: Any) -> None:
+        node.release()
+        node.confinement = Confinement(**fields)
+
+    def _do_release(self, node: Node) -> dict[str, Any]:
+        observed = node.confinement.observed if node.confinement else []
+        node.release()
+        return {"observed": observed}
+
     def _do_record(self, node: Node, directory: str, history: str, phase: str, hold_s: float) -> None:
         self._do_finish(node)
         operations = [Operation(*fields) for fields in marshal.loads(Path(history).read_bytes())]
-        node.tracker = Recorder(directory, operations, hold_s)
+        node.tracker = Recorder(directory, operations, hold_s, node.confinement)
         node.tracker.phase = phase
 
     def _do_position(self, node: Node, phase: str | None = None) -> dict[str, int]:
@@ -351,12 +387,16 @@ class Supervisor:
         if call.name in ASYNCHRONOUS:
             # Reject asynchronous I/O while recording. A program that never gets it falls back to ordinary syscalls.
             if isinstance(node.tracker, Recorder):
+                if node.confinement is not None:
+                    node.confinement.observe(Seen.REFUSED, "io_uring" if "uring" in call.name else "Linux AIO")
                 notification.respond(error=errno.ENOSYS)
                 return
             if call.name == "io_submit":
                 node.track_submitted(call)
             elif call.name == "io_uring_enter" and not (node.asynchronous or only_polls(call.thread)):
                 node.asynchronous = "io_uring"
+        elif node.confinement is not None and _is_kept_out(node, node.confinement, notification):
+            return
         elif node.rules or node.tracker or node.interrupted:
             with node.examining(f"a call of {call.name}"):
                 request = self._decode(node, call)
@@ -371,7 +411,7 @@ class Supervisor:
         if node.tracker.is_busy() and not call.concerns(node.directory, node.tracker.identities):
             return None
         node.settle()
-        return call.decode(node.directory, node.tracker.identities, reads_data=True)
+        return call.decode(node.directory, node.tracker.identities, reads_data=True, outside=node.tracker.covers)
 
     def _intervene(self, node: Node, notification: Notification, request: Request) -> bool:
         """Inject any matching fault into an intercepted system call, and pass the call to the node's tracker.
@@ -438,6 +478,19 @@ class Supervisor:
     def _delay(self, notification: Notification, seconds: float, rule: int) -> None:
         self._arrivals += 1
         heapq.heappush(self._waiting, (time.monotonic() + seconds, self._arrivals, rule, notification))
+
+
+def _is_kept_out(node: Node, confinement: Confinement, notification: Notification) -> bool:
+    """Divert or reject a call that would change a file outside the exploration. Return False for any other call."""
+    call, ruling = notification.call, Ruling(errno.EROFS)  # This stands if the call cannot be examined.
+    with node.examining(f"a call of {call.name}"):
+        changes = call.changes(node.directory)
+        ruling = confinement.rule(changes)
+    if ruling.copy is not None:
+        notification.respond_with(ruling.copy, changes[0].flags)
+    elif ruling.error:
+        notification.respond(error=ruling.error)
+    return ruling != Ruling()
 
 
 def _write_half(node: Node, notification: Notification, request: Request) -> bool:

@@ -22,13 +22,16 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from seatrial.harness.local.linux.seccomp_calls import Inode, Request, inode_at, inode_of, read_proc
+from seatrial.harness.local.linux.seccomp_confinement import Confinement, is_view
 from seatrial.harness.local.persistence import (
     ATTRIBUTES,
     CREATES,
     EMPTY_PAGE,
+    HOME,
     INSPECTIONS,
     NAMES,
     PAGE,
+    PRIVATE,
     ROOT,
     Entry,
     File,
@@ -49,8 +52,11 @@ OPERATION_BYTES: Final = 300
 
 
 def relative(path: str, directory: str) -> str:
-    """Return the path relative to the directory, or unchanged if it is outside."""
-    return "." if path == directory else path.removeprefix(directory + "/")
+    """Return the path relative to the directory, or unchanged if it is neither in it nor in a PRIVATE directory."""
+    if (path + "/").startswith(directory + "/"):
+        return path[len(directory) + 1 :] or "."
+    beside = "../" + path.removeprefix(directory.rpartition("/")[0] + "/")
+    return beside if "/".join(beside.split("/", 2)[:2]) in PRIVATE else path
 
 
 class Tracker(ABC):
@@ -79,6 +85,10 @@ class Tracker(ABC):
         """Record that a thread has made a new call, which means that its previous call has returned."""
         if thread == self._thread:
             self._thread = 0
+
+    def covers(self, path: str) -> bool:
+        """Return whether a path outside the node's directory is tracked."""
+        return False
 
     def is_busy(self) -> bool:
         """Return whether another thread's syscall may still be in progress, so that `settle` would have to wait."""
@@ -352,11 +362,15 @@ class UnsyncedWrites(Tracker):
 class Recorder(Tracker):
     """A tracker that logs every file operation of a node.
 
-    The log begins with `history`, the earlier operations that produced the directory's current content.
+    The log begins with `history`, the earlier operations that produced the directory's current content. For a
+    confined node, the log also covers the PRIVATE directories, and its files in /tmp, which have no name in the tree.
     """
 
-    def __init__(self, directory: str, history: Sequence[Operation], hold_s: float) -> None:
+    def __init__(
+        self, directory: str, history: Sequence[Operation], hold_s: float, confinement: Confinement | None = None
+    ) -> None:
         super().__init__(directory)
+        self._confinement = confinement
         self.log = list(history)
         self.hold_s = hold_s
         self._tree = Tree(history)
@@ -364,13 +378,18 @@ class Recorder(Tracker):
         self._mapped: dict[int, str] = {}
         self._emptied: set[int] = set()  # Files that were truncated to zero and not closed since.
 
+    def covers(self, path: str) -> bool:
+        if self._confinement is None:
+            return False
+        return self._confinement.is_temporary(path) or relative(path, self.directory).startswith(PRIVATE)
+
     def start(self) -> None:
         """Called when the node starts. Log the changes that were made to its directory while it was down."""
         self.close()
         self._mapped.clear()
         self._register(self.directory, os.stat(self.directory), ROOT)
         for name, identity in self._tree.paths().items():
-            path = os.path.join(self.directory, name)
+            path = os.path.normpath(os.path.join(self.directory, name))
             if (inode := inode_at(path)) and inode not in self.identities and identity not in self._descriptors:
                 status = os.lstat(path)
                 of_its_type = {stat.S_IFREG: self._tree.files, stat.S_IFDIR: self._tree.directories}
@@ -432,11 +451,13 @@ class Recorder(Tracker):
         kind, path, target = request.kind, request.path, request.target
         old, new = self._entry(path), self._entry(target)
         file = self.identities.get(inode_at(target) or (0, 0))
-        if kind in CREATES and old:
+        if kind == "create" and not old:
+            self._adopt(path, os.lstat(path), None, external=False)
+        elif kind in CREATES and old:
             self._adopt(path, os.lstat(path), old, external=False)
         elif kind == "unlink" and old:
             self.append(self.operation(kind, path, self._tree.directories[old[0]].get(old[1], -1), old=old))
-        elif old and new and file is not None and (kind == "link" or inode_at(path) is None):
+        elif new and file is not None and (kind == "link" or inode_at(path) is None):
             replaces = new[1] in self._tree.directories[new[0]]
             fields = {"old": old, "replaces": replaces} if kind == "rename" else {}
             self.append(self.operation(kind, path, file, new=new, target=relative(target, self.directory), **fields))
@@ -477,7 +498,8 @@ class Recorder(Tracker):
             self.append(self.operation("xattr", path, identity, attributes=attributes, external=external))
 
     def _compare_directory(self, directory: str, identity: int, *, external: bool) -> None:
-        real = {name: os.lstat(os.path.join(directory, name)) for name in sorted(os.listdir(directory))}
+        paths = self._list(directory)
+        real = {name: os.lstat(path) for name, path in paths.items()}
         entries = self._tree.directories[identity]
         for name in sorted(entries.keys() - real.keys()):
             path = os.path.join(directory, name)
@@ -485,7 +507,7 @@ class Recorder(Tracker):
         for name, status in real.items():
             if not is_modelled(status):
                 continue
-            path, child = os.path.join(directory, name), self.identities.get(inode_of(status))
+            path, child = paths[name], self.identities.get(inode_of(status))
             if child is None:
                 child = self._adopt(path, status, (identity, name), external=external)
             else:
@@ -496,6 +518,17 @@ class Recorder(Tracker):
                 self._compare_attributes(path, child, external=external)
             if child in self._tree.directories:
                 self._compare_directory(path, child, external=external)
+
+    def _list(self, directory: str) -> dict[str, str]:
+        """Return the absolute path of each entry that is recorded."""
+        paths = {name: os.path.join(directory, name) for name in sorted(os.listdir(directory))}
+        if self._confinement is None:
+            return paths
+        if directory == self.directory:
+            return paths | {name: os.path.normpath(os.path.join(directory, name)) for name in PRIVATE}
+        if relative(directory, self.directory).startswith(HOME):
+            return {name: path for name, path in paths.items() if not is_view(path, self._confinement.user_home)}
+        return paths
 
     def _compare_file(self, path: str, identity: int, *, external: bool, mapped: bool = False) -> None:
         real, known = read_file(self._descriptors[identity]), self._tree.files[identity]

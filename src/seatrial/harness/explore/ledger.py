@@ -1,0 +1,98 @@
+"""Lists what the program did that an exploration could not test, and decides which entries prevent VALID.
+
+The sites and their faults are in the plan. This ledger holds the rest: paths outside the exploration, refused
+interfaces, damage to the user's files that the check does not cover, and hangs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from seatrial.harness.explore.random_names import shown_path
+from seatrial.harness.explore.records import Incarnation, Injection, Outcome
+from seatrial.harness.explore.subject import Subject
+from seatrial.harness.local.linux.seccomp_confinement import OUTSIDE, Observation, Seen
+from seatrial.harness.local.persistence import HOME, Operation, Tree
+
+NAMES_SHOWN: Final = 3
+TEXTS: Final = {
+    Seen.REFUSED: "The program asked for {}, which cannot be recorded and was refused. Only its fallback was tested.",
+    Seen.STALLED: "The node neither responded nor exited after {}. Only its next start was tested.",
+    Seen.APPENDED: "Appends to {} are outside the directory. They went to a private copy, and were not tested.",
+    Seen.CREATED: "Creating {} is outside the directory. It was diverted or refused, and was not tested.",
+    Seen.CHANGED: "Changing {} is outside the directory. It was diverted or refused, and was not tested.",
+}
+
+
+class Untested(msgspec.Struct, frozen=True, kw_only=True):
+    """One entry of the ledger."""
+
+    kind: str
+    text: str
+    prevents_valid: bool
+
+
+def of_observations(observed: Collection[Observation], subject: Subject) -> Iterator[Untested]:
+    """Yield one entry for each kind of observation.
+
+    A store that recovers although its new outside files were discarded does not depend on them. The check of a command
+    may just not look at them.
+    """
+    preventing = (Seen.CHANGED, Seen.CREATED) if subject.program else (Seen.CHANGED,)
+    for kind, text in TEXTS.items():
+        if names := [one.name for one in observed if one.kind == kind]:
+            yield Untested(kind=kind, text=text.format(_listed(names)), prevents_valid=kind in preventing)
+
+
+def outside_paths(observed: Iterable[Observation]) -> str:
+    """List the paths whose changes were diverted or refused. The text is empty if there are none."""
+    return _listed(one.name for one in observed if one.kind in OUTSIDE)
+
+
+def of_hangs(outcomes: Iterable[tuple[Injection, Outcome]]) -> Iterator[Untested]:
+    """Yield an entry if a command did not exit after some of these faults."""
+    hangs = [(fault, outcome.hung_s) for fault, outcome in outcomes if outcome.hung_s]
+    if not hangs:
+        return
+    fault, seconds = max(hangs, key=lambda hang: hang[1])
+    others = f", and after {len(hangs) - 1} more of the faults" if hangs[1:] else ""
+    text = f"The command hangs after {fault.describe()}{others}. It was killed after {seconds:.0f} s."
+    yield Untested(kind="hang", text=text, prevents_valid=True)
+
+
+class UserFiles:
+    """The copies of the user's files that the program changes in its private home directory."""
+
+    def __init__(self, recorded: Incarnation, copied: Collection[str]) -> None:
+        paths = [f"{HOME}/{name}" for name in copied if not name.startswith(".cache/")]
+        self._before = _contents([one for one in recorded.operations if one.external], paths)
+        self._after = _contents(recorded.operations, paths)
+
+    def damaged(self, fault: Injection, operations: Sequence[Operation]) -> Iterator[Untested]:
+        """Yield an entry for each file of which a fault has left at most a beginning of the old or the new content."""
+        left = _contents(operations, self._before)
+        for path in self._before.keys() & self._after.keys():
+            versions, content = (self._before[path], self._after[path]), left.get(path, b"")
+            if content.startswith(versions[0]) or content == versions[1]:
+                continue
+            if any(version.startswith(content) for version in versions):
+                name = "~" + path.removeprefix(HOME)
+                text = f"A copy of `{name}` lost its content after {fault.describe()}, and the check does not cover it."
+                yield Untested(kind=f"unchecked {name}", text=text, prevents_valid=True)
+
+
+def _contents(operations: Sequence[Operation], paths: Collection[str]) -> dict[str, bytes]:
+    if not paths:
+        return {}
+    tree = Tree(operations)
+    identities = tree.paths()
+    return {path: tree.content(path) for path in paths if identities.get(path) in tree.files}
+
+
+def _listed(names: Iterable[str]) -> str:
+    distinct = sorted({shown_path(name, ()) for name in names})
+    more = f" and {len(distinct) - NAMES_SHOWN} more" if len(distinct) > NAMES_SHOWN else ""
+    return ", ".join(f"`{name}`" for name in distinct[:NAMES_SHOWN]) + more

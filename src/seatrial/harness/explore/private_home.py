@@ -1,0 +1,77 @@
+"""Gives a node its own HOME and TMPDIR, which are recorded like its data directory.
+
+The private home directory holds a link to each entry of the user's, so that programs still find their configuration.
+The supervisor lets no change pass through such a link. It reports the path, and the next run has a copy there instead.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from seatrial.harness.local.linux.seccomp_confinement import COPY_BYTES_MAX, OUTSIDE, Observation
+from seatrial.harness.local.persistence import HOME, TEMPORARY
+
+BASE_DIRECTORIES: Final = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME")
+
+
+def user_home() -> Path:
+    return Path(os.path.realpath(os.path.expanduser("~")))  # noqa: PTH111 (`Path.home` raises if there is none)
+
+
+def places(directory: Path) -> tuple[Path, Path]:
+    """Return HOME and TMPDIR for the node with this data directory."""
+    return Path(os.path.normpath(directory.resolve() / HOME)), Path(os.path.normpath(directory.resolve() / TEMPORARY))
+
+
+def variables(directory: Path) -> dict[str, str]:
+    """Return the environment variables that lead a node to its private directories."""
+    home, temporary = places(directory)
+    found = {"HOME": str(home), "TMPDIR": str(temporary)}
+    for name in filter(os.environ.get, BASE_DIRECTORIES):
+        if (path := Path(os.environ[name]).resolve()).is_relative_to(user_home()):
+            found[name] = str(home / path.relative_to(user_home()))
+    return found
+
+
+def wanted(observed: Iterable[Observation]) -> set[str]:
+    """Return the files and directories in the user's home, relative to it, of which a node needs its own copy."""
+    home, names = user_home(), set[str]()
+    paths = (Path(one.name) for one in observed if one.kind in OUTSIDE)
+    for path in (path for path in paths if home in path.parents):
+        name = path.relative_to(home)
+        names.update(map(str, name.parents[:-1]))
+        if path.is_dir() or (path.is_file() and path.stat().st_size <= COPY_BYTES_MAX):
+            names.add(str(name))
+    return names
+
+
+def create(directory: Path, copied: Collection[str]) -> None:
+    """Create the private directories of a first start, with copies of these entries of the user's home."""
+    home, temporary = places(directory)
+    home.mkdir(parents=True)
+    temporary.mkdir()
+    temporary.chmod(0o1777)  # The node may run as another user.
+    for name in sorted(copied):
+        original = user_home() / name
+        if original.is_dir():
+            (home / name).mkdir(original.stat().st_mode & 0o777 | 0o700, parents=True, exist_ok=True)
+        elif original.is_file():
+            (home / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(original, home / name)
+
+
+def link_the_rest(directory: Path, copied: Collection[str]) -> None:
+    """Link each entry of the user's home that has no copy."""
+    home, real = places(directory)[0], user_home()
+    for parent in map(Path, (".", *copied)):
+        if (home / parent).resolve() != home / parent:  # The node has replaced the directory with a link.
+            continue
+        with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
+            for name in (str(parent / entry.name) for entry in (real / parent).iterdir()):
+                if name not in copied and not os.path.lexists(home / name):
+                    (home / name).symlink_to(real / name)
