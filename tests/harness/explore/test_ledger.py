@@ -69,7 +69,8 @@ def test_no_kind_of_call_changes_a_file_elsewhere(explore, tmp_path):
 
 
 def test_a_log_elsewhere_is_named_and_does_not_prevent_valid(shell, tmp_path):
-    verdict = shell("kill", f"echo started >> {tmp_path}/log && {SAFE}")
+    endless = "while :; do echo; done | head -n 1"  # It ends only by SIGPIPE.
+    verdict = shell("kill", f"{endless} >> {tmp_path}/log && {SAFE}")
     assert verdict["validity"] == "VALID" and f"{tmp_path}/log" in verdict["summary"]
     assert not (tmp_path / "log").exists()
 
@@ -91,7 +92,9 @@ def test_a_refused_interface_is_named(explore):
     assert "`io_uring`" in verdict["summary"] and "Only its fallback was tested" in verdict["summary"]
 
 
-@pytest.mark.parametrize(("pause", "validity"), [(1000, "UNKNOWN"), (3, "VALID")])
+@pytest.mark.parametrize(
+    ("pause", "validity"), [(1000, "UNKNOWN"), pytest.param(3, "VALID", marks=pytest.mark.nightly)]
+)
 def test_a_hang_after_an_error_prevents_valid_and_a_pause_does_not(shell, monkeypatch, pause, validity):
     if validity == "UNKNOWN":
         monkeypatch.setattr(ShellCommands, "start_timeout", 8.0)
@@ -139,8 +142,8 @@ def test_a_replay_accepts_a_fix_that_removes_the_operation_and_rejects_one_that_
         assert explore("--replay", finding["directory"])["validity"] == validity
 
 
-def command(tmp_path, *arguments):
-    options = ["--jobs", "1", "--faults", "kill", "--out", tmp_path / "run", "--setup", "echo old > conf"]
+def command(tmp_path, *arguments, setup="echo old > conf"):
+    options = ["--jobs", "1", "--faults", "kill", "--out", tmp_path / "run", "--setup", setup]
     return [sys.executable, "-m", "seatrial", "explore", *options, *arguments]
 
 
@@ -180,7 +183,7 @@ def test_a_finding_is_printed_although_its_files_cannot_be_written(tmp_path):
 
 @pytest.mark.nightly
 def test_files_that_exceed_the_memory_limit_are_named_as_the_cause(tmp_path):
-    argv = command(tmp_path, "--setup", "yes | head -c 400000000 > a", "--check", "test -s a", "--", "cp", "a", "b")
+    argv = command(tmp_path, "--check", "test -s a", "--", "cp", "a", "b", setup="yes | head -c 400000000 > a")
     ran = limited(argv, resource.RLIMIT_AS, 1500 << 20)
     assert ran.returncode == 2 and "MB and a recording needs several times as much memory" in ran.stderr
     assert "Traceback" not in ran.stderr

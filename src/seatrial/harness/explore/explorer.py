@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 import msgspec
@@ -109,12 +110,13 @@ class Exploration:
     timeout: float  # The limit of each wait for a node.
     earlier_findings: Sequence[tuple[Injection, ...]] = ()  # Those of a resumed run that have not run again yet.
     observed: set[Observation] = field(default_factory=set)
+    faultless: frozenset[Observation] = frozenset()  # Those of `observed` that the recording made.
     unchecked: dict[str, ledger.Untested] = field(default_factory=dict)  # The damaged files of the user, by kind.
 
     def untested(self) -> list[ledger.Untested]:
         """Return the entries of the ledger."""
         hangs = ledger.of_hangs((entry.experiment.trail[-1], outcome) for entry, outcome in self.plan.outcomes())
-        return [*hangs, *self.unchecked.values(), *ledger.of_observations(self.observed, self.subject)]
+        return [*hangs, *self.unchecked.values(), *ledger.of_observations(self.observed, self.faultless, self.subject)]
 
     def checkpoint(self) -> Checkpoint:
         firsts = (one.first for one in group(self.plan.entries, self.routine) if not one.first.is_remark)
@@ -152,7 +154,7 @@ async def explore(
         home = await stack.enter_async_context(open_bench(subject))
         budget = Budget(limits.budget_s, may_overrun=limits.may_overrun)  # The installation does not count.
         recorded = await _record(home, limits, probes=resumed is None)
-        recording_s = budget.spent_s
+        recording_s, faultless = budget.spent_s, home.take_observed()
         earlier = resumed.settled if resumed else {}
         plan: Plan
         if subject.nodes == 1:
@@ -169,7 +171,8 @@ async def explore(
             recording_s=recording_s,
             notes=_notes(home.subject, recorded),
             assertions=take_verdict(home),
-            observed={*home.take_observed(), *(resumed.observed if resumed else ())},
+            faultless=faultless,
+            observed={*faultless, *(resumed.observed if resumed else ())},
             unchecked={one.kind: one for one in (resumed.unchecked if resumed else ())},
         )
         if (count := home.subject.operations) < subject.operations:
@@ -299,7 +302,9 @@ class _Explorer:
         # Remove the original directory, so that absolute paths in the node's files cannot lead back to it.
         home.lay_out(1, None)
         moved = await run_experiment(others[0], baseline.experiment, result.timeout)
-        portable = not moved.error and moved.kinds <= outcome.kinds and not home.cluster.data_directory(1).exists()
+        reaches_back = any(Path(one.name).is_relative_to(home.cluster.run.root.resolve()) for one in moved.observed)
+        reaches_back |= home.cluster.data_directory(1).exists()
+        portable = not moved.error and moved.kinds <= outcome.kinds and not reaches_back
         if not portable:
             result.notes.append("The node's files depend on its address or path, so one experiment ran at a time.")
         return portable

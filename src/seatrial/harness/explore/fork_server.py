@@ -75,9 +75,6 @@ def run_node(request: "dict[str, Any]", descriptors: list[int]) -> None:
             os.environ[name] = value
     if request["filter"]:
         _install_filter(descriptors[2], *request["filter"])
-    else:
-        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-        signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
     argv = request["argv"]
     if pipes := request["pipes"]:
         _move(os.open(f"{pipes}/in", os.O_RDONLY), 0)
@@ -86,6 +83,7 @@ def run_node(request: "dict[str, Any]", descriptors: list[int]) -> None:
         sys.argv = argv[1:]
         embedded_host.serve(*argv[2:])
         return
+    seccomp_exec.restore_signals()
     try:
         os.execvp(argv[0], argv)
     except OSError as error:

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from seatrial.harness.explore import private_home
 from seatrial.harness.explore.random_names import shown_path
 from seatrial.harness.explore.records import Incarnation, Injection, Outcome
 from seatrial.harness.explore.subject import Subject
@@ -21,9 +22,9 @@ NAMES_SHOWN: Final = 3
 TEXTS: Final = {
     Seen.REFUSED: "The program asked for {}, which cannot be recorded and was refused. Only its fallback was tested.",
     Seen.STALLED: "The node neither responded nor exited after {}. Only its next start was tested.",
-    Seen.APPENDED: "Appends to {} are outside the directory. They went to a private copy, and were not tested.",
-    Seen.CREATED: "Creating {} is outside the directory. It was diverted or refused, and was not tested.",
-    Seen.CHANGED: "Changing {} is outside the directory. It was diverted or refused, and was not tested.",
+    Seen.APPENDED: "The program appends to {}, outside the directory. That went to a private copy, and was not tested.",
+    Seen.CREATED: "The program creates {}, outside the directory. That was diverted or refused, and was not tested.",
+    Seen.CHANGED: "The program changes {}, outside the directory. That was diverted or refused, and was not tested.",
 }
 
 
@@ -35,13 +36,17 @@ class Untested(msgspec.Struct, frozen=True, kw_only=True):
     prevents_valid: bool
 
 
-def of_observations(observed: Collection[Observation], subject: Subject) -> Iterator[Untested]:
-    """Yield one entry for each kind of observation.
+def of_observations(
+    observed: Collection[Observation], faultless: Collection[Observation], subject: Subject
+) -> Iterator[Untested]:
+    """Yield one entry for each kind of observation. `faultless` are those of the run without faults.
 
     A store that recovers although its new outside files were discarded does not depend on them. The check of a command
-    may just not look at them.
+    may just not look at them. A file that appears only after a fault is a report of that fault.
     """
-    preventing = (Seen.CHANGED, Seen.CREATED) if subject.program else (Seen.CHANGED,)
+    at_risk = [one for one in observed if one.kind is Seen.CHANGED]
+    at_risk += [one for one in faultless if one.kind is Seen.CREATED and subject.program]
+    preventing = {one.kind for one in at_risk if not private_home.is_cache(one.name)}
     for kind, text in TEXTS.items():
         if names := [one.name for one in observed if one.kind == kind]:
             yield Untested(kind=kind, text=text.format(_listed(names)), prevents_valid=kind in preventing)
@@ -67,7 +72,7 @@ class UserFiles:
     """The copies of the user's files that the program changes in its private home directory."""
 
     def __init__(self, recorded: Incarnation, copied: Collection[str]) -> None:
-        paths = [f"{HOME}/{name}" for name in copied if not name.startswith(".cache/")]
+        paths = [f"{HOME}/{name}" for name in copied if not private_home.is_cache(str(private_home.user_home() / name))]
         self._before = _contents([one for one in recorded.operations if one.external], paths)
         self._after = _contents(recorded.operations, paths)
 

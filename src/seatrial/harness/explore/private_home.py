@@ -23,6 +23,11 @@ def user_home() -> Path:
     return Path(os.path.realpath(os.path.expanduser("~")))  # noqa: PTH111 (`Path.home` raises if there is none)
 
 
+def is_cache(path: str) -> bool:
+    """Return whether a file is in the user's cache directory, whose content programs can do without."""
+    return Path(path).is_relative_to(Path(os.environ.get("XDG_CACHE_HOME") or user_home() / ".cache").resolve())
+
+
 def places(directory: Path) -> tuple[Path, Path]:
     """Return HOME and TMPDIR for the node with this data directory."""
     return Path(os.path.normpath(directory.resolve() / HOME)), Path(os.path.normpath(directory.resolve() / TEMPORARY))

@@ -81,6 +81,7 @@ class Confinement:
     def __init__(self, own: str, directory: str, user_home: str, *, only_home: bool) -> None:
         self.user_home = user_home
         self.observed: list[Observation] = []
+        self.on_unexamined = Ruling() if only_home else Ruling(errno.EROFS)  # For a call whose path cannot be read.
         self._own = own + "/"
         self._home = os.path.normpath(os.path.join(directory, HOME)) + "/"
         self._copies_directory = os.path.join(os.path.dirname(directory), "copies")
@@ -136,7 +137,8 @@ class Confinement:
             return Ruling()
         if not os.access(change.path, os.W_OK):
             return Ruling(errno.EACCES)
-        return self._divert(Seen.CHANGED if status.st_size else Seen.CREATED, change, status.st_size)
+        # An empty file, such as a lock, can only grow.
+        return self._divert(Seen.CHANGED if status.st_size else Seen.APPENDED, change, status.st_size)
 
     def _rule_on_new(self, change: Change) -> Ruling:
         parent = os.path.dirname(change.path)

@@ -7,6 +7,7 @@ The supervisor receives NODE and the filter's listener through the inherited SOC
 This script runs before every start of a node (`python -I -S`), so it imports as little as possible.
 """
 
+import _signal  # type: ignore[import-not-found]
 import _socket
 import ctypes
 import errno
@@ -173,7 +174,15 @@ def main(arguments: list[str]) -> None:
         os._exit(127)  # The supervisor has exited, so writing a message would block forever.
     supervisor.close()
     os.close(listener)
+    if scope != "faults":
+        restore_signals()
     _execute(command)
+
+
+def restore_signals() -> None:
+    """Undo Python's ignoring of two signals, which a program would inherit. A shell's pipelines rely on SIGPIPE."""
+    for number in (_signal.SIGPIPE, _signal.SIGXFSZ):
+        _signal.signal(number, _signal.SIG_DFL)
 
 
 def _execute(command: list[str]) -> None:

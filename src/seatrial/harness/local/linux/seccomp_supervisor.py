@@ -482,7 +482,7 @@ class Supervisor:
 
 def _is_kept_out(node: Node, confinement: Confinement, notification: Notification) -> bool:
     """Divert or reject a call that would change a file outside the exploration. Return False for any other call."""
-    call, ruling = notification.call, Ruling(errno.EROFS)  # This stands if the call cannot be examined.
+    call, ruling = notification.call, confinement.on_unexamined
     with node.examining(f"a call of {call.name}"):
         changes = call.changes(node.directory)
         ruling = confinement.rule(changes)

@@ -464,7 +464,7 @@ class Recorder(Tracker):
         elif old and new and file is not None and (other := self.identities.get(inode_at(path) or (0, 0))):
             name = relative(target, self.directory)
             self.append(self.operation(kind, path, file, old=old, new=new, target=name, exchanged=other))
-        else:  # The call moved a file across the boundary of the directory.
+        elif old or new or not self.covers(path):  # The call moved a file across the boundary of the directory.
             self._compare_directory(self.directory, ROOT, external=False)
 
     def _entry(self, path: str) -> Entry | None:
@@ -525,7 +525,8 @@ class Recorder(Tracker):
         if self._confinement is None:
             return paths
         if directory == self.directory:
-            return paths | {name: os.path.normpath(os.path.join(directory, name)) for name in PRIVATE}
+            private = {name: os.path.normpath(os.path.join(directory, name)) for name in PRIVATE}
+            return paths | {name: path for name, path in private.items() if inode_at(path)}
         if relative(directory, self.directory).startswith(HOME):
             return {name: path for name, path in paths.items() if not is_view(path, self._confinement.user_home)}
         return paths
