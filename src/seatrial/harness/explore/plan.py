@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -16,6 +16,7 @@ import msgspec
 
 from seatrial.env import Rng
 from seatrial.harness.explore import damage, orderings
+from seatrial.harness.explore.occurrences import ENDS_OF_COMMAND, first_to_fail, other_places, request_at, shapes_of
 from seatrial.harness.explore.random_names import shown, shown_path
 from seatrial.harness.explore.records import (
     CHANGES,
@@ -38,14 +39,8 @@ from seatrial.harness.explore.records import (
 from seatrial.harness.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of, unsynced_pieces
 
 DEPTH = 2  # The maximum number of faults in one experiment: one in the workload, and one in the recovery from it.
-# The latest occurrence of an operation that is failed. Later ones risk more data, but take longer to reach.
-ERROR_NTH_MAX = 8
 OCCURRENCES_MAX = 30  # How many of a site's last occurrences are searched for one at which a crash mode applies.
 REPEATS_MAX = 16  # How many occurrences of a site within one request or recovery get their own crashes.
-# In one command, and in one request of a store, so many calls with one label fail at each end of their sequence. A call
-# between them fails only if it differs from those, in its size or in the calls around it.
-ENDS_OF_COMMAND, ENDS_OF_REQUEST = 128, 12
-SHAPES_MAX = 32
 PIECES_ENOUGH = 6  # `reorder` prefers the occurrence with the most unsynced pieces, up to this number.
 LOSSES_REPEATED = 6  # The subsets that `reorder` tries again after a later operation, or after a recovery.
 LARGE_OPERATIONS = 3000
@@ -86,17 +81,6 @@ class Place(NamedTuple):
 
     def key(self, mode: str) -> str:
         return repr((mode, tuple(self) if self.repeat else self[:3]))
-
-
-class Shape(NamedTuple):
-    """The properties that tell apart the places in a program that perform operations with one label."""
-
-    request: str  # See `Place.request`.
-    position: int  # The number of operations with this label since the request, command or phase began.
-    remaining: int  # The number of those that follow.
-    previous: str  # The labels of the changes before and after the operation.
-    following: str
-    size: int
 
 
 @dataclass(slots=True, eq=False)
@@ -458,72 +442,20 @@ class NodePlan(Plan):
             if point.phase != Phase.RECOVERED and point[:2] not in self._failed and not run.operations[index].mapped:
                 occurrences.setdefault(point[:2], []).append((index, point))
         self._failed.update(occurrences)
-        shapes = _shapes(run)
+        shapes = shapes_of(run)
         for (phase, _), found in occurrences.items():
             if not self._includes(phase):
                 continue
-            chosen = dict(found[n] for n in _occurrences_to_fail(found[0][1], len(found)))
+            chosen = dict(found[n] for n in first_to_fail(found[0][1], len(found)))
             if phase == Phase.COMMAND or found[0][1].kind not in NOT_SITES:
-                chosen |= self._other_places(dict(found), chosen, shapes)
+                others, repetitions = other_places(dict(found), chosen, shapes)
+                chosen |= others
+                if any(found[0][1].kind in MODES[mode].fails for mode in self.modes):
+                    self.repetitions += repetitions
             for (which, (index, point)), mode in product(enumerate(chosen.items()), self.modes):
                 if run.operations[index].kind in MODES[mode].fails:
                     graceful = mode != "EIO+power" and phase not in (Phase.SHUTDOWN, Phase.COMMAND)
                     yield index, which, Injection(mode, point, graceful=graceful, shown=shown(run.operations[index]))
-
-    def _other_places(
-        self, found: Mapping[int, Point], chosen: Collection[int], shapes: Mapping[int, Shape]
-    ) -> dict[int, Point]:
-        """Return an occurrence of an operation for each place in the program that `chosen` does not cover."""
-        first = next(iter(found.values()))
-        ends = ENDS_OF_COMMAND if first.phase == Phase.COMMAND else ENDS_OF_REQUEST
-        by_place: dict[tuple[object, ...], list[int]] = {}
-        in_loops: dict[tuple[object, ...], list[int]] = {}
-        for index in found:
-            shape = shapes[index]
-            if shape.position < ends:
-                by_place.setdefault((shape.request, shape.previous, shape.position), []).append(index)
-            elif shape.remaining < ends:
-                by_place.setdefault((shape.request, shape.previous, -1 - shape.remaining), []).append(index)
-            else:
-                in_loops.setdefault((shape.request, shape.previous, shape.following, shape.size), []).append(index)
-        rare = sorted(in_loops.values(), key=len)[:SHAPES_MAX]
-        if any(first.kind in MODES[mode].fails for mode in self.modes):
-            self.repetitions += sum(map(len, in_loops.values())) - len(rare)
-        uncovered = (indexes for indexes in (*by_place.values(), *rare) if set(indexes).isdisjoint(chosen))
-        return {index: found[index] for index in (one[min(len(one) // 2, ERROR_NTH_MAX)] for one in uncovered)}
-
-
-def _shapes(run: Incarnation) -> dict[int, Shape]:
-    """Return the shape of each operation of a run, by its index."""
-    points = run.points()
-    starts = sorted([*(step.sent for step in run.steps), *(position for position, _, _ in run.maintenance)])
-    sequences: dict[tuple[object, ...], list[int]] = {}
-    for index, point in points.items():
-        sequences.setdefault((point[:2], bisect_right(starts, index)), []).append(index)
-    changes = [index for index, point in points.items() if point.kind not in NOT_SITES]
-    labels = ["", *(points[index].label for index in changes), ""]
-    shapes = {}
-    for indexes in sequences.values():
-        request = _context(run, indexes[0])[0]
-        for position, index in enumerate(indexes):
-            previous, following = labels[bisect_left(changes, index)], labels[bisect_right(changes, index) + 1]
-            remaining, size = len(indexes) - 1 - position, len(run.operations[index].data)
-            shapes[index] = Shape(request, position, remaining, previous, following, size)
-    return shapes
-
-
-def _occurrences_to_fail(first: Point, total: int) -> list[int]:
-    """Return which of the occurrences of an operation get the first errors, counted from 0."""
-    middle = total // 2
-    if first.phase not in (Phase.RECOVERY, Phase.COMMAND):
-        chosen = [min(middle, ERROR_NTH_MAX)]
-        if first.kind == "read":  # One of three consecutive reads is neither the first nor the last of a long file.
-            chosen += [chosen[0] + 1, chosen[0] + 2]
-    elif first.kind == "read":  # The first often reads a header, and the last only finds the end of the file.
-        chosen = [0, total - 1, middle, 1, total - 2]
-    else:
-        chosen = [0, total - 1, middle] if first.kind == "write" else [0, total - 1]
-    return [number for number in chosen if 0 <= number < total]
 
 
 def _places(run: Incarnation, site_of: Mapping[int, Site]) -> dict[Place, list[int]]:
@@ -532,7 +464,7 @@ def _places(run: Incarnation, site_of: Mapping[int, Site]) -> dict[Place, list[i
     repeats: Counter[tuple[object, ...]] = Counter()
     places: dict[Place, list[int]] = {}
     for index, site in reversed(list(site_of.items())):
-        context = _context(run, index)
+        context = request_at(run, index)
         scope = (site, context, bisect_right(requests, index))
         limit = 2 * ENDS_OF_COMMAND if site.phase == Phase.COMMAND else REPEATS_MAX
         places.setdefault(Place(site, *context, min(repeats[scope], limit)), []).append(index)
@@ -697,14 +629,6 @@ def _crash(
         lost=lost,
         shown=shown(run.operations[index]),
     )
-
-
-def _context(run: Incarnation, index: int) -> tuple[str, bool]:
-    """Return the name of the last request before an operation, and whether it was acknowledged before the next."""
-    step = next((step for step in reversed(run.steps) if step.sent <= index), None)
-    if step is None or run.operations[index].phase == Phase.RECOVERY:
-        return "", False
-    return step.request.f, step.ok and step.answered <= index + 1
 
 
 def _drops_request(run: Incarnation, index: int, state: State) -> bool:

@@ -1,0 +1,97 @@
+"""Chooses the occurrences of a file operation that get an error: one for each place in the program that performs it.
+
+The stack of an interpreter does not identify such a place, so the position in the request or command stands for it.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from seatrial.harness.explore.records import NOT_SITES, Incarnation, Phase, Point
+
+# The latest occurrence of an operation that is failed. Later ones risk more data, but take longer to reach.
+ERROR_NTH_MAX = 8
+# In one command, and in one request of a store, so many calls with one label fail at each end of their sequence. A call
+# between them fails only if it differs from those, in its size or in the calls around it.
+ENDS_OF_COMMAND, ENDS_OF_REQUEST = 128, 12
+SHAPES_MAX = 32
+
+
+class Shape(NamedTuple):
+    """The properties that tell apart the places in a program that perform operations with one label."""
+
+    request: str  # The name of the last request before the operation.
+    position: int  # The number of operations with this label since the request, command or phase began.
+    remaining: int  # The number of those that follow.
+    previous: str  # The labels of the changes before and after the operation.
+    following: str
+    size: int
+
+
+def other_places(
+    found: Mapping[int, Point], chosen: Collection[int], shapes: Mapping[int, Shape]
+) -> tuple[dict[int, Point], int]:
+    """Return an occurrence of an operation for each place in the program that `chosen` does not cover.
+
+    Also return the number of occurrences that are left out as repetitions in long loops.
+    """
+    first = next(iter(found.values()))
+    ends = ENDS_OF_COMMAND if first.phase == Phase.COMMAND else ENDS_OF_REQUEST
+    by_place: dict[tuple[object, ...], list[int]] = {}
+    in_loops: dict[tuple[object, ...], list[int]] = {}
+    for index in found:
+        shape = shapes[index]
+        if shape.position < ends:
+            by_place.setdefault((shape.request, shape.previous, shape.position), []).append(index)
+        elif shape.remaining < ends:
+            by_place.setdefault((shape.request, shape.previous, -1 - shape.remaining), []).append(index)
+        else:
+            in_loops.setdefault((shape.request, shape.previous, shape.following, shape.size), []).append(index)
+    rare = sorted(in_loops.values(), key=len)[:SHAPES_MAX]
+    repetitions = sum(map(len, in_loops.values())) - len(rare)
+    uncovered = (indexes for indexes in (*by_place.values(), *rare) if set(indexes).isdisjoint(chosen))
+    picked = (indexes[min(len(indexes) // 2, ERROR_NTH_MAX)] for indexes in uncovered)
+    return {index: found[index] for index in picked}, repetitions
+
+
+def shapes_of(run: Incarnation) -> dict[int, Shape]:
+    """Return the shape of each operation of a run, by its index."""
+    points = run.points()
+    starts = sorted([*(step.sent for step in run.steps), *(position for position, _, _ in run.maintenance)])
+    sequences: dict[tuple[object, ...], list[int]] = {}
+    for index, point in points.items():
+        sequences.setdefault((point[:2], bisect_right(starts, index)), []).append(index)
+    changes = [index for index, point in points.items() if point.kind not in NOT_SITES]
+    labels = ["", *(points[index].label for index in changes), ""]
+    shapes = {}
+    for indexes in sequences.values():
+        request = request_at(run, indexes[0])[0]
+        for position, index in enumerate(indexes):
+            previous, following = labels[bisect_left(changes, index)], labels[bisect_right(changes, index) + 1]
+            remaining, size = len(indexes) - 1 - position, len(run.operations[index].data)
+            shapes[index] = Shape(request, position, remaining, previous, following, size)
+    return shapes
+
+
+def first_to_fail(first: Point, total: int) -> list[int]:
+    """Return which of the occurrences of an operation get the first errors, counted from 0."""
+    middle = total // 2
+    if first.phase not in (Phase.RECOVERY, Phase.COMMAND):
+        chosen = [min(middle, ERROR_NTH_MAX)]
+        if first.kind == "read":  # One of three consecutive reads is neither the first nor the last of a long file.
+            chosen += [chosen[0] + 1, chosen[0] + 2]
+    elif first.kind == "read":  # The first often reads a header, and the last only finds the end of the file.
+        chosen = [0, total - 1, middle, 1, total - 2]
+    else:
+        chosen = [0, total - 1, middle] if first.kind == "write" else [0, total - 1]
+    return [number for number in chosen if 0 <= number < total]
+
+
+def request_at(run: Incarnation, index: int) -> tuple[str, bool]:
+    """Return the name of the last request before an operation, and whether it was acknowledged before the next."""
+    step = next((step for step in reversed(run.steps) if step.sent <= index), None)
+    if step is None or run.operations[index].phase == Phase.RECOVERY:
+        return "", False
+    return step.request.f, step.ok and step.answered <= index + 1
