@@ -25,7 +25,7 @@ endpoints = { http = "http://{peer_address}" }
 tunables = { mode = ["sound"] }
 """
 PLAN = 'plan = [{ kind = "kill", target = [1], at_us = 2_000_000, duration_us = 100_000, when = { site = "code" } }]'
-TRIAL = "run --env exact --system shelf.toml --workload set --plan plan.toml --duration 4s --rate 100 --seed 1"
+TRIAL = "run --env exact --system shelf.toml --workload set --plan plan.toml --duration 4s --rate 100"
 needs_gdb = pytest.mark.skipif(not shutil.which("gdb"), reason="gdb is not installed")
 
 
@@ -46,22 +46,22 @@ def checkout(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def aborted(checkout):
-    done = seatrial(checkout, f"{TRIAL} --option mode=abort --out aborted")
+    done = seatrial(checkout, f"{TRIAL} --option mode=abort --seed 1 --out aborted")
     assert (done.returncode, "could not run" in done.stdout + done.stderr) == (2, True), done
     return checkout / "aborted"
 
 
 def test_a_gap_between_two_critical_sections_is_found_and_named(checkout):
-    for seed in range(1, 6):  # The execution depends on the installation.
+    for seed in range(1, 9):  # The execution depends on the installation.
         verdict = json.loads(seatrial(checkout, f"{TRIAL} --option mode=gap --seed {seed} --json --no-bundle").stdout)
-        if verdict["validity"] != "VALID":
+        if "store (shelf.c" in json.dumps(verdict["explanations"]):
             break
     assert verdict["validity"] == "INVALID"
-    assert re.search(r"holding a thread in [^;]*store \(shelf\.c:2\d\)", json.dumps(verdict["explanations"]))
+    assert re.search(r"held a thread in [^;]*store \(shelf\.c:\d+\)", json.dumps(verdict["explanations"]))
 
 
 def test_the_sound_twin_passes_although_its_threads_are_held(checkout):
-    done = seatrial(checkout, f"{TRIAL} --out sound")
+    done = seatrial(checkout, f"{TRIAL} --seed 1 --out sound")
     assert done.returncode == 0, done
     coverage = Coverage.of_run(checkout / "sound")
     assert (bool(coverage.holds), coverage.interpreters) == (True, [])

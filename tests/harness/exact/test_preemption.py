@@ -63,7 +63,8 @@ def assert_only_the_bug_is_found(as_node, program, bug):
 
 
 def places_of_holds(coverage):
-    return set(describe_blocks({hold.block for hold in coverage.holds}, coverage.programs, Path).values())
+    places = describe_blocks({hold.block for hold in coverage.holds}, coverage.programs, Path)
+    return {place.text for place in places.values()}
 
 
 def line_of_gap(name):

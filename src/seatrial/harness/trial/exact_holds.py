@@ -5,10 +5,11 @@ Invariant: the sentence states what the records show, and claims no cause.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -18,11 +19,12 @@ from seatrial.harness.exact.execution import ErrorExit
 from seatrial.harness.report.summary import AnomalySummary, Explanation, load_summary
 from seatrial.harness.rundir import RunDirectory
 from seatrial.history import History, Json
-from seatrial.inputs.wording import plural
 
 SHARE_MIN: Final = 0.75  # A node's threads are held for at most a third of the time.
 BEFORE_NS: Final = 5_000_000  # A hold that ends this soon before an event counts as active.
 VIOLATIONS_FOR_A_PATTERN: Final = 3
+HOLD_NS_MAX: Final = 50_000_000
+FUNCTIONS_NAMED: Final = 2
 PLACES_NAMED: Final = 2
 OPERATIONS_LISTED: Final = 20
 
@@ -41,6 +43,24 @@ class Window(NamedTuple):
         return hold.time_ns <= self.end_ns and self.begin_ns <= hold.time_ns + hold.duration_ns + BEFORE_NS
 
 
+class Place(NamedTuple):
+    """The function of a block, or else its address, and a description with the line."""
+
+    function: str
+    text: str
+
+
+Places: TypeAlias = Mapping[Block, Place]
+
+
+class Pattern(NamedTuple):
+    """Violations, and the holds that they overlap. It `is_repeated` if that happened at several separate times."""
+
+    violations: list[Sequence[Window]]
+    holds: list[Hold]
+    is_repeated: bool
+
+
 def explanations_of(
     run: RunDirectory, crash: ErrorExit | None, find_file: Callable[[str], Path | None]
 ) -> dict[str, Json]:
@@ -52,12 +72,14 @@ def explanations_of(
     violations = windows_of([one for _, one in summary.anomalies if one.name == name], run.load_history())
     if not violations and crash:
         violations = [[Window(crash.time_ns, crash.time_ns, crash.node)]]
-    found = explain_by_holds(name, violations, coverage, find_file)
-    if found is None:
+    holds = _holds_during([window for some in violations for window in some], coverage.holds)
+    places = describe_blocks({hold.block for hold in holds}, coverage.programs, find_file)
+    pattern = find_pattern(violations, holds, places)
+    if pattern is None:
         return {}
+    found = _explain(name, pattern, len(violations), places)
     # A single violation overlaps a hold by chance too often for that to displace a fault as the explanation.
-    is_strong = len(violations) >= VIOLATIONS_FOR_A_PATTERN
-    ordered = [found, *summary.explanations] if is_strong else [*summary.explanations, found]
+    ordered = [found, *summary.explanations] if pattern.is_repeated else [*summary.explanations, found]
     return {"explanations": msgspec.to_builtins(ordered)}
 
 
@@ -83,29 +105,51 @@ def _events_of(anomaly: AnomalySummary) -> list[Sequence[int]]:
     return [anomaly.ops]
 
 
-def explain_by_holds(
-    anomaly: str, violations: Sequence[Sequence[Window]], coverage: Coverage, find_file: Callable[[str], Path | None]
-) -> Explanation | None:
-    """Return the places of the holds, if most violations overlap one. `find_file` finds a program by its path."""
-    overlapping = [_holds_during(windows, coverage.holds) for windows in violations]
-    count = sum(map(bool, overlapping))
-    if not count or count < SHARE_MIN * len(violations):
+def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], places: Places) -> Pattern | None:
+    """Return the one or two functions in which threads were held during most violations, unless chance explains it."""
+    overlapping = [_holds_during(windows, holds) for windows in violations]
+    functions = Counter(name for some in overlapping for name in dict.fromkeys(_functions(some, places)))
+    named = [name for name, _ in functions.most_common(FUNCTIONS_NAMED)]
+    covered = [windows for windows, some in zip(violations, overlapping, strict=True) if _any_in(named, some, places)]
+    if not covered or len(covered) < SHARE_MIN * len(violations):
         return None
-    holds = sorted({hold for some in overlapping for hold in some}, key=lambda hold: hold.time_ns)
-    places = describe_blocks({hold.block for hold in holds}, coverage.programs, find_file)
-    ranked = Counter(place for some in overlapping for place in dict.fromkeys(places[hold.block] for hold in some))
-    named = [place for place, _ in ranked.most_common(PLACES_NAMED)]
-    where = " or ".join(named)
-    if len(ranked) > len(named):
-        where = f"{', '.join(named)} or {plural(len(ranked) - len(named), 'other place')}"
-    when = "the violation" if len(violations) == 1 else f"{count} of {len(violations)} violations"
+    times = _count_separate(covered)
+    if times < VIOLATIONS_FOR_A_PATTERN and len(functions) > FUNCTIONS_NAMED:
+        return None
+    chosen = [hold for some in overlapping for hold in some if places[hold.block].function in named]
+    return Pattern(covered, chosen, is_repeated=times > 1)
+
+
+def _functions(holds: Sequence[Hold], places: Places) -> list[str]:
+    return [places[hold.block].function for hold in holds]
+
+
+def _any_in(functions: Sequence[str], holds: Sequence[Hold], places: Places) -> bool:
+    return not set(functions).isdisjoint(_functions(holds, places))
+
+
+def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
+    """Violations at the same time meet the same holds, so they count once."""
+    spans = [(max(one.end_ns for one in some), min(one.begin_ns for one in some)) for some in violations]
+    count, last_end_ns = 0, -math.inf
+    for end_ns, begin_ns in sorted(spans):
+        if begin_ns > last_end_ns + HOLD_NS_MAX:
+            count, last_end_ns = count + 1, end_ns
+    return count
+
+
+def _explain(anomaly: str, pattern: Pattern, total: int, places: Places) -> Explanation:
+    ranked = [text for text, _ in Counter(places[hold.block].text for hold in pattern.holds).most_common()]
+    where = " or ".join(ranked) if len(ranked) <= PLACES_NAMED else f"{', '.join(ranked[:PLACES_NAMED])} or nearby"
+    when = "the violation" if total == 1 else f"{len(pattern.violations)} of {total} violations"
+    ops = [window.op for some in pattern.violations for window in some if window.op is not None]
     return Explanation(
         anomaly=anomaly,
-        sentence=f"at the time of {when}, the engine was holding a thread in {where}, while the other threads ran",
-        nodes=tuple(sorted({hold.node for hold in holds})),
-        begin_ns=holds[0].time_ns,
-        end_ns=holds[-1].time_ns + holds[-1].duration_ns,
-        ops=tuple(window.op for some in violations for window in some if window.op is not None)[:OPERATIONS_LISTED],
+        sentence=f"during {when}, the engine held a thread in {where}, and the others ran on",
+        nodes=tuple(sorted({hold.node for hold in pattern.holds})),
+        begin_ns=min(hold.time_ns for hold in pattern.holds),
+        end_ns=max(hold.time_ns + hold.duration_ns for hold in pattern.holds),
+        ops=tuple(ops[:OPERATIONS_LISTED]),
     )
 
 
@@ -115,16 +159,17 @@ def _holds_during(windows: Sequence[Window], holds: Sequence[Hold]) -> list[Hold
 
 def describe_blocks(
     blocks: set[Block], programs: Sequence[ProgramCoverage], find_file: Callable[[str], Path | None]
-) -> dict[Block, str]:
+) -> Places:
     """Return the function and line of each block, or as much as its program tells."""
     offsets = defaultdict(list)
     for block in blocks:
         offsets[block.program].append(block.offset)
-    described: dict[Block, str] = {}
+    described: dict[Block, Place] = {}
     for program in (one for one in programs if one.hash in offsets):
         name, file = Path(program.path).name, find_file(program.path)
         if file is None or not file.is_file():
-            described |= {Block(program.hash, at): f"{name} at the offset {at:#x}" for at in offsets[program.hash]}
+            for offset in offsets[program.hash]:
+                described[Block(program.hash, offset)] = _describe(Location(), f"{name} at the offset {offset:#x}")
             continue
         sources = Sources(file)
         addresses = {offset: sources.program.elf.address_of(offset) for offset in offsets[program.hash]}
@@ -134,6 +179,6 @@ def describe_blocks(
     return described
 
 
-def _describe(location: Location, address: str) -> str:
+def _describe(location: Location, address: str) -> Place:
     place = f"{Path(location.file).name}:{location.line}" if location.file else address
-    return f"{location.function} ({place})" if location.function else place
+    return Place(location.function, f"{location.function} ({place})") if location.function else Place(place, place)

@@ -11,13 +11,15 @@ from typing import Final
 from seatrial.harness.exact.blocks import golang
 from seatrial.harness.exact.blocks.elf import Elf, Function
 
-# These choose their code by the CPU's model, so their blocks would make a replay depend on it.
+# These choose their code by the CPU's model, so their blocks would make a replay depend on it. Runtimes with a JIT
+# compiler copy their own code, and a breakpoint in a copy would crash them.
 RUNTIME_LIBRARIES: Final = re.compile(
     r"(ld-linux|ld-musl|lib(c|m|dl|rt|pthread|resolv|gcc_s|stdc\+\+|c\+\+|c\+\+abi|unwind|crypto|ssl|gcrypt|gnutls"
-    r"|nettle|gmp|sodium|jemalloc|tcmalloc|[altm]san|ubsan))[-.]"
+    r"|nettle|gmp|sodium|jemalloc|tcmalloc|[altm]san|ubsan|coreclr|clrjit|jvm|node|v8))[-.]"
 )
 RUNTIME_NAMES: Final = re.compile(
-    r"__([altm]san|ubsan|sanitizer|interceptor|interception)|_(avx|sse[24]|ssse3|evex|erms|fma)|^_start$|^__restore_rt$"
+    r"__([altm]san|ubsan|sanitizer|interceptor|interception)|_(avx|sse[24]|ssse3|evex|erms|fma)"
+    r"|^(_start$|__restore_rt$|Builtins_|JIT_)"
 )
 # The standard libraries of C++ and Rust, as compilers mangle their names. User code may be inlined into these.
 LIBRARY_NAMES: Final = re.compile(
