@@ -156,6 +156,13 @@ def check(
 def report(
     run_directory: Annotated[Path, Argument(help="The directory of a finished or interrupted run.")],
     *,
+    coverage: Annotated[
+        bool,
+        Option(
+            "--coverage", help="Instead, list the largest functions that a run or search with --env exact never ran."
+        ),
+    ] = False,
+    lcov: Annotated[Path | None, Option(help="Like --coverage, and write the lines that ran to this file.")] = None,
     allow_code: AllowCode = False,
     json: Json = False,
 ) -> int:
@@ -166,6 +173,12 @@ def report(
     \b
         seatrial report runs/my-run
     """
+    if coverage or lcov:
+        from seatrial.harness.commands.coverage_command import coverage_command
+
+        if json:
+            raise BadTrial("--json does not apply to coverage; use --lcov FILE")
+        return coverage_command(run_directory, lcov)
     from seatrial.harness.commands.check_command import report_command
 
     return report_command(run_directory, allow_code=allow_code, json=json)

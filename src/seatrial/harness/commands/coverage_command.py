@@ -1,0 +1,69 @@
+"""`seatrial report --coverage`: the source lines that runs under the engine have executed."""
+
+from __future__ import annotations
+
+import functools
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from seatrial.exit_status import print_error
+from seatrial.harness.exact.blocks.elf import MALFORMED
+from seatrial.harness.exact.coverage import COVERAGE, Coverage
+from seatrial.harness.trial.settings import BadTrial
+from seatrial.inputs.terminal import printable_line
+from seatrial.inputs.wording import plural
+
+if TYPE_CHECKING:
+    from seatrial.harness.exact.blocks.lines import SourceCoverage
+
+FUNCTIONS_LISTED: Final = 10
+
+
+def coverage_command(directory: Path, lcov: Path | None) -> int:
+    """Print the coverage of a run or search, write it to `lcov`, and return the exit status. Raises BadTrial."""
+    coverage = functools.reduce(Coverage.merged, _stored_in(directory))
+    try:
+        from seatrial.harness.exact.blocks.lines import SourceCoverage
+    except ModuleNotFoundError as error:
+        return print_error(f"coverage requires the package {error.name}, which is installed only on Linux on x86-64")
+    source = SourceCoverage()
+    for program in coverage.programs:
+        try:
+            if program.blocks and program.reached:
+                source.add_program(program, Path(program.path))
+        except (OSError, *MALFORMED) as error:
+            print(printable_line(f"skipped   {program.path}: {error}"))
+    if coverage.interpreters:
+        print(printable_line(f"skipped   the code in {' and '.join(coverage.interpreters)}"))
+    if not source.files:
+        return print_error("no program of the nodes has line information; build it with -g, and run it again")
+    _print_summary(source)
+    if lcov is not None:
+        try:
+            lcov.write_text("".join(f"{line}\n" for line in source.format_lcov()), encoding="utf-8")
+        except OSError as error:
+            return print_error(f"cannot write {lcov}: {error.strerror}")
+    return 0
+
+
+def _stored_in(directory: Path) -> list[Coverage]:
+    files = [*directory.glob(COVERAGE), *directory.glob(f"*/{COVERAGE}")]
+    if not files:
+        raise BadTrial(f"{directory} has no {COVERAGE}; give the directory of a run or search with --env exact")
+    try:
+        return [Coverage.of_run(file.parent) for file in files]
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _print_summary(source: SourceCoverage) -> None:
+    lines = [ran for file in source.files.values() for ran in file.values()]
+    unused, functions = source.never_run(), len(source.functions)
+    print(
+        f"ran       {sum(lines):,} of {len(lines):,} lines, in {functions - len(unused):,} of {functions:,} functions"
+    )
+    for number, function in enumerate(unused[:FUNCTIONS_LISTED]):
+        own = source.functions[function]
+        size = plural(len(own), "line")
+        label = "" if number else "never ran"
+        print(printable_line(f"{label:9} {function.name} ({Path(function.file).name}:{min(own)}), {size}"))
