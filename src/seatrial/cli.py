@@ -539,12 +539,14 @@ def doctor(
     nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
     workload: Annotated[str | None, Option(help="The workloads to try. Default: set by the system.")] = None,
     client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
-    env: Annotated[str | None, Option(help="Where the nodes run: local or netns. Default: local.")] = None,
+    env: Annotated[str | None, Option(help="Where the nodes run: local, netns or exact. Default: local.")] = None,
+    consistency: Annotated[str | None, Option(help="The level to check, as in `seatrial run`.")] = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
     json: Json = False,
 ) -> int:
     """Report which environments and faults work on this host, or check the description of a system.
 
-    With --system, start the cluster, write and read without faults, and exit with 0 if it is ready for a trial.
+    With --system, start the cluster, observe how it behaves, and exit with 0 if a short trial without faults is VALID.
 
     Example:
 
@@ -554,7 +556,8 @@ def doctor(
     """
     workloads = workload and tuple(workload.split(","))
     given = {"system": system, "nodes": nodes, "workloads": workloads, "client": client, "environment": env}
-    if options := {name: value for name, value in given.items() if value is not None}:
+    settings = {"consistency": consistency, "options": option and dict(map(key_and_value, option))}
+    if options := {name: value for name, value in (given | settings).items() if value is not None}:
         from seatrial.harness.doctor.system import system_command
 
         return system_command(options, json=json)

@@ -2,11 +2,10 @@
 
 Usage: habits.py HABITS NODE DIRECTORY HOST PORT
 
+Besides the default interface, it has POST /read and POST /write, with {"Ok": ...} or {"Err": ...} in a 200 response.
 HABITS is a comma-separated list:
-json            The interface is POST /read and POST /write, with {"Ok": ...} or {"Err": ...} in a 200 response.
 stale           Followers answer reads, from an empty copy. Otherwise they refuse every request.
 errors-in-200   A missing key is reported in the body of a 200 response.
-memory          Nothing is stored.
 forgets-term    After each start, the term is 0 and the leader is null until the status has been read three times.
 """
 
@@ -18,7 +17,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 habits, node, directory, host, port = sys.argv[1].split(","), *sys.argv[2:]
-journal = open(os.devnull if "memory" in habits else f"{directory}/journal", "a+")  # noqa: SIM115, PTH123
+journal = open(f"{directory}/journal", "a+")  # noqa: SIM115, PTH123
 journal.seek(0)
 values = dict(map(json.loads, journal))
 lock, polls = threading.Lock(), itertools.count()
@@ -26,9 +25,8 @@ lock, polls = threading.Lock(), itertools.count()
 
 def store(key, value):
     with lock:
-        if "memory" not in habits:
-            print(json.dumps([key, value]), file=journal, flush=True)
-            os.fsync(journal.fileno())
+        print(json.dumps([key, value]), file=journal, flush=True)
+        os.fsync(journal.fileno())
         values[key] = value
 
 

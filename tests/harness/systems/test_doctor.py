@@ -27,11 +27,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
         body = b'{"leader": 1}' if path == "/status" else values.get(path)
         if path == "/empty":
             return self.reply(204)
+        if node != "1" and path != "/status":
+            return self.reply(503)
         self.reply(404 if body is None else 200, body or b"")
 
     def do_PUT(self):
         values[self.path.partition("?")[0]] = self.rfile.read(int(self.headers["Content-Length"]))
-        self.reply(200)
+        self.reply(200 if node == "1" else 400)
 
     def log_message(self, *arguments):
         pass
@@ -90,7 +92,8 @@ def test_a_sound_description_is_ready(tmp_path, capsys):
     assert (status, report["problem"], report.get("note")) == (0, [], None)
     assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
     assert 'follower, leader 1\n  answer: {"leader": 1}' in report["status"][1]
-    assert report["write"] and report["read"]
+    assert report["write"] and report["read"] and "is VALID" in report["trial"][0]
+    assert report["add"][0].splitlines()[1:] == ['serves = "leader"', "survives_on_all_nodes = []"]
 
 
 @pytest.mark.slow

@@ -1,6 +1,7 @@
 """A system file describes an ordinary Raft system: nulls in its status, followers that refuse, a JSON interface."""
 
 import json
+import subprocess
 import sys
 from pathlib import Path
 
@@ -8,6 +9,8 @@ import pytest
 
 from seatrial.cli import run_arguments
 from seatrial.harness.cluster.driver import NoAnswer, Status
+from seatrial.harness.cluster.driver_calls import node_status
+from seatrial.harness.commands.list_command import environment_lacks
 from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.systems.toml_schema import StatusQuery
 from seatrial.harness.systems.toml_status import StatusReader
@@ -68,6 +71,14 @@ def test_a_path_that_meets_a_null_has_the_value_null():
         StatusReader(query).statuses('{"leader": {"node": 1}}', 1, {"1": 1})
 
 
+def test_a_file_declares_that_its_status_is_atomic(tmp_path):
+    file = describe(tmp_path)
+    assert not TomlDriver(file).status_is_atomic
+    file.write_text(file.read_text().replace('leader = "leader.id"', 'role = "role", atomic = true'))
+    (status,) = StatusReader(StatusQuery(role="role")).statuses('{"role": "Leader"}', 2, {})
+    assert (driver := TomlDriver(file)).status_is_atomic and node_status(driver, 2, status).leader == 2
+
+
 @pytest.mark.slow
 @pytest.mark.full
 def test_a_term_is_checked_while_the_leader_is_null(tmp_path, capsys):
@@ -106,6 +117,46 @@ def test_pytest_reads_the_client_from_the_file(pytester):
             await traffic.assert_valid()
     """)
     pytester.runpytest_subprocess("--cluster-env=local", f"--cluster-system={file}").assert_outcomes(passed=1)
+
+
+def doctor(file, capsys, *options):
+    status = run_arguments(["doctor", "--system", str(file), "--json", *options])
+    return status, json.loads(capsys.readouterr().out)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_doctor_names_an_error_in_a_successful_response(tmp_path, capsys):
+    status, report = doctor(describe(tmp_path, "errors-in-200"), capsys, "--nodes", "1")
+    assert status == 2 and "status 200 and 'no such key', which no client wrote" in report["problem"][0]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_system_is_not_ready_if_a_run_without_faults_is_invalid(tmp_path, capsys):
+    status, report = doctor(describe(tmp_path, "stale", JSON_CLIENT), capsys, "--nodes", "2")
+    assert status == 2 and "is INVALID" in report["problem"][0]
+    assert Path(report["report"][0]).exists()
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_doctor_runs_its_trial_under_exact_replay(tmp_path, capsys):
+    if reason := environment_lacks("exact"):
+        pytest.skip(reason)
+    status, report = doctor(describe(tmp_path, more=CLIENTS["python"]), capsys, "--nodes", "1", "--env", "exact")
+    assert status == 0 and "--env exact, is VALID" in report["trial"][0], report
+    assert (report["observed"], report.get("add")) == (["an acknowledged write survived a kill of all nodes"], None)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_the_control_api_lists_the_endpoints_of_the_file(tmp_path):
+    script = "import httpx, os; print(httpx.get(os.environ['SEATRIAL_CONTROL'] + '/nodes', trust_env=False).text)"
+    file = describe(tmp_path, more='endpoints.admin = "admin://{peer_address}"')
+    up = [sys.executable, "-m", "seatrial", "up", "--system", file, "--nodes", "1", "--control", "127.0.0.1:0"]
+    (node,) = json.loads(subprocess.check_output([*up, "--", sys.executable, "-c", script], timeout=100))
+    assert node["http"].startswith("http://127.") and node["admin"] == node["http"].replace("http", "admin")
 
 
 @pytest.mark.parametrize(

@@ -38,6 +38,7 @@ def findings() -> Iterator[tuple[str, str, str | None]]:
         ("conda", package_managers.conda_program(), "mongodb and versions of postgres and redis", "micromamba"),
         ("maven", shutil.which("mvn"), "kafka and zookeeper", "Maven and Java 17 or later"),
         ("go", shutil.which("go"), "hashicorp-raft and current versions of etcd", "Go 1.21 or later"),
+        ("cargo", shutil.which("cargo"), "openraft", "Rust 1.88 or later"),
     )
     for name, found, systems, fix in installers:
         yield "installers", name, None if found else f"it is not on the PATH; to test {systems}, install {fix}"

@@ -1,4 +1,7 @@
-"""Checks the description of a system on a running cluster, before any fault is injected."""
+"""Checks the description of a system on a running cluster.
+
+Invariant: a system is ready only if a short trial without faults is VALID, in the environment that was asked for.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,10 @@ import asyncio
 import json as json_library
 import shlex
 import shutil
+import sys
 import tempfile
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -21,6 +25,7 @@ from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.doctor.behavior import observe
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.diagnosis import (
@@ -32,14 +37,19 @@ from seatrial.harness.local.diagnosis import (
     strongest,
 )
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.registry import BUILT_IN, DRIVERS
+from seatrial.harness.report.console import Console
+from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, endpoints_of
+from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.probes import Probes
 from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.run_command import run_in_environment
 from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
@@ -48,8 +58,13 @@ from seatrial.inputs.terminal import printable
 
 REQUEST_TIMEOUT_S: Final = 20.0
 LOAD_S: Final = 1.0  # The nodes need some load to open the connections and files that a trial would see.
+TRIAL_S: Final = 2.0
 FILE_LINES_MAX: Final = 40
 COULD_NOT: Final = (ClusterError, ValueError, OSError)
+WEAKER_LEVEL: Final = (
+    "if the system allows stale reads, pass --consistency; if it reports errors in a 2xx response, describe them "
+    "under [client]"
+)
 
 
 class Report:
@@ -77,24 +92,53 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     Raises BadTrial if the description or an option is invalid.
     """
     if options.get("environment") == "sim":
-        raise BadTrial("doctor examines real processes: use --env local or --env netns")
-    trial = resolve({**options, "faults": ()})
+        raise BadTrial("doctor examines real processes: use --env local, netns or exact")
+    trial = resolve({"seed": 1, **options, "faults": (), "duration_s": TRIAL_S, "bundle": False})
     report = Report(quiet=json)
     prepared = Prepared.of(trial)
+    if trial.environment == "exact":  # Its processes cannot be examined from outside.
+        prepared = Prepared.of(replace(trial, environment=prepared.driver.required_environment or "local"))
     directory = Path(tempfile.mkdtemp(prefix="doctor-seatrial-"))
     directory.chmod(0o711)  # A node may run as another user.
-    problems = cancellation.run(_examine(prepared, directory / trial.environment, report))
-    if report.may_need_namespaces and trial.environment == "local" and trial.nodes > 1:
+    examined = directory / prepared.trial.environment
+    problems = cancellation.run(_examine(prepared, examined, report, observes=True))
+    if report.may_need_namespaces and prepared.trial.environment == "local" and trial.nodes > 1:
         problems = _try_namespaces(trial, directory / "netns", problems, report)
+    if not problems:
+        examined = directory / "trial"
+        problems = _try_a_trial(trial, RunDirectory(examined), report)
     for problem in problems:
         report.add("problem", problem)
     if problems and any(directory.iterdir()):
-        report.add("logs", str(directory / trial.environment / "nodes"))
+        report.add("logs", str(examined / "nodes"))
     else:
         shutil.rmtree(directory, ignore_errors=True)
     summary = f"{trial.system} is {'not ready' if problems else 'ready'} for a trial"
     print(json_library.dumps({"ready": not problems, **report.entries}) if json else f"\n{summary}")
     return 2 if problems else 0
+
+
+def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
+    """Run the trial with its checkers and final reads. Return the reasons why it is not VALID."""
+    name = f"a trial of {trial.duration_s:g} s without faults, with --env {trial.environment},"
+    try:
+        with closing(Console(sys.stderr, quiet=True)) as console:
+            verdict = run_in_environment(Prepared.of(trial), run, console, quiet=True)
+    except CouldNotRun as error:
+        return [f"{name} could not run: {error}"]
+    if verdict["validity"] == "VALID":
+        report.add("trial", f"{name} is VALID ({verdict['stats']['ok']:,} acknowledged operations)")
+        return []
+    report.add("report", str(run.report))
+    problems = []
+    for checker in verdict["checkers"]:
+        if checker["validity"] != verdict["validity"]:
+            continue
+        anomalies = checker["anomalies"]
+        cause = f"{anomalies[0]['name']}: {anomalies[0]['message']}" if anomalies else checker["reason"]
+        hint = f"; {WEAKER_LEVEL}" if anomalies and anomalies[0]["name"] == "nonlinearizable" else ""
+        problems.append(f"{name} is {verdict['validity']}: {cause}{hint}")
+    return problems
 
 
 def _try_namespaces(trial: Trial, directory: Path, problems: list[str], report: Report) -> list[str]:
@@ -105,15 +149,18 @@ def _try_namespaces(trial: Trial, directory: Path, problems: list[str], report: 
     report.add("note", "the cluster did not form; trying again with a network namespace for each node")
     second = Report(quiet=True)
     prepared = Prepared.of(replace(trial, environment="netns"))
-    remaining = cancellation.run(_examine(prepared, directory, second))
+    remaining = cancellation.run(_examine(prepared, directory, second, observes=False))
     if not second.has_formed:
         report.add("note", "network namespaces do not help")
         return problems
     return [f"the cluster forms only if each node has its own network namespace; {USE_NETNS}", *remaining]
 
 
-async def _examine(prepared: Prepared, directory: Path, report: Report) -> list[str]:
-    """Start the cluster and use it. Return its problems, and add all other observations to the report."""
+async def _examine(prepared: Prepared, directory: Path, report: Report, *, observes: bool) -> list[str]:
+    """Start the cluster and use it. Return its problems, and add all other results to the report.
+
+    If it `observes` and finds no problem, it also pauses and kills nodes, to report how the system behaves.
+    """
     trial = prepared.trial
     spec = ClusterSpec(system=trial.system, nodes=trial.nodes, environment=trial.environment, directory=directory)
     problems = []
@@ -137,7 +184,26 @@ async def _examine(prepared: Prepared, directory: Path, report: Report) -> list[
                 report.add("note", finding.text)
         for limit in fault_limits(cluster):
             report.add("faults", limit)
+        if observes and not problems:
+            problems += await _report_behavior(cluster, prepared, report)
     return list(dict.fromkeys(problems))
+
+
+async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: Report) -> list[str]:
+    """Add the observations to the report, with the lines that declare them. Return the errors of the user's client."""
+    lines = []
+    try:
+        async for observation in observe(cluster, prepared.workloads):
+            report.add("observed", observation.text)
+            if observation.setting is not None:
+                key, value = observation.setting
+                lines.append(f"{key} = {json_library.dumps(value)}")
+    except COULD_NOT as error:
+        return [str(error)]
+    if lines and prepared.trial.system not in (*DRIVERS, *BUILT_IN):
+        place = "above the first table of the file" if isinstance(cluster.driver, TomlDriver) else "in the driver"
+        report.add("add", "\n".join([f"# {place}", *lines]))
+    return []
 
 
 def _show_commands(report: Report, cluster: ProcessCluster) -> None:
@@ -180,8 +246,11 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
     requests: dict[int, Op] = {}
     succeeded: dict[str, str] = {}
     errors: dict[str, str | None] = {}
+    unwritten: list[Op] = []  # the reads of a register that returned text
 
-    def observe(op: Op) -> None:
+    def on_event(op: Op) -> None:
+        if isinstance(workload, KvWorkload) and isinstance(op.value, str):
+            unwritten.append(op)
         if op.type is OpType.INVOKE:
             requests[op.client] = op
         elif (access := access_of(requests.pop(op.client, op))) and op.type is not OpType.OK:
@@ -191,7 +260,7 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
             written.set()
 
     await workload.setup(endpoints, timeout=REQUEST_TIMEOUT_S)
-    record = Recorder(RealClock(), observe)
+    record = Recorder(RealClock(), on_event)
     load = asyncio.ensure_future(run_workload(workload, endpoints, record=record, rng=Rng(1), stop=stop))
     waiting = asyncio.ensure_future(written.wait())
     try:
@@ -209,9 +278,14 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
     for access in ("write", "read"):
         if access not in succeeded:
             said = f"no {access} of the workload {workload.name} succeeded; last error: {errors.get(access, 'none')}"
-            problems.append(f"{said}; check [endpoints], or give a client with --client")
+            problems.append(f"{said}; check [endpoints], or describe a client under [client]")
             break
         report.add(access, f"{workload.name}: {succeeded[access]}")
+    for read in unwritten[:1]:
+        problems.append(
+            f"node {read.node} answered a read of {read.key} with status 200 and {read.value!r}, which no client "
+            "wrote; return 404 for a missing key and 503 for an error, or describe the responses under [client]"
+        )
     if bypasses and cluster.driver.links == "per_link":
         report.add("note", 'an advertised address leads through a proxy only with links = "per_destination"')
     return [*problems, *bypasses]

@@ -19,6 +19,7 @@ from seatrial.harness.workloads.base import Client, Completion, Endpoint, Genera
 from seatrial.harness.workloads.detect_protocol import Dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
 from seatrial.harness.workloads.kv_client import KvClient
+from seatrial.harness.workloads.leader_only import LeaderSeekingClient
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.payload import Payload
 from seatrial.harness.workloads.user_client import Client as UserClient
@@ -84,12 +85,18 @@ class Registers:
         """Ignore the outcome of a request, because later writes do not depend on it."""
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        client = self._plain_client(endpoints, rng)
+        if endpoints[0].serves == "leader":
+            client = LeaderSeekingClient(client, endpoints, reads=("read",))
+        return _PaddingClient(client, self)
+
+    def _plain_client(self, endpoints: Sequence[Endpoint], rng: Rng) -> Client:
         if self._kind is not None:
-            return _PaddingClient(Session(self._kind, endpoints, rng, understood=_recorded), self)
+            return Session(self._kind, endpoints, rng, understood=_recorded)
         nodes = NodeChoice(with_http(endpoints, self.name), rng)
         if self._abilities.dialect is Dialect.ETCD:
-            return _PaddingClient(EtcdClient(nodes), self)
-        return _PaddingClient(KvClient(nodes, rng, session=False, payload=_WholeText()), self)
+            return EtcdClient(nodes)
+        return KvClient(nodes, rng, session=False, payload=_WholeText())
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         routes = len(endpoints) == 1 or (self._kind is not None and self._kind.any_node)

@@ -47,6 +47,7 @@ leader_format = "{node}"                # how the system names a node; takes the
 role = "raft.state"                     # instead of `leader`, if a node reports only its own role
 leader_role = "leader"                  # the value of `role` on the leader
 term = "raft.term"                      # and likewise commit_index, last_index, last_applied and digest
+atomic = true                           # only if all these fields are read at one instant; stricter checks then apply
 shards = "ranges"                       # a list or object with one entry per shard; the paths above start there
 shard = "id"                            # the shard's name; use it alone if each node belongs to one shard
 
@@ -183,6 +184,7 @@ class TomlDriver(Driver):
         self.required_environment = system.env
         self.start_timeout = seconds(str(system.start_timeout)) or None
         self.failover_time = seconds(str(system.failover_time)) or None
+        self.status_is_atomic = system.status is not None and system.status.atomic
         self.maintenance = tuple(system.maintenance)
         self.sharded = system.status is not None and (system.status.shards is not None or bool(system.status.shard))
         self.companions = {

@@ -14,7 +14,7 @@ from seatrial.harness.cluster.driver import TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.packages.installer import Packages
 from seatrial.inputs.durations import seconds
-from seatrial.inputs.files import toml_of
+from seatrial.inputs.files import read_settings, toml_of
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import nearest, unknown_name_message
 
@@ -90,6 +90,7 @@ class StatusQuery(Table, frozen=True):
     last_index: Text = ""
     last_applied: Text = ""
     digest: Text = ""
+    atomic: Flag = False
 
 
 class ServiceTable(Table, frozen=True):
@@ -173,7 +174,7 @@ def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
     Raises ValueError if the file cannot be read as TOML.
     """
     try:
-        table = toml_of(file.read_bytes())
+        table = toml_of(read_settings(file))
     except OSError as error:
         meant = nearest(file.name, [other.name for other in file.parent.glob("*.toml")])
         hint = f"; did you mean {file.with_name(meant)}?" if meant else ""

@@ -47,7 +47,9 @@ class StatusReader:
         if query.role:
             leads = str(find(answer, query.role)).lower() == str(query.leader_role).lower()
             role = "leader" if leads else None if query.leader else REPLICA
-        if role is None:
+        if role == "leader":
+            leader = node
+        elif role is None:
             leader = self._node_named(str(find(answer, query.leader)), node, names)
         paths = (query.term, query.commit_index, query.last_index, query.last_applied)
         term, committed, last, applied = (_integer(answer, path) if path else None for path in paths)
