@@ -36,6 +36,7 @@ from starlette.routing import Route
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.node import through_client_proxies
 from seatrial.harness.report.spacetime import draw_messages
 from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
 from seatrial.harness.view.http import PAGE, refusal, refused
@@ -95,10 +96,13 @@ class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class DrainRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /drain`, which waits until the consumer group has committed all records of the input topics."""
+    """The body of `POST /drain`, which waits until the consumer group has committed all records of the input topics.
 
-    input: str | list[str]
-    group: str
+    Without both, it waits only until everything that `POST /records` requested has been sent.
+    """
+
+    input: str | list[str] | None = None
+    group: str | None = None
     timeout_s: float = 60.0
 
 
@@ -284,8 +288,11 @@ class ControlApi:
         It first waits until all records requested by `POST /records` have been sent.
         """
         body = parse_struct_json(await request.body(), DrainRequest)
+        if (body.input is None) != (body.group is None):
+            raise ValueError("give both `input` and `group`, or neither")
         await self._cluster.applications.finish()
-        await self._cluster.wait_for_commits(body.input, body.group, body.timeout_s)
+        if body.input is not None and body.group is not None:
+            await self._cluster.wait_for_commits(body.input, body.group, body.timeout_s)
         return JSONResponse({})
 
     async def verdict(self, request: Request) -> Response:
@@ -360,9 +367,12 @@ def _committed(nodes: Sequence[Mapping[str, Any]]) -> int:
 
 
 def describe(cluster: ScenarioCluster, node: int) -> dict[str, Any]:
-    """Return a node's number, client addresses and process state."""
+    """Return a node's number, endpoints, client addresses and process state."""
     reached = cluster.addresses(node).clients
     reached = {"client" if name == "peer" else name: address for name, address in reached.items()}
     addresses = {name: f"http://{address}" if name == "http" else address for name, address in reached.items()}
+    place = through_client_proxies(cluster.addresses(node))
+    known = {**place.endpoints, "http": place.http, "kafka": place.kafka}
+    endpoints = {name: address for name, address in known.items() if address and name != "node"}
     state = cluster.node_state(node)
-    return {"node": node, **addresses, "state": state.state, "pid": state.pid}
+    return {"node": node, **endpoints, **addresses, "state": state.state, "pid": state.pid}
