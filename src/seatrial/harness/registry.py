@@ -66,6 +66,10 @@ BUILT_IN: Mapping[str, BuiltIn] = {
         ("nats-py>=2.10",),
         ("max_bytes", "storage", "sync_interval"),
     ),
+    "openraft": BuiltIn(
+        "open_raft:Openraft",
+        "Registers on the Rust library openraft (0.10.2, or a later 0.10); options are the flags of its main.rs.",
+    ),
     "patroni": BuiltIn(
         "patroni:Patroni",
         "PostgreSQL with failover by Patroni and etcd; options: synchronous_mode, ttl, and those of postgres.",

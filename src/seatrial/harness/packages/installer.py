@@ -38,6 +38,13 @@ LIBRARY_DIRECTORIES: Final = ("usr/lib/*-linux-gnu*", "lib/*-linux-gnu*", "usr/l
 Log = Callable[[str], None]
 
 
+class Crate(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A Rust package in a `directory`. `versions` replaces the versions of some of its dependencies, by their names."""
+
+    directory: str
+    versions: dict[str, str] = {}
+
+
 class Packages(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The packages that a system requires, by package manager."""
 
@@ -48,6 +55,7 @@ class Packages(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     conda: dict[str, str] = {}
     maven: tuple[str, ...] = ()  # group:artifact:version
     go: dict[str, str] = {}  # package@version or a module's directory -> the name of its program
+    cargo: dict[str, Crate] = {}  # the name of a program -> the package that builds it
 
 
 async def interruptibly(prepare: Callable[[], None]) -> None:
@@ -77,6 +85,7 @@ def unavailable(packages: Packages) -> str | None:
         ("conda", "micromamba or conda", list(conda), managers.conda_program()),
         ("maven", "mvn", packages.maven, shutil.which("mvn")),
         ("go", "go", list(packages.go), shutil.which("go")),
+        *(("cargo", "cargo", _names_of(crate), shutil.which("cargo")) for crate in packages.cargo.values()),
     )
     for manager, program, names, found in wanted:
         if names and not found and _damage(_place(manager, names)) is not None:
@@ -114,6 +123,10 @@ def environment(packages: Packages, say: Log) -> dict[str, str]:
         first["CLASSPATH"].append(place / "*")
     if packages.go:
         first["PATH"].append(_install("go", list(packages.go), partial(managers.fetch_go, packages.go), say))
+    for program, crate in packages.cargo.items():
+        target = _beside(_place("cargo", _names_of(crate)), "downloads")
+        build = partial(managers.build_crate, Path(crate.directory), crate.versions, program, target)
+        first["PATH"].append(_install("cargo", _names_of(crate), build, say))
     return {
         name: os.pathsep.join(map(str, filter(None, [*places, os.environ.get(name), *last.get(name, ())])))
         for name, places in first.items()
@@ -140,6 +153,10 @@ def cached_go(programs: Mapping[str, str]) -> Path | None:
     """Return the directory that holds these Go programs, if they are already built and intact."""
     place = _place("go", list(programs))
     return place if _damage(place) is None else None
+
+
+def _names_of(crate: Crate) -> list[str]:
+    return [crate.directory, *(f"{name}@{version}" for name, version in crate.versions.items())]
 
 
 def _by_manager(packages: Packages) -> tuple[dict[str, str], dict[str, str]]:
@@ -171,9 +188,15 @@ def _place(manager: str, names: Sequence[str]) -> Path:
     interpreter = [sys.version, sys.prefix] if manager == "pip" else []
     key = sha256(" ".join([*names, *interpreter]).encode())
     for directory in (Path(name) for name in names if manager == "go" or os.sep in name):
-        for file in sorted(filter(Path.is_file, directory.rglob("*") if manager == "go" else directory.glob("*"))):
+        for file in sorted(filter(Path.is_file, _sources(manager, directory))):
             key.update(file.read_bytes())
     return cache_directory() / f"{manager}-{key.hexdigest()[:16]}"
+
+
+def _sources(manager: str, directory: Path) -> Iterator[Path]:
+    if manager == "cargo":
+        return (file for file in directory.rglob("*") if not file.is_relative_to(directory / "target"))
+    return directory.rglob("*") if manager == "go" else directory.glob("*")
 
 
 def _install(

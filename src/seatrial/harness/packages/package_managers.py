@@ -212,6 +212,19 @@ def fetch_go(programs: Mapping[str, str], place: Path) -> None:
         _run(["go", "build", "-v", "-o", program, name.partition("@")[0]], cwd=place)
 
 
+def build_crate(source: Path, versions: Mapping[str, str], program: str, work: Path, place: Path) -> None:
+    """Build a Rust program with its symbols into the directory `place`.
+
+    `versions` replaces the versions of dependencies. The build uses a copy of `source` in `work`, where it can resume.
+    """
+    shutil.copytree(source, work, ignore=shutil.ignore_patterns("target"), dirs_exist_ok=True)
+    for name, version in versions.items():
+        _run(["cargo", "add", f"{name}@={version}"], cwd=work)
+    target = work / os.environ.get("CARGO_TARGET_DIR", "target")
+    _run(["cargo", "build", "--bin", program, "--target-dir", str(target)], f"cargo build {source}", work)
+    shutil.copy(target / "debug" / program, place)
+
+
 def run_to_end(
     argv: Sequence[str],
     timeout_s: float,

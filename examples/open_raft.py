@@ -1,0 +1,1 @@
+../src/seatrial/systems/open_raft.py

@@ -1,0 +1,92 @@
+"""A key-value store on the Rust library openraft. The driver compiles it from the directory openraft.
+
+seatrial run --system openraft --faults kill,partition
+"""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import httpx
+
+from seatrial.api import Client, Driver, Failed, Node, Service, Status
+
+SOURCE = Path(__file__).with_name("openraft")
+NOT_LEADER = 421
+
+
+class Registers(Client):
+    async def read(self, key: str) -> Any:
+        return await self.call("read", key)
+
+    async def write(self, key: str, value: int) -> None:
+        await self.call("write", {"Set": {"key": key, "value": str(value)}})
+
+    async def cas(self, key: str, old: int | None, new: int) -> Any:
+        command = {"key": key, "old": None if old is None else str(old), "value": str(new)}
+        return await self.call("write", {"CompareAndSet": command})
+
+    async def call(self, path: str, request: object) -> Any:
+        try:
+            response = await self.http.post(f"{self.node.http}/{path}", json=request)
+        except httpx.ConnectError as error:
+            raise Failed(f"not connected: {error}", reconnect=True) from error
+        if response.status_code == NOT_LEADER:
+            raise Failed("not the leader")
+        if response.is_error:
+            raise RuntimeError(response.text)
+        return response.json()["Ok"]
+
+
+class Openraft(Driver):
+    """Registers on the Rust library openraft. Options are the flags of its main.rs, such as unconfirmed-reads."""
+
+    program = "openraft-registers"
+    default_version = "0.10.2"  # the version in Cargo.lock
+    ports = {"peer": 7000, "http": 8000}
+    client_ports = ("http",)
+    service = Service("http", {"SERVER_URL": "http://{primary}"})
+    serves = "leader"
+    failover_time = 2
+    clients = {"kv": Registers}
+    maintenance = ("snapshot",)
+    explore_options = {"trailing-logs": 0}
+    tunables = {"snapshot-threshold": (None, 50), "trailing-logs": (None, 0, 20)}
+    log_events = {"snapshot-transfer": "receiving a snapshot", "snapshot-installed": "installed a snapshot"}
+
+    def unavailable(self) -> str | None:
+        if self.version and re.match(r"0\.\d\.|0\.10\.0-", self.version):
+            return f"openraft {self.version} has another API than this server uses; choose 0.10.2 or later"
+        return None
+
+    def packages(self) -> dict[str, Any]:
+        if self.is_user_build:
+            return {}
+        versions = {} if self.version in (None, self.default_version) else {"openraft": self.version}
+        return {"cargo": {self.program: {"directory": str(SOURCE), "versions": versions}}}
+
+    def start(self, node: Node) -> list[object]:
+        # A node listens on its own entry of the list.
+        addresses = {**node.peers, node.id: node.address()}
+        return [
+            *(self.program, "--node", node.id, "--data", node.directory, "--http", node.address("http")),
+            *("--peers", ",".join(f"{other}={address}" for other, address in addresses.items())),
+            *(f"--{name}={str(value).lower()}" for name, value in self.options.items()),
+        ]
+
+    async def status(self, node: Node) -> Status:
+        status = await request("GET", node, "status")
+        applied = status["applied"] and status["applied"]["index"]
+        return Status(leader=status["leader"], term=status["term"], applied=applied, digest=str(status["digest"]))
+
+    async def maintain(self, operation: str, node: Node) -> None:
+        await request("POST", node, operation)
+
+    async def transfer_leadership(self, leader: Node, successor: Node) -> None:
+        await request("POST", leader, f"transfer/{successor.id}")
+
+
+async def request(method: str, node: Node, path: str) -> Any:
+    async with httpx.AsyncClient(trust_env=False, verify=False) as http:  # Plain HTTP requires no certificates.
+        response = await http.request(method, f"http://{node.address('http')}/{path}")
+    return response.raise_for_status().json()
