@@ -1,12 +1,9 @@
 """`seatrial run --repeat` and `--budget`, and the workflow for GitHub Actions that uses them."""
 
 import json
-import os
-import re
 import signal
 import subprocess
 import sys
-import textwrap
 import time
 from pathlib import Path
 from xml.etree import ElementTree
@@ -73,20 +70,6 @@ def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
     told = json.loads(done.stdout)
     assert (done.returncode, len(told["runs"])) == (2, 3)
     assert "no more are started" in told["reason"] and "missing.toml" in told["runs"][0]["reason"]
-
-
-@pytest.mark.slow
-@pytest.mark.sampled
-def test_the_workflow_fails_with_the_command_of_the_seed_in_its_summary(tmp_path):
-    (tmp_path / "mine.py").write_text(BY_SEED)
-    script = re.search(r"run: \|\n((?: {10}.*\n)+)", (ROOT / "examples/github-actions.yml").read_text())[1]
-    trial = "--nodes 1 --workload kv --checker mine.py:judge --duration 1s --seed 5"
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    told = {"TRIAL": trial, "SEARCH": "--budget 1s", "GITHUB_STEP_SUMMARY": "summary.md", "PATH": path}
-    words = ["bash", "-eo", "pipefail", "-c", textwrap.dedent(script)]
-    assert subprocess.run(words, cwd=tmp_path, env=os.environ | told, timeout=110).returncode == 1
-    assert f"replay  seatrial run --system own {trial}" in (tmp_path / "summary.md").read_text()
-    assert (tmp_path / "trial/seed-5/report.html").exists()
 
 
 @pytest.mark.slow

@@ -1,0 +1,87 @@
+name: Seatrial
+description: Repeat the stored findings of a distributed system, and search for new bugs by injecting faults.
+inputs:
+  system:
+    description: The system to test. It is a TOML file, FILE.py:NAME, or a name from `seatrial list systems`.
+    required: true
+  findings:
+    description: The findings.toml of an earlier search, whose trials run first. The default file need not exist.
+    default: findings.toml
+  budget:
+    description: The time for which the search starts new trials.
+    default: 5m
+  options:
+    description: More options for `seatrial search`, separated by spaces.
+    default: ""
+  artifact:
+    description: The name of the artifact that holds the reports and bundles. It must be unique in the workflow.
+    default: seatrial
+outputs:
+  directory:
+    description: The directory with report.html, findings.toml, junit.xml and the runs.
+    value: ${{ runner.temp }}/seatrial-results
+runs:
+  using: composite
+  steps:
+    - id: python
+      uses: actions/setup-python@v5
+      with:
+        python-version: "3.12"
+        update-environment: false
+    - id: install
+      name: Install Seatrial
+      shell: bash
+      env:
+        PYTHON: ${{ steps.python.outputs.python-path }}
+      run: |
+        "$PYTHON" -m venv "$RUNNER_TEMP/seatrial-venv"
+        "$RUNNER_TEMP/seatrial-venv/bin/pip" install --quiet "$GITHUB_ACTION_PATH"
+        # Only this one program is added to the PATH, so that the job keeps its own Python.
+        mkdir -p "$RUNNER_TEMP/seatrial-bin"
+        ln -sf "$RUNNER_TEMP/seatrial-venv/bin/seatrial" "$RUNNER_TEMP/seatrial-bin/"
+        echo "$RUNNER_TEMP/seatrial-bin" >> "$GITHUB_PATH"
+    - id: namespaces
+      name: Allow the user namespaces that exact replay requires
+      shell: bash
+      run: |
+        setting=kernel.apparmor_restrict_unprivileged_userns
+        if [ "$(sysctl -n "$setting" 2> /dev/null)" = 1 ] && ! sudo -n sysctl -w "$setting=0"; then
+          echo "::warning::$setting could not be set to 0, so the search runs without exact replay"
+        fi
+    - name: Cache the installed systems
+      uses: actions/cache@v4
+      with:
+        path: ~/.cache/seatrial/zoo
+        key: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-${{ github.run_id }}
+        restore-keys: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-
+    - id: test
+      name: Repeat the findings, and search
+      shell: bash
+      env:
+        SYSTEM: ${{ inputs.system }}
+        FINDINGS: ${{ inputs.findings }}
+        BUDGET: ${{ inputs.budget }}
+        OPTIONS: ${{ inputs.options }}
+      run: |
+        results="$RUNNER_TEMP/seatrial-results"
+        rm -rf "$results"
+        read -rd '' -a options <<< "$OPTIONS" || true
+        if [ -e "$FINDINGS" ] || [ "$FINDINGS" != findings.toml ]; then options+=(--findings "$FINDINGS"); fi
+        status=0
+        seatrial search --system "$SYSTEM" --budget "$BUDGET" --out "$results" --junit "$results.xml" "${options[@]}" \
+          2>&1 > "$results.txt" | tee "$results.log" || status=$?
+        [ ! -e "$results.xml" ] || mv "$results.xml" "$results/junit.xml"
+        # A search that could not start has printed only an error.
+        [ -s "$results.txt" ] || tail -n 20 "$results.log" > "$results.txt"
+        cat "$results.txt"
+        sed 's/^/    /' "$results.txt" >> "$GITHUB_STEP_SUMMARY"
+        exit "$status"
+    - name: Upload the reports and bundles
+      if: always()
+      uses: actions/upload-artifact@v4
+      with:
+        name: ${{ inputs.artifact }}
+        include-hidden-files: true
+        path: |
+          ${{ runner.temp }}/seatrial-results
+          !${{ runner.temp }}/seatrial-results/**/nodes/*/data

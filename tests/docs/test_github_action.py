@@ -1,0 +1,99 @@
+"""The GitHub action: actionlint accepts it, and its shell steps work outside GitHub."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+yaml = pytest.importorskip("yaml")
+ROOT = Path(__file__).resolve().parents[2]
+ACTION = yaml.safe_load((ROOT / "action.yml").read_text())
+SCRIPTS = {step["id"]: step for step in ACTION["runs"]["steps"] if "run" in step}
+STORE = ROOT / "tests/harness/systems/habits.py"
+
+
+def run_step(name, directory, *, programs=Path(sys.executable).parent, **inputs):
+    """Run a shell step as a runner would, in `directory`, with the directory `programs` first on the PATH."""
+    given = {key: one.get("default") for key, one in ACTION["inputs"].items()} | inputs
+    values = {f"${{{{ inputs.{key} }}}}": value for key, value in given.items()}
+    values["${{ steps.python.outputs.python-path }}"] = sys.executable
+    environment = {key: values[expression] for key, expression in SCRIPTS[name].get("env", {}).items()}
+    environment |= {key: str(directory / key) for key in ("GITHUB_STEP_SUMMARY", "GITHUB_PATH")}
+    environment |= {"RUNNER_TEMP": str(directory), "GITHUB_ACTION_PATH": str(ROOT)}
+    environment["PATH"] = f"{programs}:{os.environ['PATH']}"
+    command = ["bash", "--noprofile", "--norc", "-eo", "pipefail", "-c", SCRIPTS[name]["run"]]
+    return subprocess.run(command, cwd=directory, env=os.environ | environment, capture_output=True, text=True)
+
+
+def describe(directory, habits):
+    command = [sys.executable, "-I", "-S", str(STORE), habits, "{node}", "{data_dir}", "{peer_host}", "{peer_port}"]
+    (directory / "my store.toml").write_text(f"""
+        name = "store"
+        command = {json.dumps(command)}
+        ports.peer = 7000
+        endpoints.http = "http://{{peer_address}}"
+    """)
+    return "my store.toml"
+
+
+def test_no_input_is_pasted_into_a_script():
+    assert not [name for name, step in SCRIPTS.items() if "${{" in step["run"]]
+
+
+@pytest.mark.external
+def test_actionlint_accepts_the_example_workflow_with_the_action(tmp_path):
+    if not (shutil.which("actionlint") and shutil.which("shellcheck")):
+        pytest.skip("this test requires actionlint and shellcheck, which conda-forge has")
+    workflows = tmp_path / ".github/workflows"
+    for directory in (workflows, tmp_path / ".git", tmp_path / ".seatrial-action"):
+        directory.mkdir(parents=True)
+    shutil.copy(ROOT / "action.yml", tmp_path / ".seatrial-action")
+    shutil.copy(ROOT / "examples/github-actions.yml", workflows)
+    # actionlint examines the steps of workflows only, so those of the action are also given to it as one.
+    inputs = {name: {"type": "string"} for name in ACTION["inputs"]}
+    job = {"runs-on": "ubuntu-latest", "steps": ACTION["runs"]["steps"]}
+    (workflows / "steps.yml").write_text(json.dumps({"on": {"workflow_call": {"inputs": inputs}}, "jobs": {"a": job}}))
+    done = subprocess.run(["actionlint"], cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(("restricted", "sudo_status"), [(0, 0), (1, 0), (1, 1)])
+def test_user_namespaces_are_allowed_only_where_they_are_restricted(tmp_path, restricted, sudo_status):
+    for name, script in {"sysctl": f"echo {restricted}", "sudo": f'echo "sudo $*"; exit {sudo_status}'}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    done = run_step("namespaces", tmp_path, programs=tmp_path)
+    assert done.returncode == 0
+    assert ("sudo -n sysctl -w" in done.stdout, "::warning::" in done.stdout) == (restricted, sudo_status)
+
+
+@pytest.mark.slow
+def test_a_missing_file_of_findings_fails_the_job_with_its_name(tmp_path):
+    assert run_step("test", tmp_path, system="own", findings="my findings.toml").returncode == 64
+    assert "my findings.toml" in (tmp_path / "GITHUB_STEP_SUMMARY").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_finding_fails_the_job_with_its_replay_command_in_the_summary(tmp_path):
+    options = "--nodes 1 --env local --workload kv\n--faults pause --repeat 1 --seed 1"
+    inputs = {"system": describe(tmp_path, "errors-in-200"), "budget": "1s", "options": options}
+    done = run_step("test", tmp_path, **inputs)
+    assert done.returncode == 1, done.stdout
+    assert "seatrial run" in (tmp_path / "GITHUB_STEP_SUMMARY").read_text()
+    results = tmp_path / "seatrial-results"
+    assert {"junit.xml", "report.html", "findings.toml"} <= {path.name for path in results.iterdir()}
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_the_action_installs_seatrial(tmp_path):
+    done = run_step("install", tmp_path)
+    assert done.returncode == 0, done.stderr
+    program = Path((tmp_path / "GITHUB_PATH").read_text().strip()) / "seatrial"
+    assert subprocess.check_output([program, "--version"], text=True).startswith("seatrial ")
