@@ -197,3 +197,30 @@ def test_the_overview_keeps_the_systems_text_as_text(tmp_path):
 def test_only_an_uncaught_programming_error_ends_a_thread(log, is_uncaught):
     (error,) = programming_errors([LogLine(0, "1", "", text) for text in log.splitlines()])
     assert error.is_uncaught == is_uncaught
+
+
+def test_a_system_may_refuse_large_values_unless_it_has_taken_them():
+    campaign, large = Campaign(kinds=["kill"]), Trial(value_size=65536)
+    refusal = verdict_of([], doubt="HTTP 413", refuses_writes=True)
+    campaign.add(large, refusal)
+    assert campaign.to_data()["validity"] == "UNKNOWN"
+    campaign.add(BASE, verdict_of([]))
+    assert campaign.to_data()["validity"] == "VALID"
+    assert "skipped  large values: HTTP 413" in format_summary("store", campaign.to_data())
+    campaign.add(large, verdict_of([]))
+    campaign.add(large, refusal)
+    assert campaign.to_data()["validity"] == "UNKNOWN"
+
+
+def test_a_storm_is_shrunk_by_its_rules_and_told_by_its_faults():
+    rules = [{"on": "election", "kind": kind, "duration_ms": [1, 2]} for kind in ("kill", "pause", "kill")]
+    storm = {"kind": "storm", "target": "all", "at_us": 0, "duration_us": 9, "settings": {"reactions": rules}}
+    events = [FaultEvent(time_ns=0, type="inject", id=0, fault="storm", description="storm")]
+    for number, kind in enumerate(("kill", "pause"), start=1):
+        fields = {"fault": kind, "description": kind, "targets": (1,), "evidence": {"trigger": "node 1 was elected"}}
+        events.append(FaultEvent(time_ns=10 * number, type="inject", id=number, **fields))
+    (found,) = failures_of(
+        [symptom(time_ns=15)], FaultPlan.from_data([storm | {"ordered": True, "episode": 0}]), events
+    )
+    assert story_of(found, (), is_minimal=False) == ["kill, after node 1 was elected", "the <b>message</b>"]
+    assert [size_of(smaller)[0] for smaller in candidates(found.rounds, may_kill=True)] == [1, 2, 2, 2, 2]

@@ -111,6 +111,8 @@ class Campaign:
     effective: Counter[str] = field(default_factory=Counter)
     checked: Counter[int] = field(default_factory=Counter)  # the trials that reached the checkers, by number of nodes
     unusable: dict[int, str] = field(default_factory=dict)  # the numbers of nodes with which the system did not start
+    takes_large_values: bool = False  # whether a trial with large values has passed
+    large_values_refused: str = ""  # the reason of a trial in which the system refused them
     documented: Counter[str] = field(default_factory=Counter)
     findings: list[Finding] = field(default_factory=list)
     doubts: dict[str, Group] = field(default_factory=dict)
@@ -130,10 +132,15 @@ class Campaign:
             self._group(self.exceptions, symptom, example)
         if not (is_usual_size or self.checked[trial.nodes]):
             self.unusable[trial.nodes] = examination.doubt
+        elif examination.doubt and self._may_limit_values(trial, examination):
+            self.large_values_refused = examination.doubt
         elif examination.doubt:
             self._group(self.doubts, Symptom(template_of(examination.doubt), "unknown", examination.doubt), example)
         self._prune(example.directory)
         return self.findings[known:]
+
+    def _may_limit_values(self, trial: Trial, examination: Examination) -> bool:
+        return trial.value_size is not None and examination.refuses_writes and not self.takes_large_values
 
     def add_attempt(self, finding: Finding, trial: Trial, verdict: Mapping[str, Any]) -> bool:
         """Count a run that tried to shrink a finding, and return whether it did. Another cause replaces nothing."""
@@ -208,7 +215,9 @@ class Campaign:
 
     def _count(self, trial: Trial, verdict: Mapping[str, Any], examination: Examination) -> None:
         self.trials += 1
-        self.passed += not (examination.failures or examination.documented or examination.doubt)
+        has_passed = not (examination.failures or examination.documented or examination.doubt)
+        self.passed += has_passed
+        self.takes_large_values |= has_passed and trial.value_size is not None
         self.rounds += examination.rounds
         self.cpu_s += verdict.get("cpu_s", 0.0)
         if not self.situations.issuperset(examination.situations):
@@ -244,6 +253,8 @@ class Campaign:
             return f"no {' or '.join(missing)} took effect: use a longer --budget"
         if self.documented and not self.passed:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
+        if self.large_values_refused and not (self.passed or self.findings):
+            return "the system refused large values, and no other trial ran: use a longer --budget"
         return "" if self.effective else "no fault took effect"
 
     def title_of(self, finding: Finding) -> str:
@@ -299,6 +310,7 @@ class Campaign:
             "situations": {kind: situations[kind] for kind in SITUATIONS},
             "progress": self.progress,
             "nodes": sorted(self.checked),
+            "large_values_refused": self.large_values_refused,
             "unusable_nodes": {str(nodes): why for nodes, why in self.unusable.items()},
             "faults": {kind: self.effective[kind] for kind in self.kinds},
         }

@@ -29,7 +29,7 @@ from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.shrinking import candidates, has_storm, is_short
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
-from seatrial.harness.search.trials import Space, with_plan
+from seatrial.harness.search.trials import LARGE_VALUES, Space, with_plan
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.output_directory import new_output
@@ -144,7 +144,8 @@ class _Search:
     def _jobs(self, seeds: Iterator[int]) -> Iterator[Job]:
         campaign = self._campaign
         while not self._unshrunk() and (seed := next(seeds, None)) is not None:
-            trial = self._space.trial(seed, unusable=campaign.unusable, avoided=campaign.avoided())
+            unusable = [*campaign.unusable, *([LARGE_VALUES] if campaign.large_values_refused else [])]
+            trial = self._space.trial(seed, unusable=unusable, avoided=campaign.avoided())
             yield Job(trial, seed, examine, is_worth_keeping)
 
     def _add(self, trial: Trial, verdict: Verdict) -> None:

@@ -110,6 +110,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         documented: The statements of the system's manual that permit its other anomalies.
         doubt: Its reason for UNKNOWN, or "".
+        refuses_writes: Whether the load had no write acknowledged, at all or in the end.
         routine: The templates of the log lines that it had before any failure.
         exceptions: The programming errors that nodes have caught and logged. They do not affect the verdict.
     """
@@ -117,6 +118,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     failures: list[Failure] = []
     documented: list[str] = []
     doubt: str = ""
+    refuses_writes: bool = False
     rounds: int = 0
     situations: list[str] = []
     routine: list[str] = []
@@ -130,15 +132,17 @@ def is_worth_keeping(examination: Examination) -> bool:
 def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     if "checkers" not in verdict:
         return Examination(doubt=verdict["reason"])
-    plan = FaultPlan.from_data(Trial.load(run.trial).plan)
+    trial = Trial.load(run.trial)
+    plan = FaultPlan.from_data(trial.plan)
     events = run.load_faults()
     history = FileHistory(RecordFile(run.history, Op))
     logs = read_logs(run)
     lines = first_of_each_template(logs)
     symptoms = symptoms_of(verdict, history)
     documented = sorted({one.documented for one in symptoms if one.documented})
-    if not symptoms:  # An outage is only a consequence of any other anomaly.
-        symptoms += _outage(run, history)
+    outage = [] if symptoms else _outage(run, history)  # Beside another anomaly, it is only a consequence.
+    if trial.value_size is None:  # Otherwise the system may just have a limit on values.
+        symptoms += outage
     exceptions = _exceptions(logs)
     symptoms += [one for one in exceptions if one.name == THREAD_DIED]
     failures = failures_of([one for one in symptoms if not one.documented], plan, events)
@@ -150,6 +154,7 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
         failures=failures,
         documented=documented,
         doubt=doubt,
+        refuses_writes=bool(outage) or not _has_written(history),
         rounds=len({fault.episode for number, fault in enumerate(plan.faults) if number in injected}),
         situations=sorted({*fault_situations(events), *(f"log {template}" for template in lines)}),
         routine=[] if doubt or documented else [template for template in lines if template not in suspected],
@@ -185,6 +190,10 @@ def _symptom(anomaly: Mapping[str, Any], statement: str, history: History | None
         written_ns=detail.get("first_ns", max(written_ns, default=None)),
         documented=statement,
     )
+
+
+def _has_written(history: History) -> bool:
+    return any(op.type is OpType.OK and access_of(op) == "write" for op in history)
 
 
 def _outage(run: RunDirectory, history: History) -> list[Symptom]:

@@ -96,6 +96,8 @@ def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
         yield _row("covered", f"{', '.join(reached)}; nodes: {', '.join(map(str, result['nodes']))}")
     for nodes, why in result["unusable_nodes"].items():
         yield _row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
+    if result["large_values_refused"]:
+        yield _row("skipped", f"large values: {result['large_values_refused'][:MESSAGE_CHARACTERS]}")
     for statement, trials in result["documented"].items():
         yield _row("skipped", f"documented behavior in {plural(trials, 'trial')}: {statement}")
     if result.get("why_not_exact"):

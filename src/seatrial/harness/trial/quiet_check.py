@@ -175,7 +175,14 @@ class QuietCheck(Observer):
                 f"{self._last_fault()} (last error: {error})"
             )
             self.collected.give_up(f"{outage}: see the system's logs, and {LONGER_WAIT}")
-            self._note_outage(outage)
+            if self._has_worked(part):
+                self._note_outage(outage)
+
+    def _has_worked(self, part: Part) -> bool:
+        """Return whether this part of the load has ever had a write acknowledged."""
+        probed = [workload for workload in auditable(self.workloads) if workload.name == part.service]
+        is_probed = any(workload.registers.writers for workload in probed)
+        return is_probed or self.collected.recovery.parts[part].acknowledged_ns >= 0
 
     def _note_outage(self, outage: str) -> None:
         """Record that the healed cluster refuses writes, unless it has never accepted any."""
@@ -191,7 +198,7 @@ class QuietCheck(Observer):
     async def await_final_recovery(self) -> None:
         """Wait for the load to succeed after the last fault. The judge reports the parts that do not."""
         for part, error in (await self.await_recovery()).items():
-            if part.access == "write" and part.node is None:
+            if part.access == "write" and part.node is None and self._has_worked(part):
                 within = f"within {self.timeout:g} s after {self._last_fault()}"
                 self._note_outage(f"no write of {part.service} was acknowledged {within} (last error: {error})")
 
