@@ -18,6 +18,13 @@ RELEASES = sorted(archive.stem for archive in Path(__file__).parent.glob("*.zip"
 DIRECTORIES = ("tests/scenarios", "tests/scenario_api", "tests/scenario/api")
 PUBLIC = re.compile(r"seatrial(\.(api|env|scenario|sim))?")
 DEADLINE_S = 900
+# The tests that expect a wrong result, which a later release corrected.
+CORRECTED = {
+    # A fetch that fails has no high watermark, as in Kafka (commit 7baf2a87).
+    ("2e84b85", "tests/scenarios/test_follower_reads.py"): [
+        "test_uncommitted_data_is_not_at_a_follower_that_is_cut_off"
+    ],
+}
 
 
 def git(*arguments):
@@ -59,7 +66,8 @@ def test_the_scenarios_pass_unchanged(release, file, tmp_path):
     archive = git("archive", release, "pyproject.toml", "scripts", str(Path(file).parent))
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(tmp_path, filter="data")
-    command = [sys.executable, "-m", "pytest", "-q", "-x", file]
+    command = [sys.executable, "-m", "pytest", "-q", file]
+    command += [f"--deselect={file}::{name}" for name in CORRECTED.get((release, file), ())]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
     assert " passed" in done.stdout, done.stdout
