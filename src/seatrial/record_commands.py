@@ -158,9 +158,7 @@ def report(
     *,
     coverage: Annotated[
         bool,
-        Option(
-            "--coverage", help="Instead, list the largest functions that a run or search with --env exact never ran."
-        ),
+        Option("--coverage", help="Instead, list the largest functions that never ran under --env exact."),
     ] = False,
     lcov: Annotated[Path | None, Option(help="Like --coverage, and write the lines that ran to this file.")] = None,
     allow_code: AllowCode = False,

@@ -49,7 +49,7 @@ def coverage_command(directory: Path, lcov: Path | None) -> int:
 def _stored_in(directory: Path) -> list[Coverage]:
     files = [*directory.glob(COVERAGE), *directory.glob(f"*/{COVERAGE}")]
     if not files:
-        raise BadTrial(f"{directory} has no {COVERAGE}; give the directory of a run or search with --env exact")
+        raise BadTrial(f"{directory} has no {COVERAGE}; give the directory of a run with --env exact")
     try:
         return [Coverage.of_run(file.parent) for file in files]
     except ValueError as error:
