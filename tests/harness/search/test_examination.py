@@ -1,18 +1,29 @@
 """What a search concludes from one run, and how it counts the runs."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from seatrial.checkers.base import Evidence
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, examination_of
-from seatrial.harness.search.findings import Examination, Failure, Symptom, examine, symptoms_of
+from seatrial.harness.search.findings import (
+    Examination,
+    Failure,
+    Symptom,
+    examine,
+    failures_of,
+    is_worth_keeping,
+    symptoms_of,
+)
 from seatrial.harness.search.summary import format_summary
 from seatrial.harness.trial.earned import Claims, check_assumptions
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.run_record import Observations
 from seatrial.harness.trial.verdict import decided
-from seatrial.history import FaultEvent, History, Op, OpType, to_json
+from seatrial.history import FaultEvent, History, Op, OpType, Standstill, to_json
 
 KINDS = ("kill", "pause", "cut")
 PLAN = tuple(
@@ -134,3 +145,68 @@ def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(tmp_path):
     add(campaign, tmp_path, has_started=False, doubt="no start")
     assert campaign.shortcoming() == "2 of 4 trials had no verdict"
     assert examination_of({"reason": "timed out"}).doubt == "timed out"
+
+
+STALL = Standstill(time_ns=0, end_ns=60 * 10**9)
+UNDECIDED = {"validity": "UNKNOWN", "checkers": [{"checker": "kv", "validity": "UNKNOWN", "reason": "no answer"}]}
+OUTAGE = Claims(outage="no write succeeded")
+
+
+@pytest.mark.parametrize(
+    ("observed", "standstills", "is_finding"),
+    [
+        (Observations(claims=OUTAGE), [], True),
+        (Observations(claims=OUTAGE), [STALL], False),
+        (Observations(claims=OUTAGE, host_warning="nearly full"), [], False),
+        (Observations(claims=Claims()), [], False),
+        (Observations(), [], False),
+    ],
+)
+def test_an_outage_is_a_finding_unless_the_host_may_have_caused_it(observed, standstills, is_finding, tmp_path):
+    run = stored(tmp_path, [])
+    observed.store(run)
+    run.standstills.write_text("".join(to_json(one) + "\n" for one in standstills))
+    examination = examine(run, UNDECIDED)
+    assert [one.symptom.name for one in examination.failures] == ["no-recovery"] * is_finding
+    assert is_worth_keeping(examination) is is_finding is not bool(examination.doubt)
+    other = examine(run, failed({"name": "stale"}, validity="INVALID"))
+    assert [symptom.name for one in other.failures for symptom in one.symptoms] == ["stale"]
+
+
+def test_log_lines_are_routine_only_in_a_run_without_doubts_and_an_uncaught_error_is_a_failure(tmp_path):
+    run, passed = stored(tmp_path, []), {"validity": "VALID", "checkers": []}
+    run.node(1).mkdir(parents=True)
+    log = run.node(1) / "stderr.log"
+    log.write_text("elected\n")
+    assert (examine(run, passed).routine, examine(run, UNDECIDED).routine) == (["elected"], [])
+    log.write_text('KeyError: 7\nException in thread "sync" java.lang.NullPointerException\n')
+    examination = examine(run, passed)
+    assert [one.name for one in examination.exceptions] == ["KeyError"]
+    assert [symptom.name for one in examination.failures for symptom in one.symptoms] == ["thread-died"]
+
+
+def test_the_symptoms_of_a_round_are_ordered_by_their_closeness_to_the_cause():
+    times = {"unavailable": 1, "stale": 1, "lost": 1, "replica-divergence": 1, "thread-died": 2, "process-crashed": 1}
+    symptoms = [Symptom(name, name, "", time_ns) for name, time_ns in times.items()]
+    (failure,) = failures_of(symptoms, FaultPlan.from_data(PLAN), [event(0, "inject")])
+    names = [symptom.name for symptom in failure.symptoms]
+    assert names == ["process-crashed", "thread-died", "replica-divergence", "stale", "lost", "unavailable"]
+
+
+@pytest.mark.parametrize(("time_ns", "ids"), [(4, [0, 7]), (5, [0, 7, 8]), (None, [0, 7, 8])])
+def test_the_faults_of_a_storm_count_until_the_symptom(time_ns, ids):
+    began = event(0, "inject")
+    storm = [replace(began, id=number, time_ns=at_ns) for number, at_ns in ((7, 3), (8, 5))]
+    events = [began, replace(began, type="heal"), *storm]
+    (failure,) = failures_of([Symptom("lost", "lost", "", time_ns)], FaultPlan.from_data(PLAN), events)
+    assert [[one.id for one in some] for some in failure.events] == [ids]
+
+
+@pytest.mark.parametrize(
+    ("target", "targets", "pinned"), [("one", (2,), (2,)), ("one", (), "one"), ("all", (2,), "all")]
+)
+def test_only_a_random_target_is_replaced_by_the_node_that_was_hit(target, targets, pinned):
+    plan = FaultPlan.from_data([PLAN[0] | {"target": target}])
+    events = [event(0, "inject", targets=targets, held_site="file:1")]
+    (failure,) = failures_of([Symptom("lost", "lost", "")], plan, events)
+    assert [(fault.target, fault.when) for fault in failure.rounds[0].faults] == [(pinned, None)]
