@@ -49,6 +49,7 @@ READ_BACK_S: Final = 1.0
 LAST_WRITE_ATTEMPTS: Final = 5
 SLOW_WRITES: Final = 500
 DOUBTFUL_PASSES: Final = 2
+DOUBTFUL_SAMPLE: Final = 3  # keys, if the digests show that the replicas agree
 REWRITTEN_KEYS: Final = 4  # for each workload: of the keys that faults have interrupted, and of the others
 REWRITE_PAUSE_S: Final = 0.5
 READS_MAX: Final = 20  # for each workload and node
@@ -299,7 +300,8 @@ class QuietCheck(Observer):
         for workload in auditable(self.workloads):
             if workload.needs_quiet:
                 continue
-            reads = workload.reads_of([key for key in keys if key.startswith(workload.prefix)], self.endpoints)
+            own = [key for key in keys if key.startswith(workload.prefix)]
+            reads = workload.reads_of(own[-DOUBTFUL_SAMPLE:] if workload.samples else own, self.endpoints)
             for _ in range(DOUBTFUL_PASSES):
                 rng = self.rng.child(f"doubtful {workload.name} {recorder.events}")
                 await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)

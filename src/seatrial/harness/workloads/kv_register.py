@@ -183,7 +183,10 @@ class KvWorkload:
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         keys = self._generator.keys if self._generator is not None else ()
-        return self.reads_back(keys[:: 1 + len(keys) // SAMPLE_KEYS] if self._is_sampled else keys, endpoints)
+        if self._is_sampled:
+            written = [key for key in keys if self.registers.last_written(key) is not None] or keys
+            keys = tuple(written[:: 1 + len(written) // SAMPLE_KEYS])
+        return self.reads_back(keys, endpoints)
 
     @property
     def _is_sampled(self) -> bool:
