@@ -51,6 +51,8 @@ UNTIL_REPLACED: Final = 3.0
 SPREAD: Final = 2.0
 PATIENCE: Final = (2.0, 5.0)
 LOAD: Final = (0.3, 0.9)
+LOAD_SHARE_MIN: Final = 0.1
+LOAD_FAILOVER_MS: Final = 1500.0  # A slower system gets a lower load, and so as many requests in a storm.
 
 
 def storm_kinds(choices: Sequence[Choice], setting: Setting) -> list[str]:
@@ -69,12 +71,13 @@ def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: flo
     reactions = [draws.pace(), *draws.slow_network(duration_ms)]
     reactions += [draws.chase()] if rng.chance(CHASE_CHANCE) else []
     reactions += [draws.reaction(_weighted(cues, rng)) for _ in range(rng.choice(REACTIONS))]
+    load_share = max(LOAD_SHARE_MIN, min(1, LOAD_FAILOVER_MS / failover_ms))
     storm = Storm(
         reactions=tuple(reactions),
         failover_ms=failover_ms,
         patience=round(rng.uniform(*PATIENCE), 1),
         restores_majority=rng.chance(RESTORING_CHANCE),
-        load=round(log_uniform(LOAD, rng), 2),
+        load=round(log_uniform(LOAD, rng) * load_share, 2),
     )
     duration_us = round(duration_ms * 1000)
     return Episode(
