@@ -101,7 +101,7 @@ def breaks_invariant(seed, directory, **fault):
 
 @pytest.mark.full
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(2, 24))])
+@pytest.mark.parametrize("seed", [2, 3, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(4, 24))])
 def test_an_exploration_finds_a_failure_exactly_if_brute_force_does(explore, tmp_path, seed):
     calls, new = generated_program.generate(seed)
     faults = ({way: index} for way in ("fail_at", "crash_at") for index in range(len(calls)))

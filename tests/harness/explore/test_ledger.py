@@ -1,11 +1,13 @@
 """An exploration changes no file of the user's, names what it did not test, and blames only what a control confirms."""
 
+import json
 import os
 import resource
 import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 
@@ -169,6 +171,14 @@ def limited(argv, limit, value):
 
     environment = os.environ | {"PYTHONDONTWRITEBYTECODE": "1"}
     return subprocess.run(argv, capture_output=True, text=True, timeout=200, preexec_fn=apply, env=environment)
+
+
+def test_a_finding_is_printed_although_its_files_cannot_be_written(tmp_path):
+    argv = command(tmp_path, "--json", "--check", "test -s conf", "--", "sh", "-c", "echo new > conf")
+    ran = limited(argv, resource.RLIMIT_FSIZE, 2048)
+    assert ran.returncode == 1 and len(json.loads(ran.stdout)["findings"]) == 1
+    assert f"cannot write {Path(tmp_path, 'run/report.html')}: File too large" in ran.stderr
+    assert "Traceback" not in ran.stderr
 
 
 @pytest.mark.nightly

@@ -6,7 +6,10 @@ The setup, the program and the check each run as the node, in its data directory
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import shutil
+import signal
 import stat
 import time
 from collections.abc import Sequence
@@ -33,6 +36,7 @@ from seatrial.harness.explore.records import (
     Step,
     Symptom,
 )
+from seatrial.harness.local.free_space import lack_of_space
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
@@ -82,6 +86,13 @@ class ProgramBench(NodeBench):
         symptoms, log = await self._run_check(status_in(state), timeout)
         logs = [*outcome.logs, ("the check", log)]
         return replace(outcome, symptoms=symptoms, logs=logs, recovery_s=time.monotonic() - began)
+
+    def unexpected_exit(self) -> NodeExited | None:
+        """Return the exit of the last command. A lack of space explains it only if the command reports that."""
+        exited = next(iter(self.cluster.unexpected_exits), None)
+        if exited and exited.cause and lack_of_space(self.cluster.run.root) and not _reports_lack_of_space(exited):
+            return exited
+        return super().unexpected_exit()
 
     @property
     def _commands(self) -> ShellCommands:
@@ -159,6 +170,12 @@ class ProgramBench(NodeBench):
                 await self.cluster.kill(NODE)
         exited = self.unexpected_exit()
         return None if exited is None else exited.exit_status if exited.exit_status >= 0 else 128 - exited.exit_status
+
+
+def _reports_lack_of_space(exited: NodeExited) -> bool:
+    if exited.exit_status in (-signal.SIGXFSZ, 128 + signal.SIGXFSZ):
+        return True
+    return any(os.strerror(number) in exited.log_tail for number in (errno.ENOSPC, errno.EFBIG, errno.EDQUOT))
 
 
 def _has_input(run: Incarnation) -> bool:
