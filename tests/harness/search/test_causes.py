@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from seatrial.harness.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.report.html import render_search
 from seatrial.harness.search.campaign import Campaign
@@ -224,3 +225,12 @@ def test_a_storm_is_shrunk_by_its_rules_and_told_by_its_faults():
     )
     assert story_of(found, (), is_minimal=False) == ["kill, after node 1 was elected", "the <b>message</b>"]
     assert [size_of(smaller)[0] for smaller in candidates(found.rounds, may_kill=True)] == [1, 2, 2, 2, 2]
+
+
+def test_the_blocks_of_all_trials_count_as_situations():
+    campaign = Campaign(kinds=["kill"])
+    for offsets in ((1, 2), (2, 3), (3,)):
+        program = ProgramCoverage(hash="a", path="store", blocks=9, reached=dict.fromkeys(offsets, 0))
+        campaign.add(BASE, verdict_of([], coverage=Coverage(programs=[program])) | {"cpu_s": 1})
+    result = campaign.to_data()
+    assert (result["progress"], result["cpu_s_since_new_situation"]) == ([(1, 2), (2, 3), (3, 3)], 1)

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from seatrial.harness.exact.coverage import Coverage
 from seatrial.harness.faults.shapes import STEP_WEIGHTS
 from seatrial.harness.search.causes import Cause, story_of
 from seatrial.harness.search.findings import Examination, Failure, Harm, Symptom
@@ -24,7 +25,12 @@ from seatrial.harness.search.stored_findings import StoredFinding
 from seatrial.harness.trial.model import Trial
 
 FORMAT: Final = 1
-SITUATIONS: Final = {"site": "call sites", "overlap": "combinations of faults", "log": "log messages"}
+SITUATIONS: Final = {
+    "site": "call sites",
+    "overlap": "combinations of faults",
+    "log": "log messages",
+    "code": "blocks of code",
+}
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
 
 
@@ -106,6 +112,7 @@ class Campaign:
     cpu_s: float = 0.0
     novel_cpu_s: float = 0.0  # when the last new situation was reached
     situations: set[str] = field(default_factory=set)
+    coverage: Coverage = field(default_factory=Coverage)
     progress: list[tuple[float, int]] = field(default_factory=list)  # the CPU time and situations after each trial
     routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing rounds
     effective: Counter[str] = field(default_factory=Counter)
@@ -220,15 +227,23 @@ class Campaign:
         self.takes_large_values |= has_passed and trial.value_size is not None
         self.rounds += examination.rounds
         self.cpu_s += verdict.get("cpu_s", 0.0)
-        if not self.situations.issuperset(examination.situations):
-            self.situations.update(examination.situations)
+        before = self._reached().total()
+        self.situations.update(examination.situations)
+        self.coverage = self.coverage.merged(examination.coverage)
+        if (reached := self._reached().total()) > before:
             self.novel_cpu_s = self.cpu_s
-        self.progress.append((round(self.cpu_s, 1), len(self.situations)))
+        self.progress.append((round(self.cpu_s, 1), reached))
         self.routine.update(examination.routine)
         if "checkers" in verdict:
             self.checked[trial.nodes] += 1
             self.operations += verdict["stats"]["ok"]
             self.effective += Counter(verdict["faults"]["bit"])
+
+    def _reached(self) -> Counter[str]:
+        """Count the situations of each kind."""
+        reached = Counter(situation.partition(" ")[0] for situation in self.situations)
+        reached["code"] = sum(len(program.reached) for program in self.coverage.programs)
+        return reached
 
     def _group(self, groups: dict[str, Group], symptom: Symptom, example: Example) -> None:
         group = groups.setdefault(symptom.key, Group(first_cpu_s=self.cpu_s, symptom=symptom, example=example))
@@ -288,7 +303,7 @@ class Campaign:
         """Return the content of search.json. `problem` is the reason why the search ended early, if it did."""
         reason = problem or self.shortcoming()
         without_finding = "UNKNOWN" if reason else "VALID"
-        situations = Counter(situation.partition(" ")[0] for situation in self.situations)
+        situations = self._reached()
         by_harm = sorted(self.findings, key=lambda finding: list(Harm).index(finding.failure.symptom.harm))
         seen = [self._described(finding) for finding in by_harm]
         findings = [one for one in seen if not one["accepted"]]

@@ -151,6 +151,8 @@ class _Search:
     def _add(self, trial: Trial, verdict: Verdict) -> None:
         for finding in self._campaign.add(trial, verdict, is_usual_size=trial.nodes == self._space.base.nodes):
             _note(f"found {finding.failure.symptom.name} with seed {trial.seed}")
+        if self._campaign.coverage.programs:
+            self._campaign.coverage.save(self._root)
         _note(format_progress(self.save(UNFINISHED)))
 
     def _run_one(self, trial: Trial) -> Verdict:

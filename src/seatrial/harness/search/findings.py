@@ -13,6 +13,7 @@ import msgspec
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.harness.cluster.logs import LINE_MAX, complaint_in, message_of
+from seatrial.harness.exact.coverage import Coverage
 from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
@@ -121,6 +122,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     refuses_writes: bool = False
     rounds: int = 0
     situations: list[str] = []
+    coverage: Coverage = msgspec.field(default_factory=Coverage)
     routine: list[str] = []
     exceptions: list[Symptom] = []
 
@@ -157,6 +159,7 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
         refuses_writes=bool(outage) or not _has_written(history),
         rounds=len({fault.episode for number, fault in enumerate(plan.faults) if number in injected}),
         situations=sorted({*fault_situations(events), *(f"log {template}" for template in lines)}),
+        coverage=Coverage.of_run(run.root),
         routine=[] if doubt or documented else [template for template in lines if template not in suspected],
         exceptions=[one for one in exceptions if one.name != THREAD_DIED],
     )
