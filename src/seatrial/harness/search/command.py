@@ -193,7 +193,8 @@ class _Search:
     def _may_shrink(self, runs: int) -> bool:
         budget_s = self._repeats.budget_s
         has_time = budget_s is None or self._shrinking_s < SHRINK_SHARE * budget_s
-        return runs < (SHRINK_RUNS_MAX if has_time else SHRINK_RUNS_MIN)
+        runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
+        return runs < SHRINK_RUNS_MIN or (has_time and runs < runs_max)
 
 
 def _note(text: str) -> None:
