@@ -23,6 +23,7 @@ nav:
       - start/install.md
       - start/first-run.md
       - start/report.md
+      - start/rust.md
       - start/etcd-bug.md
   - Concepts:
       - concepts/how-a-run-works.md

@@ -1,0 +1,59 @@
+"""Run the commands of the tutorial in Rust, whose build takes too long for the test of all pages."""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGE = (ROOT / "docs/start/rust.md").read_text()
+ENVIRONMENT = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+COMMANDS = re.findall(r"^\$ (.*)$", PAGE, flags=re.MULTILINE)
+
+
+def run(command, directory):
+    """Run a command of the page. It must succeed, or be INVALID if it switches the bug on."""
+    command = command.replace("seatrial up", "seatrial up --control 127.0.0.1:0")
+    done = subprocess.run(command, shell=True, cwd=directory, env=ENVIRONMENT, capture_output=True, text=True)
+    assert done.returncode == ("unconfirmed_reads=true" in command), f"{command}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+@pytest.mark.parametrize(
+    ("language", "file"),
+    [("toml", "openraft/store.toml"), ("rust", "openraft/tests/failover.rs"), ("go", "scenario-go/failover_test.go")],
+)
+def test_the_page_shows_the_examples_as_they_are(language, file):
+    blocks = re.findall(rf"```{language}\n(.*?)```", PAGE, flags=re.DOTALL)
+    assert blocks and all(block in (ROOT / "examples" / file).read_text() for block in blocks)
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(420)
+def test_a_scenario_runs_in_go_test():
+    if shutil.which("go") is None:
+        pytest.skip("this example requires Go")
+    (command,) = [command for command in COMMANDS if "go test" in command and "cargo" not in command]
+    assert "PASS" in run(command, ROOT / "examples/scenario-go")
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.timeout(1800)
+def test_the_tutorial_works_from_the_build_to_the_debugger(tmp_path):
+    if not (shutil.which("cargo") and shutil.which("gdb")):
+        pytest.skip("the tutorial requires cargo and gdb")
+    run(COMMANDS[0], tmp_path)
+    directory = tmp_path / COMMANDS[1].removeprefix("cd ")
+    for command in COMMANDS[2:]:
+        if command.startswith("seatrial debug"):
+            steps = [word for step in re.findall(r"^\(gdb\) (.*)$", PAGE, flags=re.MULTILINE) for word in ("-ex", step)]
+            assert '$1 = "kv.' in run(f"{command} -- -batch {shlex.join(steps)}", directory)
+        elif "hashicorp-raft" not in command:
+            run(command, directory)
