@@ -53,8 +53,9 @@ def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "mine.py").write_text(BY_SEED)
     words = ["--checker", "mine.py:judge", "--faults", "kill", "--duration", "3s", "--seed=5"]
-    for more in (["--repeat", "1"], ["--out", "single"]):
-        subprocess.run([*RUN, *words, *more], timeout=55)
+    subprocess.run([*RUN, *words], timeout=55)
+    (tmp_path / "runs").rename(tmp_path / "single")
+    subprocess.run([*RUN, *words, "--repeat", "1"], timeout=55)
     plan = Trial.load(tmp_path / "single/trial.toml").stored_plan
     assert any(fault.get("episode_name") for fault in plan)
     for path in ("runs/seed-5/trial.toml", "runs/trial.toml"):
