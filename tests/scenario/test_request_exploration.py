@@ -195,6 +195,31 @@ class TestRedis:
         finally:
             stop.set()
 
+    @pytest.mark.full
+    def test_a_fault_that_only_a_background_writer_met_makes_the_verdict_unknown(self, cluster, db):
+        stop, was_hit = threading.Event(), threading.Event()
+
+        def tick():
+            while not stop.wait(0.02):
+                with suppress(pytest.importorskip("redis").ConnectionError):
+                    db.rpush("paid", 0)
+                was_hit.set()
+
+        def pay(number):
+            assert was_hit.wait(60)
+            db.rpush("paid", number)
+
+        def results():
+            return [number for number in db.lrange("paid", 0, -1) if number != b"0"]
+
+        try:
+            with cluster.inject("drop-response", "all"), cluster.feed(pay, count=2, retries=3):
+                threading.Thread(target=tick).start()
+            with pytest.raises(CheckFailed, match="UNKNOWN: no request failed, and the application also commits"):
+                cluster.check_application(results=results, settle_s=0)
+        finally:
+            stop.set()
+
     def test_a_transaction_that_no_fault_hit_makes_the_verdict_unknown(self, cluster, db):
         def pay(number):
             db.sadd("paid", number)

@@ -6,6 +6,7 @@ transaction that wrote.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
@@ -22,6 +23,7 @@ from seatrial.inputs.screen import clipped
 
 NAMES_SHOWN_MAX: Final = 3
 NAME_COLUMNS: Final = 160
+IDLE_S: Final = 1.0  # for which the commits of an application without requests are observed
 
 
 def faults_since(faults: Sequence[FaultEvent], since_ns: int) -> list[FaultEvent]:
@@ -77,6 +79,20 @@ class Coverage:
     async def gap(self, faults: Sequence[FaultEvent], ignore: Collection[str]) -> str:
         """Name the transactions that a kind of commit fault never hit, or return "" if there are none."""
         return missed_transactions(faults, await self.commits(), await self.commits(only_sql=True), ignore)
+
+    async def hits_of_background_only(self, faults: Sequence[FaultEvent]) -> str:
+        """Describe the transactions that faults hit if the application commits all of them by itself, or return ""."""
+        hit = set[str]().union(*hits_by_kind(faults).values())
+        if not hit:
+            return ""
+        before = await self.commits()
+        await asyncio.sleep(IDLE_S)
+        if hit - (await self.commits() - before).keys():
+            return ""
+        return (
+            f"no request failed, and the application also commits {quoted(*sorted(hit))} without one, "
+            "so the faults may have missed the requests: raise their `count`, or explore the request"
+        )
 
 
 def missed_transactions(

@@ -18,13 +18,12 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.database_session import REQUEST_ERROR
 from seatrial.history import OpType
 from seatrial.inputs.wording import plural
-from seatrial.scenario.application_conditions import is_ignored, quoted
+from seatrial.scenario.application_conditions import IDLE_S, is_ignored, quoted
 from seatrial.scenario.request_bench import RECOVERY_S_MIN, Bench, holds_within
 from seatrial.scenario.request_findings import ATTEMPTS, Commit, Experiment, Explored, Way
 from seatrial.scenario.request_results import Outcome, read_outcome, violation_of
 from seatrial.scenario.request_verdict import COMPLETION_S_MIN, final_outcome, incomplete, undecided
 
-IDLE_S: Final = 1.0
 RECORDINGS: Final = 3
 RECORDING_QUIET_S: Final = 0.4
 FIRST_EFFECT_S_MIN: Final = 10.0  # A worker may still be starting.
@@ -178,6 +177,7 @@ class Exploration:
         except ClusterError as error:  # The findings so far are still valid.
             self._log.problems.append(str(error))
             self._log.works_in_background = True  # A missing effect may be due to the application being down.
+            self._log.violation = ""  # The application did not get the time to repair it.
             return await read_outcome(bench.cluster, bench.shape)
         return outcome
 

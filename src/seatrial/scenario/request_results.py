@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
+import shutil
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -117,7 +118,11 @@ async def _evaluate(cluster: Cluster, source: Any) -> Any:
 async def _select(cluster: Cluster, query: str) -> Sequence[Any]:
     try:
         return await asyncio.wait_for(ask_database(cluster, query), QUERY_TIMEOUT_S)
-    except (ValueError, ClusterError):
+    except ValueError as error:
+        if shutil.which(query.strip().partition(" ")[0]):
+            raise ValueError(f"{error}; `seatrial explore` takes a command as exec:COMMAND") from error
+        raise
+    except ClusterError:
         raise
     except Exception as error:
         raise ClusterError(f"the query {query!r} got no response: {error!r}") from error

@@ -48,6 +48,11 @@ async def check_requests(
         raise ValueError("no request was sent; call `feed` with the application's URL or a function first")
     feed.is_checked = True
     outcome = await final_outcome(cluster, shape, feed.sent)
+    faults = faults_since(faults, min(one.begin_ns for one in feed.sent.values()))
+    is_undisturbed = all(one.outcome is OpType.OK and one.attempts == 1 for one in feed.sent.values())
+    gap = await coverage.gap(faults, shape.ignore)
+    if is_undisturbed and not gap:
+        gap = await coverage.hits_of_background_only(faults)
     await coverage.end()
     refused = [number for number in incomplete(feed.sent, outcome) if _was_repeat_refused(feed.sent[number])]
     if refused := refused[:REPEATED_MAX]:
@@ -55,7 +60,6 @@ async def check_requests(
         for number in refused:
             feed.sent[number].is_abandoned = feed.sent[number].is_refused and not feed.sent[number].is_deferred
         outcome = await final_outcome(cluster, shape, feed.sent)
-    faults = faults_since(faults, min(one.begin_ns for one in feed.sent.values()))
     verdict = judge_requests(
         feed.sent, outcome.total, faults, exactly_once=shape.exactly_once, kinds=kinds, pending=outcome.pending
     )
@@ -66,7 +70,7 @@ async def check_requests(
         untested["repeats"] = "no outcome was unknown" if feed.may_repeat else "`feed` has no `retries`"
     if cluster.database_proxies and not hits_by_kind(faults):
         untested["single commits"] = "no fault such as drop-response was injected"
-    return unless_untested(with_untested(verdict, untested), await coverage.gap(faults, shape.ignore))
+    return unless_untested(with_untested(verdict, untested), gap)
 
 
 def _was_repeat_refused(sent: Sent) -> bool:

@@ -3,9 +3,11 @@
 import asyncio
 import json
 import os
+import shlex
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -184,3 +186,21 @@ def test_a_kill_ends_a_command_without_blaming_it(build, compose):
 def test_an_image_of_another_architecture_is_refused(build):
     with pytest.raises(BadImage, match="it is for linux/s390x"):
         fetch(f"docker-archive:{build('app', architecture='s390x')}")
+
+
+@pytest.mark.nightly
+def test_an_application_on_the_host_is_explored_on_the_databases_of_a_project(build, compose, tmp_path):
+    pytest.importorskip("psycopg")
+    pytest.importorskip("redis")
+    build("cache", ["redis-server", "redis-cli"])
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    system = compose("services: {index: {image: cache.tar, command: redis-server --port 7000 --protected-mode no}}")
+    (tmp_path / "ports.yaml").write_text(f"services: {{index: {{ports: ['{port}:7000']}}}}")
+    service = shlex.join([sys.executable, str(Path(__file__).parents[2] / "scenario/order_service.py"), "indexed"])
+    command = [sys.executable, "-m", "seatrial", "explore", "--system", system, "--system", "postgres"]
+    command += ["--option", "override=ports.yaml", "--option", "databases=index:redis", "--faults", "drop-response"]
+    command += ["--app", f"REDIS_URL=redis://127.0.0.1:{port} {service}", "--request", "http://127.0.0.1:{port}/{n}"]
+    command += ["--results", "index: SMEMBERS orders", "--results", "SELECT id FROM orders", "--settle", "0.5s"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=280)
+    assert done.stdout.startswith("VALID  2 faults at 2 commits"), done.stdout + done.stderr
