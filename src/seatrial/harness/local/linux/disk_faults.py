@@ -11,6 +11,7 @@ import itertools
 import json
 import marshal
 import os
+import resource
 import select
 import socket
 import subprocess
@@ -36,7 +37,9 @@ from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
 from seatrial.inputs.cancellation import run_shielded
 
-PYTHON = (sys.executable, "-I", "-S")
+# Under `ulimit -f`, Python would cache truncated bytecode, which breaks every later import of that module.
+_LIMITS_FILES: Final = resource.getrlimit(resource.RLIMIT_FSIZE)[0] != resource.RLIM_INFINITY
+PYTHON = (sys.executable, "-I", "-S", *["-B"] * _LIMITS_FILES)
 ANSWER_S = 30.0  # The supervisor normally responds within a millisecond, but the host may be overloaded.
 NAME = "the seccomp supervisor"
 ACTIONS: Final = ("short", "stop", "stop-after")
