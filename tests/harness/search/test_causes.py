@@ -11,7 +11,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.causes import STORY_LINES, STORY_WIDTH, story_of
 from seatrial.harness.search.findings import Examination, Failure, Symptom, failures_of
 from seatrial.harness.search.log_lines import LogLine, programming_errors
-from seatrial.harness.search.shrinking import candidates, size_of
+from seatrial.harness.search.shrinking import candidates, size_of, without_storm
 from seatrial.harness.search.stored_findings import encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_summary
 from seatrial.harness.trial.model import BadTrial, Trial
@@ -224,7 +224,9 @@ def test_a_storm_is_shrunk_by_its_rules_and_told_by_its_faults():
         [symptom(time_ns=15)], FaultPlan.from_data([storm | {"ordered": True, "episode": 0}]), events
     )
     assert story_of(found, (), is_minimal=False) == ["kill, after node 1 was elected", "the <b>message</b>"]
-    assert [size_of(smaller)[0] for smaller in candidates(found.rounds, may_kill=True)] == [1, 2, 2, 2, 2]
+    assert [size_of(smaller)[0] for smaller in candidates(found.rounds, may_kill=True)] == [10, 20, 20, 20, 20]
+    (((episode,),), none) = (without_storm(found, LogLine(12, node, "", "unusual")) for node in "12")
+    assert ([(fault.kind, fault.target) for fault in episode.faults], none) == ([("kill", (1,))], [])
 
 
 def test_the_blocks_of_all_trials_count_as_situations():

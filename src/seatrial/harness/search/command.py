@@ -6,11 +6,12 @@ Invariant: search.json is complete after each trial, so an interrupted search ke
 from __future__ import annotations
 
 import json as json_library
+import math
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from itertools import count, takewhile
+from itertools import count, islice, takewhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,7 +27,7 @@ from seatrial.harness.rundir import write_whole
 from seatrial.harness.search.campaign import Campaign, Finding
 from seatrial.harness.search.findings import examine, is_worth_keeping
 from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.shrinking import candidates, has_storm, is_short
+from seatrial.harness.search.shrinking import candidates, has_storm, is_short, without_storm
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
 from seatrial.harness.search.trials import LARGE_VALUES, Space, with_plan
@@ -110,7 +111,7 @@ class _Search:
 
     def run(self) -> str:
         """Run trials until the budget is spent, and shrink each finding at once. Return why it ended earlier, or ""."""
-        seeds = self._repeats.seeds(self._space.base.seed)
+        seeds = self._seeds(self._clock.now_us())
         for stored in self._campaign.stored:
             self._try_again(stored)
         while True:
@@ -120,6 +121,16 @@ class _Search:
                 return problem
             if not self._unshrunk():
                 return ""
+
+    def _seeds(self, began_us: int) -> Iterator[int]:
+        """Yield the seeds of new trials until the budget is spent. Shrinking extends it by up to its share."""
+        first = self._space.base.seed
+        budget_s = self._repeats.budget_s or math.inf
+        for seed in islice(count(first), self._repeats.runs):
+            spent_s = (self._clock.now_us() - began_us) / 1e6 - min(self._shrinking_s, SHRINK_SHARE * budget_s)
+            if seed != first and spent_s >= budget_s:
+                return
+            yield seed
 
     def _unshrunk(self) -> list[Finding]:
         return [finding for finding in self._campaign.findings if finding.needs_shrinking]
@@ -185,7 +196,10 @@ class _Search:
     def _next_candidate(self, finding: Finding, tried: Sequence[Trial]) -> Trial | None:
         """Return a smaller trial that has not run. The candidates of a long plan get a second seed."""
         trial, rounds = finding.example.trial, finding.failure.rounds
-        plans = [plan_of(one) for one in candidates(rounds, may_kill=Kill.name in self._space.kinds)]
+        cause = self._campaign.cause_of(finding)
+        line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
+        direct = [] if line is None else without_storm(finding.failure, line)
+        plans = [plan_of(one) for one in (*direct, *candidates(rounds, may_kill=Kill.name in self._space.kinds))]
         seeds = [trial.seed] if is_short(rounds) else [trial.seed, trial.seed + 1]
         smaller = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)
         return next((one for one in smaller if one not in tried), None)

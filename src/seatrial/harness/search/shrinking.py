@@ -9,14 +9,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.episodes import Episode, beyond_budget
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.process import Kill
+from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.search.findings import Failure
+from seatrial.harness.search.log_lines import LogLine
 from seatrial.inputs.fault_traits import Trait
 
 REPEATS: Final = 4  # A race may need several attempts.
 FEW_ROUNDS: Final = 3
+FAULTS_PER_RULE: Final = 10
 
 Rounds = Sequence[Episode]
 
@@ -34,11 +38,11 @@ def has_storm(rounds: Rounds) -> bool:
 def size_of(rounds: Rounds) -> tuple[int, int, int]:
     """Return the numbers of faults, of triggers and of power failures. A smaller tuple is a plainer plan.
 
-    Each rule of a storm counts as a fault.
+    Each rule of a storm counts as several faults.
     """
     faults = [fault for episode in rounds for fault in episode.faults]
     triggers = sum(fault.when is not None for fault in faults)
-    count = sum(len(reactions_of(fault)) or 1 for fault in faults)
+    count = sum(FAULTS_PER_RULE * len(reactions_of(fault)) or 1 for fault in faults)
     return count, triggers, sum(fault.has(Trait.LOSES_UNSYNCED_DATA) for fault in faults)
 
 
@@ -49,6 +53,27 @@ def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
     """
     plans = [*_fewer_rounds(rounds), *(_plainer(rounds, may_kill) if is_short(rounds) else ())]
     return [plan for plan in plans if plan and size_of(plan) < size_of(rounds)]
+
+
+def without_storm(failure: Failure, line: LogLine) -> list[Rounds]:
+    """Return a plan with only the storm's last fault on a node before it logged this line, if there was one."""
+    if not failure.rounds:
+        return []
+    rules = {by_name(rule["kind"]).name: rule for fault in failure.rounds[-1].faults for rule in reactions_of(fault)}
+    before = [event for event in failure.events[-1] if event.fault in rules and event.time_ns <= line.time_ns]
+    on_node = [event for event in before if line.node in map(str, event.targets)]
+    if not on_node:
+        return []
+    rule = rules[on_node[-1].fault]
+    fault = PlannedFault(
+        at_us=0,
+        duration_us=round(max(rule["duration_ms"]) * 1000),
+        kind=rule["kind"],
+        target=on_node[-1].targets,
+        settings=rule.get("settings", {}),
+    )
+    upgrades = [episode for episode in failure.rounds if episode.required]
+    return [[*upgrades, Episode(name="single fault", faults=[beyond_budget(fault)])]]
 
 
 def is_short(rounds: Rounds) -> bool:
