@@ -18,7 +18,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination, Failure, logged_exceptions, symptoms_of
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.summary import format_summary
-from seatrial.harness.search.trials import ROUNDS, Space, exact_obstacle
+from seatrial.harness.search.trials import ROUNDS, ROUNDS_PER_STORM, STORMS, Space, exact_obstacle
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
@@ -29,13 +29,15 @@ ETCD = {"system": "etcd", "environment": "exact"}
 
 @pytest.mark.slow
 def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
-    space = Space.of(ETCD)
+    space = Space.of(ETCD | {"seed": 0})
     trials = [space.trial(seed) for seed in range(20)]
     for trial in trials:
         trial.save(tmp_path / "trial.toml")
         assert resolve({"seed": trial.seed}, Trial.read_fields(tmp_path / "trial.toml")) == trial
-        assert len(Prepared.of(trial).plan.episodes()) == ROUNDS
-    assert Space.of(ETCD).trial(7) == trials[7]
+        rounds = [ROUNDS - (ROUNDS_PER_STORM - 1) * storms for storms in (0, *STORMS)]
+        episodes = len(Prepared.of(trial).plan.episodes())
+        assert episodes in rounds or episodes - 1 in rounds  # One more round may leave a node far behind.
+    assert Space.of(ETCD | {"seed": 0}).trial(7) == trials[7]
     assert {trial.nodes for trial in trials} == {1, 3, 5}
     assert len({str(trial.tunables) for trial in trials}) > 3
 
