@@ -258,6 +258,7 @@ def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
     assert set(FAULTS) - set(every_kind(nodes=3, has={"links"})) == {
         "majorities-ring",
         "messages",
+        "reorder",
         *of_drivers,
         *of_requests,
         *on_machines,
