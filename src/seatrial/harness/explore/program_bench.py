@@ -37,6 +37,7 @@ from seatrial.harness.explore.records import (
     Symptom,
 )
 from seatrial.harness.local.free_space import lack_of_space
+from seatrial.harness.local.interruptions import BY_FILTER, EINTR_TEXT
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
@@ -88,9 +89,16 @@ class ProgramBench(NodeBench):
         return replace(outcome, symptoms=symptoms, logs=logs, recovery_s=time.monotonic() - began)
 
     def unexpected_exit(self) -> NodeExited | None:
-        """Return the exit of the last command. A lack of space explains it only if the command reports that."""
+        """Return the exit of the last command, unless it reports an error that the harness or the host caused.
+
+        Every command exits, and a shell's calls are often interrupted by SIGCHLD, so these alone prove nothing.
+        """
         exited = next(iter(self.cluster.unexpected_exits), None)
-        if exited and exited.cause and lack_of_space(self.cluster.run.root) and not _reports_lack_of_space(exited):
+        if exited is None or not exited.cause:
+            return exited
+        if exited.cause.endswith(BY_FILTER) and not EINTR_TEXT.search(exited.log_tail):
+            return exited
+        if lack_of_space(self.cluster.run.root) and not _reports_lack_of_space(exited):
             return exited
         return super().unexpected_exit()
 
