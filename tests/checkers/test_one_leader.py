@@ -85,3 +85,25 @@ def test_leaders_that_report_the_term_of_their_last_applied_entry_pass(seed):
             applied = rng.randint(applied, len(entry_terms) - 1)
             statuses += leading(node, entry_terms[applied], len(statuses), applied, commit_index=len(entry_terms) - 1)
     assert check(statuses).validity is Validity.VALID
+
+
+def following(term, time_ns, applied, **fields):
+    return leading(2, term, time_ns, applied, role="follower", **fields)
+
+
+@pytest.mark.parametrize(
+    ("before", "is_reported"),
+    [
+        (following(1, 50, 4) + following(2, 60, 4), True),
+        (following(1, 50, 4) + following(2, 60, 4) + following(2, 70, 4), True),
+        (following(1, 50, 4), False),
+        (following(2, 60, 4), False),
+        (following(1, 50, 3) + following(2, 60, 4), False),  # The term may be that of an applied entry.
+        (following(1, 50, None) + following(2, 60, None), False),
+        (following(1, 50, 4) + following(2, 60, 4, leader=1) + following(2, 70, 4), False),
+        (following(1, 50, 4, incarnation=0) + following(2, 60, 4), False),
+    ],
+)
+def test_a_leader_without_progress_counts_if_its_campaign_was_seen(before, is_reported):
+    verdict = check(EARLIER + FIRST + before + leading(2, 2, 105, 4))
+    assert [one.name for one in verdict.anomalies] == ["two-leaders-in-one-term"] * is_reported

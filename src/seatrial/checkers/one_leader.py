@@ -4,7 +4,8 @@ The fields of a status may have been read at different instants, or may lag. For
 its predecessor's term until it has applied an entry, and a deposed leader may report a new term before its new role.
 
 Invariant: unless statuses are atomic, a node counts as the leader of a term only if it made progress between two
-statuses that both say so, and a later status repeats it.
+statuses that both say so, and a later status repeats it. It also counts if its election was seen: it reported the new
+term without a leader and without having applied anything, so neither its term nor its role lagged.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import combinations, groupby
+from itertools import combinations, groupby, takewhile
 from typing import Final
 
 from seatrial.checkers.access import access_of
@@ -27,6 +28,7 @@ class Tenure:
     """Consecutive statuses in which one incarnation of a node claimed to lead one term."""
 
     samples: Sequence[StatusSample]
+    was_seen_elected: bool = False
 
     @property
     def first(self) -> StatusSample:
@@ -36,6 +38,8 @@ class Tenure:
         return max(self.first.time_ns, other.first.time_ns) < min(self.samples[-1].time_ns, other.samples[-1].time_ns)
 
     def is_confirmed(self, history: History) -> bool:
+        if self.was_seen_elected:
+            return True
         if len(self.samples) < CONFIRMING_SAMPLES:
             return False
         repeated = self.samples[-2]
@@ -67,10 +71,26 @@ def tenures_of(samples: Iterable[StatusSample]) -> list[Tenure]:
         by_replica[sample.group, sample.node].append(sample)
     tenures = []
     for of_replica in by_replica.values():
+        before: list[StatusSample] = []
         for (role, term, _), same in groupby(of_replica, lambda one: (one.role, one.term, one.incarnation)):
+            run = list(same)
             if role == "leader" and term is not None:
-                tenures.append(Tenure(list(same)))
+                tenures.append(Tenure(run, was_seen_elected=_shows_campaign(before, run[0])))
+            before += run
     return sorted(tenures, key=lambda tenure: tenure.first.time_ns)
+
+
+def _shows_campaign(before: Sequence[StatusSample], leading: StatusSample) -> bool:
+    """Return whether a node's statuses, up to the first in which it leads, show how it entered that term."""
+    campaign = list(takewhile(lambda one: one.term == leading.term, reversed(before)))
+    if not campaign or len(campaign) == len(before):
+        return False
+    earlier = before[-len(campaign) - 1]
+    if earlier.term is None or earlier.last_applied is None or earlier.incarnation != leading.incarnation:
+        return False
+    is_idle = all(one.last_applied == earlier.last_applied for one in campaign)
+    has_no_leader = all(one.leader is None and one.role != "leader" for one in campaign)
+    return is_idle and has_no_leader and earlier.term < (leading.term or 0)
 
 
 def two_leaders(tenures: Sequence[Tenure], *, atomic: bool) -> Iterator[Anomaly]:

@@ -22,8 +22,8 @@ INTERVAL_S = 0.1
 EXACT_INTERVAL_S = 0.5
 # A term or an index may fall only briefly. So a restarted node is polled at the shorter interval for this long.
 CLOSE_WATCH_NS = 500_000_000
-# A node's rare log line in a storm may show a new leader, so the node is polled this much later.
-AFTER_CUE_S = 0.005
+# In a storm, a node's rare log line may show an election, so the node is polled at once, but at most this often.
+CUED_INTERVAL_S = 0.005
 UNCHANGED_MAX_NS = 2_000_000_000
 ANSWER_TIMEOUT_S = 0.5
 LAST_ANSWER_S = 10.0  # longer, because there is no later poll
@@ -75,14 +75,14 @@ class StatusPoll:
             await self._pause(node, min(max(pause_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
 
     async def _pause(self, node: int, seconds: float) -> None:
-        """Wait for this long, or until shortly after a cue of the node."""
+        """Wait for this long, or until a cue of the node."""
+        await asyncio.sleep(CUED_INTERVAL_S)
         cued = self._cued[node]
-        timer = asyncio.get_running_loop().call_later(max(0, seconds - AFTER_CUE_S), cued.set)
+        timer = asyncio.get_running_loop().call_later(max(0, seconds - CUED_INTERVAL_S), cued.set)
         try:
             await cued.wait()
         finally:
             timer.cancel()
-        await asyncio.sleep(AFTER_CUE_S)
         cued.clear()
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:
