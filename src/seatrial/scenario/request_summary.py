@@ -15,7 +15,7 @@ from seatrial.exit_status import EXIT_STATUS, error_object, print_error
 from seatrial.harness.report.html import render
 from seatrial.harness.rundir import RecordWriter, RunDirectory, write_whole
 from seatrial.harness.trial.stored_run import as_check_result
-from seatrial.harness.trial.verdict import results
+from seatrial.harness.trial.verdict import results, write_with_report
 from seatrial.history import AnyRecord, Op, OpType
 from seatrial.inputs.terminal import printable_line
 from seatrial.scenario import ScenarioCluster
@@ -40,9 +40,7 @@ def write_run(run: RunDirectory, cluster: ScenarioCluster, explored: Explored, r
         "run_directory": str(run.root),
         "report": str(run.report),
     }
-    write_whole(run.verdict, json.dumps(document, indent=1) + "\n")
-    render(run)
-    return document
+    return write_with_report(run, document)
 
 
 def check_stored(root: Path, *, report: Path | None, as_json: bool) -> int:
