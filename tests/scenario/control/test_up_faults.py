@@ -73,3 +73,10 @@ async def test_one_address_follows_the_primary(cluster):
             return await served_by() == str(new)
 
         await eventually(has_followed, 20)
+
+
+@pytest.mark.timeout(150)
+def test_a_plan_with_a_storm_is_accepted():
+    words = [*UP, "--faults", "pause", "--seed", "1", "--", "sh", "-c", "sleep 3; exit 5"]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=140)
+    assert done.returncode == 5 and "faults that took effect: pause " in done.stderr, done.stderr

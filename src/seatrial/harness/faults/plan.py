@@ -87,6 +87,13 @@ class PlannedFault:
         """Return the fault object. Raises ValueError."""
         return build_fault(self.kind, self.settings)
 
+    def parts(self) -> list[Fault]:
+        """Return the fault object, or for a storm those that it may inject. Raises ValueError."""
+        fault = self.build()
+        if not isinstance(fault, Storm):
+            return [fault]
+        return [build_fault(reaction.kind, reaction.settings) for reaction in fault.reactions]
+
     def has(self, trait: Trait) -> bool:
         return trait in by_name(self.kind).traits
 
@@ -192,7 +199,7 @@ class FaultPlan:
     @classmethod
     def from_data(cls, data: Iterable[Mapping[str, Any]]) -> Self:
         """Parse a plan. Raises ValueError that names the fault and its problem."""
-        faults = [_read(number, raw) for number, raw in enumerate(_without_obligations(list(data)))]
+        faults = [_read(number, raw) for number, raw in enumerate(without_obligations(list(data)))]
         return cls(tuple(sorted(faults, key=lambda fault: fault.at_us)))
 
 
@@ -345,7 +352,7 @@ def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> li
 PLANNED_KEYS = tuple(key.name for key in fields(PlannedFault))  # The first four are required.
 
 
-def _without_obligations(data: Sequence[Mapping[str, Any]]) -> Iterable[Mapping[str, Any]]:
+def without_obligations(data: Sequence[Mapping[str, Any]]) -> Iterable[Mapping[str, Any]]:
     """Read the key `obligation` of release 0.4, whose text and position implied the load."""
     loads = {" at rest": Load.AT_REST, " idle nodes": Load.IDLE, " under latency": Load.SINGLE_WRITES}
     for raw in data:

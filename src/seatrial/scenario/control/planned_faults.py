@@ -52,8 +52,9 @@ class PlannedFaults:
         self._wanted = [*of_nodes, *of_programs]
         self.kinds = [*dict.fromkeys(kind for kind, _ in self._wanted)]
         for planned in plan_for(trial, cluster.driver).faults if trial else ():
-            if reason := planned.build().unavailable(cluster):
-                raise ValueError(f"--faults {planned.kind}: {reason}")
+            for fault in planned.parts():
+                if reason := fault.unavailable(cluster):
+                    raise ValueError(f"--faults {fault.name}: {reason}")
 
     def start(self) -> None:
         if self._tasks or self.error or self._is_over:
