@@ -13,8 +13,9 @@ import pytest
 from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.model import FORMAT, BadTrial, Trial
+from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.simulated import run_simulated
 from seatrial.history import OpType
 
@@ -31,7 +32,7 @@ def seatrial(*arguments: str, **environment: str) -> subprocess.CompletedProcess
 
 @pytest.mark.full
 def test_the_same_trial_gives_the_same_history_in_another_process_watched_or_not(tmp_path: Path) -> None:
-    trial = Trial(format=FORMAT, environment="sim", faults=("kill", "messages"), duration_s=6.0, seed=11)
+    trial = resolve({"environment": "sim", "faults": ("kill", "messages"), "duration_s": 6.0, "seed": 11}, None)
     quiet = RunDirectory(tmp_path / "quiet")
     verdict = run_simulated(Prepared.of(trial), quiet, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
