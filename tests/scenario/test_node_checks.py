@@ -1,4 +1,4 @@
-"""What a test's checks see of its nodes, with statuses and exits that are given and in virtual time."""
+"""Tests of a scenario's node checks, with given statuses and exits, in virtual time."""
 
 import asyncio
 from types import SimpleNamespace

@@ -120,7 +120,8 @@ def wanted_by(item: pytest.Item) -> ClusterRequest:
         # Synchronous tests, shared clusters and certificates need real processes.
         is_real = asked["scope"] != "function" or not _is_coroutine(item) or _is_secured(asked)
         is_real |= "upgrade_from" in asked.get("options", {})
-        able = [name for name in can if name != "sim" or (system == "own" and not is_real)]
+        can_simulate = system == "own" and not is_real
+        able = [name for name in can if name != "sim" or can_simulate]
         environment = able[0] if able else can[0]
     return ClusterRequest(
         environment=environment,

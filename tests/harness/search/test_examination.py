@@ -1,4 +1,4 @@
-"""What a search concludes from one run, and how it counts the runs."""
+"""Tests of how a search classifies and counts its runs."""
 
 from dataclasses import replace
 from pathlib import Path

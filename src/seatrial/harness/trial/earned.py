@@ -220,10 +220,12 @@ def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str
     excused = {}
     for kind in claims.kinds:
         heals = [event for event in faults if event.fault == kind and event.type == "heal"]
-        unused = [(heal.evidence or {}).get("unused") for heal in heals if not heal.bit]
-        if heals and all(NO_TRAFFIC in (heal.evidence or {}) for heal in heals):
+        if not heals:
+            continue
+        unused = [None if heal.bit else (heal.evidence or {}).get("unused") for heal in heals]
+        if all(NO_TRAFFIC in (heal.evidence or {}) for heal in heals):
             excused[kind] = "the nodes sent each other no messages"
-        elif heals and len(unused) == len(heals) and all(unused) and len(claims.kinds) >= MANY_KINDS:
+        elif all(unused) and len(claims.kinds) >= MANY_KINDS:
             excused[kind] = str(unused[-1])
     return excused
 
