@@ -34,7 +34,7 @@ COMMAND_SECTIONS = {
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
     "The system": "compose system_version system_binary upgrade_from option client consistency",
-    "Output": "dry_run out verbose json junit view no_bundle allow_code",
+    "Output": "dry_run out verbose json junit lcov view no_bundle allow_code",
     "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
     "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
@@ -219,6 +219,7 @@ def run(
     on: Annotated[str | None, Option(help="Distribute the runs over the workers of this Dask scheduler.")] = None,
     view: Annotated[bool, Option("--view", help="Serve a live view of the run for a browser.")] = False,
     junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
+    lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,
     no_bundle: Annotated[
         bool, Option("--no-bundle", help="With --env exact, neither pack a failure's programs nor replay packed ones.")
     ] = False,
@@ -256,13 +257,14 @@ def run(
     if until is not None and not dry_run:
         from seatrial.harness.trial.exact_debug import until_command
 
-        return until_command(trial, parse_duration(until), out, others=(json, shrink, view, junit, repeat, budget, on))
+        others = (json, shrink, view, junit, lcov, repeat, budget, on)
+        return until_command(trial, parse_duration(until), out, others=others)
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     if dry_run:
         from seatrial.harness.trial.dry_run import dry_run_command
 
         return dry_run_command(trial, json=json)
-    return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
+    return command(trial, out=out, json=json, junit_file=junit, lcov=lcov, then=_shrinker(json) if shrink else None)
 
 
 def _one_or_many(

@@ -172,7 +172,7 @@ def report(
         seatrial report runs/my-run
     """
     if coverage or lcov:
-        from seatrial.harness.commands.coverage_command import coverage_command
+        from seatrial.harness.trial.coverage_command import coverage_command
 
         if json:
             raise BadTrial("--json does not apply to coverage; use --lcov FILE")

@@ -39,6 +39,7 @@ def search(
         Option(help="The findings.toml of an earlier search. Its trials run first, and accepted findings do not fail."),
     ] = None,
     junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
+    lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,
     json: Json = False,
 ) -> int:
     """Search for bugs without a plan.
@@ -60,4 +61,4 @@ def search(
         budget = "10m"
     repeats = Repeats(runs=repeat, budget_s=None if budget is None else parse_duration(budget), jobs=jobs, on=on)
     space = Space.of(changes, system_binary, upgrade_from)
-    return search_command(space, repeats, out=out, json=json, findings_file=findings, junit_file=junit)
+    return search_command(space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov)

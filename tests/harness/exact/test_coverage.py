@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.commands.coverage_command import coverage_command
 from seatrial.harness.exact.blocks.symbols import add_go_symbols
+from seatrial.harness.trial.coverage_command import coverage_command
 from seatrial.harness.trial.settings import BadTrial
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]

@@ -61,11 +61,32 @@ def test_a_gap_between_two_critical_sections_is_found_and_named(checkout):
 
 
 def test_the_sound_twin_passes_although_its_threads_are_held(checkout):
-    done = seatrial(checkout, f"{TRIAL} --seed 1 --out sound")
+    done = seatrial(checkout, f"{TRIAL} --seed 1 --out sound --lcov sound.info")
     assert done.returncode == 0, done
+    assert "never ran refuse_to_start" in done.stderr
+    assert "FNDA:1,store\n" in (checkout / "sound.info").read_text()
     coverage = Coverage.of_run(checkout / "sound")
     assert (bool(coverage.holds), coverage.interpreters) == (True, [])
     assert re.search(r"code:[0-9a-f]{8}.*the block at 0x", (checkout / "sound/faults.jsonl").read_text())
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "run --env exact --faults none --duration 1s",
+        pytest.param("search --faults kill", marks=pytest.mark.nightly),
+    ],
+)
+def test_the_lines_of_runs_that_were_deleted_are_in_the_lcov_file(command, checkout, tmp_path):
+    options = "--system shelf.toml --workload set --repeat 1 --seed 1 --json --lcov"
+    done = seatrial(checkout, f"{command} {options}", str(tmp_path / "all.info"))
+    assert json.loads(done.stdout)["validity"] == "VALID"
+    assert "FNDA:1,store\n" in (tmp_path / "all.info").read_text()
+
+
+def test_lcov_is_refused_before_a_run_without_the_engine(checkout):
+    done = seatrial(checkout, "run --system shelf.toml --lcov local.info")
+    assert (done.returncode, "--lcov requires --env exact" in done.stderr) == (64, True), done
 
 
 @pytest.mark.external

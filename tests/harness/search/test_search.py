@@ -42,6 +42,18 @@ def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
     assert len({str(trial.tunables) for trial in trials}) > 3
 
 
+def test_some_trials_of_an_interpreter_run_without_the_engine_unless_the_user_chose_it():
+    chosen = Space.of(ETCD | {"environment": "exact", "seed": 10})
+    free = Space(base=chosen.base, driver=chosen.driver, fixed=())
+
+    def environments(space, is_interpreted):
+        trials = [space.for_seed(seed, is_interpreted=is_interpreted).trial(seed) for seed in range(10, 14)]
+        return [Prepared.of(trial).trial.environment for trial in trials]
+
+    assert environments(free, True) == ["exact", "local", "exact", "exact"]
+    assert environments(free, False) == environments(chosen, True) == ["exact"] * 4
+
+
 def test_a_search_also_uses_the_workloads_that_a_run_omits():
     assert set(Space.of(ETCD).base.workloads) - set(resolve(ETCD).workloads) == {"watch"}
 

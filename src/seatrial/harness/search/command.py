@@ -31,6 +31,7 @@ from seatrial.harness.search.shrinking import candidates, has_storm, is_short, w
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
 from seatrial.harness.search.trials import LARGE_VALUES, Space, with_plan
+from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.output_directory import new_output
@@ -55,12 +56,15 @@ def search_command(
     json: bool,
     findings_file: Path | None = None,
     junit_file: Path | None = None,
+    lcov: Path | None = None,
 ) -> int:
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
     require_place_for_junit(junit_file)
+    require_coverage(lcov, space.base.environment)
     stored = [] if findings_file is None else load_findings(findings_file, space.base)
     with new_output(out, fresh_directory(space.base)) as root:
         result = _search_in(root, space, repeats, stored)
+    write_lcov(root, lcov)
     if junit_file is not None:
         junit_file.write_bytes(format_junit(result))
     print(json_library.dumps(result) if json else format_summary(_name_of(space), result))
@@ -156,7 +160,8 @@ class _Search:
         campaign = self._campaign
         while not self._unshrunk() and (seed := next(seeds, None)) is not None:
             unusable = [*campaign.unusable, *([LARGE_VALUES] if campaign.large_values_refused else [])]
-            trial = self._space.trial(seed, unusable=unusable, avoided=campaign.avoided())
+            space = self._space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
+            trial = space.trial(seed, unusable=unusable, avoided=campaign.avoided())
             yield Job(trial, seed, examine, is_worth_keeping)
 
     def _add(self, trial: Trial, verdict: Verdict) -> None:

@@ -53,6 +53,7 @@ SEQUENCE: Final = 512  # The settings repeat after this many trials.
 LARGE_VALUES: Final = 0  # Among the unusable numbers of nodes, it says that the system rejects large values.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
+REAL_TIME_PERIOD: Final = 4  # One in this many trials of an interpreted system runs without the engine.
 RATE: Final = 20.0  # outside the bursts, after the last round
 
 
@@ -113,6 +114,19 @@ class Space:
     @property
     def kinds(self) -> list[str]:
         return list(dict.fromkeys(by_name(choice.kind).name for choice in self.choices))
+
+    def for_seed(self, seed: int, *, is_interpreted: bool) -> Space:
+        """Return the space from which to draw. The engine cannot preempt interpreted code, but the kernel does."""
+        is_due = is_interpreted and (seed - self.base.seed) % REAL_TIME_PERIOD == 1
+        return self._without_engine if is_due and "environment" not in self.fixed else self
+
+    @cached_property
+    def _without_engine(self) -> Space:
+        """The same search on real processes, with those of its faults that work there."""
+        base = replace(self.base, environment=self.driver.required_environment or "local")
+        choices = zip(base.faults, self.choices, strict=True)
+        faults = tuple(name for name, choice in choices if not lacks(base, self.driver, by_name(choice.kind).needs))
+        return Space(base=replace(base, faults=faults), driver=self.driver, fixed=self.fixed) if faults else self
 
     def trial(self, seed: int, unusable: Collection[int] = (), avoided: Collection[str] = ()) -> Trial:
         """Return the trial of a seed, without the `unusable` numbers of nodes, and if possible the `avoided` faults."""

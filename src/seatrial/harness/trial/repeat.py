@@ -26,8 +26,10 @@ from msgspec.structs import replace
 from seatrial.checkers import assertions
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
+from seatrial.harness.exact.coverage import Coverage
 from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.output_directory import run_output
@@ -92,6 +94,7 @@ def repeat_command(
     json: bool,
     junit_file: Path | None,
     then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
+    lcov: Path | None = None,
 ) -> int:
     """Run the trial with each seed, print the failures, and return the exit status.
 
@@ -100,9 +103,12 @@ def repeat_command(
     """
     Prepared.of(trial)
     require_place_for_junit(junit_file)
+    require_coverage(lcov, trial.environment)
     with run_output(out, fresh_directory(trial)) as directory:
         trial.save(directory.trial)
-        return _repeat(trial, repeats, directory.root, json=json, junit_file=junit_file, then=then)
+        status = _repeat(trial, repeats, directory.root, json=json, junit_file=junit_file, then=then)
+    write_lcov(directory.root, lcov)
+    return status
 
 
 def _repeat(
@@ -116,8 +122,11 @@ def _repeat(
 ) -> int:
     print(f"seeds from {trial.seed} on, in {root}", file=sys.stderr, flush=True)
     runs, problem = [], ""
+    coverage = Coverage()
+    jobs = (Job(trial, seed, _coverage_of) for seed in repeats.seeds(trial.seed))
     try:
-        for _, verdict in run_jobs((Job(trial, seed) for seed in repeats.seeds(trial.seed)), repeats, root):
+        for _, verdict in run_jobs(jobs, repeats, root):
+            coverage = coverage.merged(verdict.get("examination", coverage))
             runs.append(_in_short(verdict))
             print(f"{len(runs):>4}  {_described(runs[-1])}", file=sys.stderr, flush=True)
             if len(runs) == TRIES and all(run["stats"] is None for run in runs):
@@ -125,6 +134,8 @@ def _repeat(
                 break
     except (KeyboardInterrupt, NoWorkers) as error:
         print_error(problem := str(error) or INTERRUPTED)
+    if coverage.programs:
+        coverage.save(root)
     runs.sort(key=lambda run: run["seed"])
     counts = Counter(run["validity"] for run in runs)
     outcomes = {*counts, "UNKNOWN"} if problem else set(counts)
@@ -146,6 +157,10 @@ def _repeat(
         first = _directory(root, next(run["seed"] for run in runs if run["validity"] == validity))
         then(first, json_library.loads(first.verdict.read_bytes()))
     return EXIT_STATUS[validity]
+
+
+def _coverage_of(run: RunDirectory, verdict: Verdict) -> Coverage:
+    return Coverage.of_run(run.root)
 
 
 def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Verdict]]:

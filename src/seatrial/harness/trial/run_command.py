@@ -20,6 +20,7 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.report.console import Console
 from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.output_directory import run_output
 from seatrial.harness.trial.phases import CouldNotRun
@@ -39,6 +40,7 @@ def run_command(
     keep_going: bool = False,
     verbose: bool = False,
     junit_file: Path | None = None,
+    lcov: Path | None = None,
     then: Callable[[RunDirectory, Mapping[str, Json]], None] | None = None,
     page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
 ) -> int:
@@ -48,6 +50,7 @@ def run_command(
     `then` is called with the run directory and the verdict. Raises BadTrial for invalid input.
     """
     require_place_for_junit(junit_file)
+    require_coverage(lcov, trial.environment)
     prepared = Prepared.of(trial)
     run = RunDirectory(out or fresh_directory(trial))
     console = Console(sys.stderr, quiet=json)
@@ -77,6 +80,7 @@ def run_command(
             junit_file.write_bytes(junit(verdict or {"validity": "UNKNOWN", "reason": problem}))
         except OSError as error:
             print(f"seatrial: cannot write {junit_file}: {error.strerror}", file=sys.stderr)
+    write_lcov(run.root, lcov)
     if problem:
         return _without_verdict(trial, run, problem, json=json)
     if json:

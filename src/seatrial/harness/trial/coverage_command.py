@@ -1,8 +1,10 @@
-"""`seatrial report --coverage`: the source lines that runs under the engine have executed."""
+"""`--coverage` and `--lcov`: the source lines that runs under the engine have executed."""
 
 from __future__ import annotations
 
 import functools
+import sys
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -44,6 +46,27 @@ def coverage_command(directory: Path, lcov: Path | None) -> int:
         except OSError as error:
             return print_error(f"cannot write {lcov}: {error.strerror}")
     return 0
+
+
+def require_coverage(lcov: Path | None, environment: str) -> None:
+    """Raise BadTrial if a run could not write this file, so that this is noticed before it starts."""
+    if lcov is None:
+        return
+    if environment != "exact":
+        raise BadTrial(f"--lcov requires --env exact, but the nodes would run with --env {environment}")
+    if not lcov.parent.is_dir():
+        raise BadTrial(f"--lcov {lcov}: there is no directory {lcov.parent}")
+
+
+def write_lcov(directory: Path, lcov: Path | None) -> None:
+    """Write the coverage of a command that has ended, with a summary on stderr. A failure leaves its verdict alone."""
+    if lcov is None:
+        return
+    try:
+        with redirect_stdout(sys.stderr):
+            coverage_command(directory, lcov)
+    except BadTrial as error:
+        print_error(f"{lcov} was not written: {error}")
 
 
 def _stored_in(directory: Path) -> list[Coverage]:
