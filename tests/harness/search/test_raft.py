@@ -11,7 +11,7 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.exact.execution import Settings, execute
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
-RAFT = Path(__file__).with_name("raft")
+RAFT = Path(__file__).parents[3] / "examples" / "raft"
 MISTAKES = (
     *("ack-by-index", "always-truncate", "long-lease", "match-at-reply"),
     *("old-term-commit", "snapshot-without-sessions", "vote-not-saved"),
@@ -29,12 +29,10 @@ def raft(tmp_path_factory):
         pytest.skip(failure)
     program = tmp_path_factory.mktemp("raft") / "raftkv"
     subprocess.run([shutil.which("cc") or "gcc", "-O1", "-o", program, RAFT / "raftkv.c"], check=True)
+    system = shutil.copy(RAFT / "raftkv.toml", program.parent)
 
     def options(mistakes):
-        system = program.with_name("raftkv.toml")
-        template = (RAFT / "raftkv.toml").read_text()
-        system.write_text(template.replace("PROGRAM", str(program)).replace("MISTAKES", mistakes))
-        return "--system", system, "--nodes", 3, "--seed", 1
+        return "--system", system, "--option", f"mistake={mistakes}", "--nodes", 3, "--seed", 1
 
     return options
 
