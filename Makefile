@@ -86,7 +86,7 @@ compiled: $(STAMP) ## build the hot path with mypyc into .venv-compiled, and run
 
 docs:            ## build the manual into site/ with MkDocs, failing on broken links
 	test -x .venv-docs/bin/python || $(PYTHON) -m venv .venv-docs
-	.venv-docs/bin/python -m pip install --quiet --disable-pip-version-check -c requirements.lock mkdocs
+	.venv-docs/bin/python -m pip install --quiet --disable-pip-version-check -c requirements.lock mkdocs-material
 	.venv-docs/bin/mkdocs build --strict
 
 lock: $(STAMP)   ## resolve requirements.lock again from pyproject.toml

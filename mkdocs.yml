@@ -3,13 +3,28 @@ site_description: Fault-injection testing for distributed systems
 use_directory_urls: false  # pages also open from a local directory
 
 theme:
-  name: readthedocs
-  highlightjs: false  # it would load scripts from another site
+  name: material
+  font: false  # The site loads nothing from other hosts.
+  icon: {logo: material/waves}
+  features: [content.code.copy, navigation.footer, search.highlight]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      primary: blue grey
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      primary: blue grey
 extra_css: [site.css]
 
+plugins: [search]
+
 markdown_extensions:
+  - pymdownx.highlight:
+      pygments_lang_class: true
+  - pymdownx.superfences
   - toc:
       permalink: true
+      toc_depth: 2
 
 validation:
   omitted_files: warn
@@ -18,45 +33,47 @@ validation:
   anchors: warn
 
 nav:
-  - Overview: index.md
+  - Home: index.md
   - Get started:
       - start/install.md
       - start/first-run.md
       - start/report.md
+      - start/choose.md
       - start/rust.md
-      - start/etcd-bug.md
-  - Concepts:
-      - concepts/how-a-run-works.md
-      - concepts/environments.md
-      - concepts/fault-reach.md
-      - concepts/glossary.md
-  - A replicated system:
+  - Connect your system:
       - guides/your-own-system.md
+      - guides/connect-a-client.md
+      - guides/write-a-driver.md
+  - Other systems:
       - guides/named-systems.md
       - guides/sql-databases.md
       - guides/images.md
       - guides/compose.md
       - guides/maelstrom.md
-      - guides/inject-faults.md
-      - guides/load.md
+  - Test a cluster:
       - guides/search-and-ci.md
       - guides/exact-replay.md
+      - guides/inject-faults.md
+      - guides/load.md
       - guides/pytest.md
-      - guides/client-programs.md
-      - guides/write-a-driver.md
       - guides/extending.md
+      - guides/check-history.md
       - guides/troubleshooting.md
-  - A storage engine:
+  - Test a storage engine:
       - guides/explore.md
       - guides/machine-faults.md
       - guides/failpoints.md
       - guides/assertions.md
-  - An application:
+  - Test an application:
       - guides/database-application.md
       - guides/kafka-application.md
       - guides/simulate-asyncio.md
-  - A history:
-      - guides/check-history.md
+  - Concepts:
+      - concepts/how-a-run-works.md
+      - concepts/plans.md
+      - concepts/exact-engine.md
+      - concepts/fault-reach.md
+      - concepts/glossary.md
   - Reference:
       - reference/cli.md
       - reference/scripts.md
@@ -69,7 +86,6 @@ nav:
       - reference/files.md
       - reference/case-files.md
       - reference/pytest-plugin.md
-      - reference/quick-reference.md
       - reference/pytest-examples.md
       - reference/python-api.md
       - reference/python-api-scenario.md

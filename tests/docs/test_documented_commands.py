@@ -206,7 +206,7 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...], 
     if words[0] == "make":
         check_make(words)
         return
-    if words[0] == "go":
+    if words[0] in ("go", "cc"):
         subprocess.run(words, cwd=directory, timeout=300, check=True)
         return
     if words[0] == "pip":
@@ -280,17 +280,22 @@ def uncertain_commands():
     for page in PAGES:
         for words in commands_of(page):
             if len(stated_statuses(page, words)) > 1:
-                yield pytest.param(words, id=f"{name_of(page)} {words[1]}")
+                yield pytest.param(page, words, id=f"{name_of(page)} {words[1]}")
 
 
 @pytest.mark.slow
 @pytest.mark.nightly
 @pytest.mark.timeout(2500)
-@pytest.mark.parametrize("words", list(uncertain_commands()))
-def test_a_bug_that_most_runs_find_is_found_with_one_of_five_seeds(words: list[str], tmp_path_factory) -> None:
+@pytest.mark.parametrize(("page", "words"), list(uncertain_commands()))
+def test_a_bug_that_most_runs_find_is_found_with_one_of_five_seeds(
+    page: Path, words: list[str], tmp_path_factory
+) -> None:
     skip_unless_installed(words)
     for other_seed in ([], *(["--seed", str(seed)] for seed in (100, 200, 300, 400))):
         directory = tmp_path_factory.mktemp("attempt")
+        shutil.copytree(ROOT / "examples", directory / "examples")
+        for build in (command for command in commands_of(page) if command[0] == "cc"):
+            subprocess.run(build, cwd=directory, timeout=300, check=True)
         command = [*LAUNCH, *words[1:], *other_seed]
         done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=480)
         if done.returncode != 0:

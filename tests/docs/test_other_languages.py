@@ -13,7 +13,6 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/guides/kafka-application.md"
 UP = [sys.executable, "-c", "from seatrial.launcher import main; main()", "up", "--control", "127.0.0.1:0"]
-TESTS = {"go": "shop_test.go", "node": "shop.test.js", "java": "src/test/java/ShopTest.java"}
 FETCH = {
     "go": "go mod download",
     "node": "npm install --loglevel=error --engine-strict --no-fund --no-audit",
@@ -43,10 +42,6 @@ def test_an_application_is_tested_in_its_own_language(language: str, tmp_path: P
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-4000:]
 
 
-@pytest.mark.parametrize("language", TESTS)
-def test_the_page_shows_the_example_to_the_letter(language: str) -> None:
-    """All but its imports; in at most 15 lines."""
-    shown = re.findall(rf"```{'js' if language == 'node' else language}\n(.*?)```", PAGE.read_text(), flags=re.DOTALL)
-    assert shown, language
-    assert shown[0] in (ROOT / "examples" / f"shop-{language}" / TESTS[language]).read_text()
-    assert len([line for line in shown[0].splitlines() if line.strip()]) <= 15
+def test_the_page_shows_the_go_example_as_it_is() -> None:
+    (shown,) = re.findall(r"```go\n(.*?)```", PAGE.read_text(), flags=re.DOTALL)
+    assert shown in (ROOT / "examples/shop-go/shop_test.go").read_text()

@@ -31,9 +31,12 @@ from seatrial.cli import command_line
 from seatrial.harness import registry as systems
 from seatrial.harness import rundir
 from seatrial.harness.cluster import spec
-from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.cluster.machine_faults import NEEDS, FileCall
 from seatrial.harness.faults import registry as faults
+from seatrial.harness.faults.plan import PlannedFault
+from seatrial.harness.faults.storm import Aim, Reaction
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.systems import toml_driver
 from seatrial.harness.systems.own_server import OwnDriver
@@ -215,7 +218,7 @@ def systems_page() -> Iterator[str]:
     yield "`--system` accepts these values."
     yield descriptions("System", {entry.name: entry.summary for entry in systems.systems()})
     yield "## Environments"
-    yield "`--env` selects [the environment](../concepts/environments.md)."
+    yield "`--env` selects [the environment](../start/choose.md#environments)."
     yield descriptions("Environment", ENVIRONMENTS)
     yield "## System file"
     yield "To test [your own system](../guides/your-own-system.md), describe it in a TOML file."
@@ -244,8 +247,8 @@ def workloads_page() -> Iterator[str]:
 
 
 OF_SQL = {
-    "request-error": "system `own`, or a SQL database",
-    "drop-response": "system `own`, a SQL database or Redis",
+    "request-error": "system `builtin`, or a SQL database",
+    "drop-response": "system `builtin`, a SQL database or Redis",
     **dict.fromkeys(("drop-request", "delay-request"), "a SQL database or Redis"),
 }
 
@@ -263,7 +266,7 @@ def on_processes(need: str) -> str:
     """Describe what a fault with this need requires on real processes."""
     if need in NEEDS:
         return TAKES[need]
-    return {"messages": "system `own`", "packets": "`--env netns`"}.get(need, "yes")
+    return {"messages": "system `builtin`", "packets": "`--env netns`"}.get(need, "yes")
 
 
 def simulated(need: str) -> str:
@@ -299,6 +302,9 @@ def faults_page() -> Iterator[str]:
     )
     notes = {name: " ".join(after_first_paragraph(faults.by_name(name)).split()) for name in faults.names()}
     yield "\n".join(f"- **`{name}`**: {note}" for name, note in notes.items() if note)
+    yield "## Storms"
+    in_storms = codes(name for name in faults.names() if faults.by_name(name).storm_weight)
+    yield f"[Storms](../concepts/plans.md#storms) use these faults, if you list them without a target: {in_storms}."
     yield "## Targets"
     yield descriptions("Target", {target: TARGETS[target] for target in Target} | ROLES)
     yield "## Rules of the `messages` fault"
@@ -329,8 +335,8 @@ def support() -> Iterator[str]:
     yield "# What works where"
     yield (
         "Each cell lists the commands that can inject these [faults](faults.md) in that "
-        "[environment](../concepts/environments.md). Some faults also need support from the system's driver or from "
-        "the host. `seatrial doctor` checks the host."
+        "[environment](../start/choose.md#environments). Some faults also need support from the system's driver or "
+        "from the host. `seatrial doctor` checks the host."
     )
     yield table(
         ("Faults", *(f"`{name}`" for name in ENVIRONMENTS)),
@@ -383,6 +389,19 @@ def files() -> Iterator[str]:
     yield "A trial file is a TOML file with all the parameters of a run. `seatrial run FILE` runs it."
     yield markdown(after_first_paragraph(Trial))
     yield fields_block(Trial)
+    yield "## Plan file"
+    yield "`--plan` takes a file with one table `[[plan]]` for each fault. A trial file can have the same tables."
+    yield markdown(inspect.getdoc(PlannedFault) or "")
+    yield fields_block(PlannedFault)
+    yield "### Trigger"
+    yield markdown(inspect.getdoc(Trigger) or "")
+    yield fields_block(Trigger)
+    yield f"`syscall` is one of {codes(get_args(FileCall))}. It and `site` can only start a fault."
+    yield "### Reaction"
+    yield markdown(inspect.getdoc(Reaction) or "")
+    yield fields_block(Reaction)
+    yield inspect.getdoc(Aim) or ""
+    yield fields_block(Aim)
     yield "## Run directory"
     yield f"```text\n{after_first_paragraph(rundir)}\n```"
     yield "### `verdict.json`"

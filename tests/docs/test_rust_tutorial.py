@@ -24,13 +24,9 @@ def run(command, directory):
     return done.stdout
 
 
-@pytest.mark.parametrize(
-    ("language", "file"),
-    [("toml", "openraft/store.toml"), ("rust", "openraft/tests/failover.rs"), ("go", "scenario-go/failover_test.go")],
-)
-def test_the_page_shows_the_examples_as_they_are(language, file):
-    blocks = re.findall(rf"```{language}\n(.*?)```", PAGE, flags=re.DOTALL)
-    assert blocks and all(block in (ROOT / "examples" / file).read_text() for block in blocks)
+def test_the_page_shows_the_system_file_as_it_is():
+    (block,) = re.findall(r"```toml\n(.*?)```", PAGE, flags=re.DOTALL)
+    assert block in (ROOT / "examples/openraft/store.toml").read_text()
 
 
 @pytest.mark.slow

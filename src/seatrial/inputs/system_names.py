@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Final
+
+BUILTIN: Final = "builtin"
+
 
 def system_name(name: str) -> str:
     """Return the name under which a system is stored."""
-    return "own" if name == "builtin" else name
+    return "own" if name == BUILTIN else name

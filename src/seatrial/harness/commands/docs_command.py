@@ -13,11 +13,14 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 # The page names of earlier releases, each with the pages that now have its contents.
 FORMER_PAGES: Final = {
+    "client-programs": "guides/connect-a-client",
+    "environments": "start/choose",
+    "etcd-bug": "guides/named-systems",
+    "quick-reference": "guides/pytest",
     "drivers": "guides/write-a-driver",
-    "guides/drivers": "guides/write-a-driver",
     "examples": "reference/pytest-examples",
     "how-to": "guides/inject-faults guides/machine-faults guides/search-and-ci guides/named-systems "
-    "guides/check-history concepts/environments server/running",
+    "guides/check-history start/choose server/running",
     "process-faults": "concepts/fault-reach",
     "reading-from-followers": "server/follower-reads",
     "reference": "reference/cli reference/pytest-plugin reference/systems reference/workloads reference/outcomes "
@@ -28,7 +31,7 @@ FORMER_PAGES: Final = {
     "testing-your-own-cluster": "guides/your-own-system",
     "tutorial/1-first-trial": "start/first-run",
     "tutorial/2-reading-a-report": "start/report",
-    "tutorial/3-finding-a-real-bug": "start/etcd-bug",
+    "tutorial/3-finding-a-real-bug": "guides/named-systems",
     "tutorial/4-your-own-system": "guides/your-own-system",
     "tutorial/5-your-own-program-in-the-simulator": "guides/simulate-asyncio",
     "vocabulary": "concepts/glossary",
@@ -68,10 +71,11 @@ def docs_command(page: str | None, *, json: bool = False) -> int:
         return 0
     name = page.removeprefix("docs/").removesuffix(".md")
     short_names = {full.rpartition("/")[2]: full for full in pages}
+    former = FORMER_PAGES.get(name) or FORMER_PAGES.get(name.rpartition("/")[2])
     if name in pages:
         selected = [name]
-    elif name in FORMER_PAGES or name in short_names:
-        selected = (FORMER_PAGES.get(name) or short_names[name]).split()
+    elif former or name in short_names:
+        selected = (former or short_names[name]).split()
     else:
         return print_error(unknown_name_message("page", name.rpartition("/")[2], short_names))
     text = "\n".join(pages[full].read_text() for full in selected)

@@ -12,6 +12,7 @@ import msgspec
 
 from seatrial.checkers import verdict_text
 from seatrial.history import Json
+from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.inputs.wording import plural as plural
 
 UNFINISHED = "UNFINISHED"
@@ -194,6 +195,8 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def tested(self) -> str:
         """The system's name, with the version that ran if it is known."""
+        if self.system == system_name(BUILTIN):
+            return BUILTIN
         name = self.system.partition(" ")[0]
         # A system from a file is recorded under its own name, before the versions of Seatrial and the host.
         known = name if name in self.versions else next(iter(self.versions), "seatrial")
