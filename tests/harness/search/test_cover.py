@@ -8,7 +8,7 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.cover import covering
-from seatrial.harness.search.trials import LARGE_VALUES, Space
+from seatrial.harness.search.trials import LARGE_VALUE_ROUNDS, LARGE_VALUES, Space
 
 SEEDS = range(10)
 
@@ -42,6 +42,15 @@ def test_ten_trials_have_every_size_large_values_and_a_backlog(space):
     assert max(trial.value_size or 0 for trial in trials) >= 4096
     storms = [fault for trial in trials for fault in FaultPlan.from_data(trial.plan).faults if fault.kind == "storm"]
     assert max(storm.settings["load"] * storm.duration_us / 1e6 * trials[0].rate for storm in storms) > 1000
+
+
+@pytest.mark.slow
+def test_the_first_trial_begins_with_a_backlog_and_the_second_is_short_with_large_values(space):
+    first, second = space.trial(5), space.trial(6)
+    absence = first.plan[0]
+    assert absence["settings"]["load"] * absence["duration_us"] / 1e6 * first.rate > 1000
+    assert second.value_size >= 4096
+    assert len(FaultPlan.from_data(second.plan).episodes()) == 1 + LARGE_VALUE_ROUNDS
 
 
 @pytest.mark.slow

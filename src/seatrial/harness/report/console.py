@@ -78,7 +78,8 @@ class Console:
     phase, so that logs stay readable.
     """
 
-    def __init__(self, stream: TextIO, *, quiet: bool = False) -> None:
+    def __init__(self, stream: TextIO, *, quiet: bool = False, every_s: float = PLAIN_LINE_EVERY_S) -> None:
+        self._every_s = every_s
         self._rich = rich.console.Console(file=stream, quiet=quiet, highlight=False)
         self._quiet = quiet
         self._live: Live | None = None
@@ -109,7 +110,7 @@ class Console:
         line = progress_line(progress, self._phase)
         if self._live is not None:
             self._live.update(line, refresh=True)
-        elif progress.elapsed_s >= self._printed_s + PLAIN_LINE_EVERY_S:
+        elif progress.elapsed_s >= self._printed_s + self._every_s:
             self._printed_s = progress.elapsed_s
             self._rich.print(line, soft_wrap=True)
 

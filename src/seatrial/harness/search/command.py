@@ -162,7 +162,7 @@ class _Search:
             unusable = [*campaign.unusable, *([LARGE_VALUES] if campaign.large_values_refused else [])]
             space = self._space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
             trial = space.trial(seed, unusable=unusable, avoided=campaign.avoided())
-            yield Job(trial, seed, examine, is_worth_keeping)
+            yield _job_of(trial)
 
     def _add(self, trial: Trial, verdict: Verdict) -> None:
         for finding in self._campaign.add(trial, verdict, is_usual_size=trial.nodes == self._space.base.nodes):
@@ -175,8 +175,7 @@ class _Search:
         """Run a trial in a directory of its own, because another run may have had the same seed."""
         place = self._root / f"retry-{next(self._retries)}"
         place.mkdir()
-        job = Job(trial, trial.seed, examine, is_worth_keeping)
-        ((_, verdict),) = run_jobs([job], replace(self._repeats, jobs=1), place)
+        ((_, verdict),) = run_jobs([_job_of(trial)], replace(self._repeats, jobs=1), place)
         return verdict
 
     def _shrink(self, finding: Finding) -> None:
@@ -214,6 +213,10 @@ class _Search:
         has_time = budget_s is None or self._shrinking_s < SHRINK_SHARE * budget_s
         runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
         return runs < SHRINK_RUNS_MIN or (has_time and runs < runs_max)
+
+
+def _job_of(trial: Trial) -> Job:
+    return Job(trial, trial.seed, examine, is_worth_keeping, shows_progress=True)
 
 
 def _note(text: str) -> None:

@@ -18,8 +18,11 @@ Factor = Mapping[Any, float]  # the values of one setting, with their weights
 PASSES: Final = 2
 
 
-def covering(factors: Sequence[Factor], rng: Rng) -> Iterator[list[Any]]:
-    """Yield one value of each factor for each trial. The first trial has the values with the largest weights."""
+def covering(factors: Sequence[Factor], rng: Rng, opening: Sequence[Mapping[int, Any]] = ()) -> Iterator[list[Any]]:
+    """Yield one value of each factor for each trial. The first trial has the values with the largest weights.
+
+    `opening` prescribes values for the first trials, by the places of their factors.
+    """
     shares = [{value: weight / sum(factor.values()) for value, weight in factor.items()} for factor in factors]
     pairs = list(combinations_with_replacement(range(len(factors)), 2))
     seen: Counter[tuple[int, Hashable, int, Hashable]] = Counter()
@@ -35,8 +38,9 @@ def covering(factors: Sequence[Factor], rng: Rng) -> Iterator[list[Any]]:
         return total
 
     for trials in count(1):
-        values = [rng.choice(list(factor)) for factor in factors]
-        for place in [*range(len(factors))] * PASSES:
+        given = opening[trials - 1] if trials <= len(opening) else {}
+        values = [given.get(place, rng.choice(list(factor))) for place, factor in enumerate(factors)]
+        for place in [place for place in range(len(factors)) if place not in given] * PASSES:
             candidates = [[*values[:place], value, *values[place + 1 :]] for value in factors[place]]
             rng.shuffle(candidates)
             deficits = [deficit(candidate, place, trials) for candidate in candidates]

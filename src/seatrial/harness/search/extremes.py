@@ -17,7 +17,7 @@ from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.storm import Aim, Reaction, Storm
 from seatrial.harness.faults.storm_draws import planned_storm
 
-BACKLOG_REQUESTS: Final = (900, 3000)
+BACKLOG_REQUESTS: Final = (1200, 3000)
 LARGE_REQUESTS: Final = (60, 200)
 OUTAGE_S: Final = (40.0, 300.0)
 IDLE_LOAD: Final = 0.05

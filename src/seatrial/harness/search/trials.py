@@ -47,6 +47,8 @@ USUAL_SIZE_WEIGHT: Final = 6
 OTHER_SIZES: Final = {1: 1, 5: 1}
 STORMS: Final = {6: 2, 1: 1}  # by their number in a trial
 EXTREMES: Final = {Extreme.NONE: 10, Extreme.BACKLOG: 4, Extreme.LARGE_VALUES: 4, Extreme.LONG_OUTAGE: 1}
+FIRST_EXTREMES: Final = (Extreme.BACKLOG, Extreme.LARGE_VALUES)  # Even the shortest search has these.
+LARGE_VALUE_ROUNDS: Final = 2  # after the absence, because every later request and snapshot is large too
 SMALL_LIMITS: Final = {True: 7, False: 3}
 REGISTER_WORKLOADS: Final = {"kv": 3.01, "set": 2}  # Any other workload has the weight 1.
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
@@ -150,7 +152,9 @@ class Space:
         count = ROUNDS - ROUNDS_PER_STORM * len(storms)
         rounds = draw_rounds(choices, setting, rng.child("rounds"), count=count, has_sites=has_sites, turn=number)
         extreme = absence(settings.extreme, catalogue, RATE, rng.child("extreme"))
-        plan = plan_of([*extreme, *storms, *rounds])
+        usual = [*storms, *rounds]
+        is_costly = bool(extreme) and settings.extreme is Extreme.LARGE_VALUES and trial.value_size is not None
+        plan = plan_of([*extreme, *(usual[:LARGE_VALUE_ROUNDS] if is_costly else usual)])
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
         return with_plan(replace(trial, faults=()), plan)
@@ -171,9 +175,11 @@ class Space:
         extremes = dict(EXTREMES)
         if self.base.environment != "exact":  # Minutes are cheap only in virtual time.
             del extremes[Extreme.LONG_OUTAGE]
-        factors: list[Mapping[Any, float]] = [self._sizes(), STORMS, extremes, self._workloads(), SMALL_LIMITS]
+        sizes = self._sizes()
+        factors: list[Mapping[Any, float]] = [sizes, STORMS, extremes, self._workloads(), SMALL_LIMITS]
         factors += [dict.fromkeys(range(len(values)), 1) for values in tunables.values()]
-        for values in covering(factors, Rng(self.base.seed).child("cover")):
+        opening = [{factors.index(sizes): self.base.nodes, factors.index(extremes): one} for one in FIRST_EXTREMES]
+        for values in covering(factors, Rng(self.base.seed).child("cover"), opening):
             nodes, storms, extreme, workloads, has_small_limits, *places = values
             options = {name: tunables[name][place] for name, place in zip(tunables, places, strict=True)}
             if has_small_limits:  # The options of `explore` make snapshots and new files frequent despite few writes.

@@ -7,6 +7,7 @@ overall verdict is the worst of all runs. A run that ended without a verdict is 
 from __future__ import annotations
 
 import json as json_library
+import math
 import os
 import shlex
 import shutil
@@ -40,6 +41,8 @@ from seatrial.harness.trial.verdict import write_with_report
 from seatrial.inputs.terminal import printable
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
+PROGRESS_EVERY_S: Final = 10.0
+PROGRESS_WIDTH: Final = 100
 TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
 
 Verdict = dict[str, Any]
@@ -77,13 +80,15 @@ class Job:
     """One run of a trial with a seed.
 
     The worker calls `examine` before it deletes any file. The result becomes the verdict's key "examination". The
-    directory of a VALID run is deleted, unless `keeps` is true of that result.
+    directory of a VALID run is deleted, unless `keeps` is true of that result. With `shows_progress`, the worker
+    prints the run's progress line to its stderr at intervals.
     """
 
     trial: Trial
     seed: int
     examine: Callable[[RunDirectory, Verdict], object] | None = None
     keeps: Callable[[Any], bool] | None = None
+    shows_progress: bool = False
 
 
 def repeat_command(
@@ -216,21 +221,37 @@ def _cpu_s() -> float:
 def _verdict_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
     seconds = job.trial.duration_s + OVERTIME_S
     argv = [sys.executable, "-m", "seatrial", "run", "--json", *options, f"--seed={job.seed}", f"--out={run.root}"]
-    try:
-        done = subprocess.run(
-            [*argv, "--", stored],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            timeout=seconds,
-            preexec_fn=partial(init_worker, os.getpid()),
-        )
-        # Ignore earlier output, which a user's client may have printed.
-        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])
-    except subprocess.TimeoutExpired:
-        return _unknown(f"it did not end within {seconds:g} s")
+    with subprocess.Popen(
+        [*argv, *(["--verbose"] if job.shows_progress else []), "--", stored],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        preexec_fn=partial(init_worker, os.getpid()),
+    ) as process:
+        try:
+            stdout, stderr = _output_of(process, job, seconds)
+        except TimeoutError:
+            return _unknown(f"it did not end within {seconds:g} s")
+        finally:
+            process.kill()
+    try:  # Ignore earlier output, which a user's client may have printed.
+        verdict: Verdict = json_library.loads(stdout.splitlines()[-1])
     except (IndexError, ValueError):
-        return _unknown(f"it ended with status {done.returncode}: {done.stderr.decode(errors='replace')[-2000:]}")
+        return _unknown(f"it ended with status {process.returncode}: {stderr.decode(errors='replace')[-2000:]}")
     return verdict
+
+
+def _output_of(process: subprocess.Popen[bytes], job: Job, seconds: float) -> tuple[bytes, bytes]:
+    """Wait for a run to end, and return its stdout and stderr. Raises TimeoutError."""
+    for _ in range(math.ceil(seconds / PROGRESS_EVERY_S)):
+        try:
+            return process.communicate(timeout=min(seconds, PROGRESS_EVERY_S))
+        except subprocess.TimeoutExpired as running:
+            lines = (running.stderr or b"").decode(errors="replace").splitlines()
+            if job.shows_progress and lines:
+                line = f"    seed {job.seed}: {printable(' '.join(lines[-1].split()))}"
+                print(line[:PROGRESS_WIDTH], file=sys.stderr, flush=True)
+    raise TimeoutError
 
 
 def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Verdict, Files]:

@@ -53,7 +53,7 @@ def run_command(
     require_coverage(lcov, trial.environment)
     prepared = Prepared.of(trial)
     run = RunDirectory(out or fresh_directory(trial))
-    console = Console(sys.stderr, quiet=json)
+    console = Console(sys.stderr, quiet=not verbose, every_s=1) if json else Console(sys.stderr)
     try:
         with ExitStack() as stack:
             run = stack.enter_context(run_output(out, run.root))
