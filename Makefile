@@ -49,13 +49,13 @@ client-versions: $(STAMP) ## the pytest plugin beside the oldest and the newest 
 	scripts/test-client-versions.sh
 
 scenarios: scenarios-sim ## the scenario suites: in the simulator with 20 seeds, then the real ones on processes
-	$(BIN)/pytest -q -n 2 tests/scenarios -m real --cluster-env=local
+	$(BIN)/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local
 
 scenarios-sim: $(STAMP) ## the scenario suites in the simulator, each scenario with 20 seeds, as a table
-	$(BIN)/pytest -q -n 3 --dist loadfile --timeout 900 tests/scenarios -m 'not slow and not external' --cluster-env=sim --flake-hunt=20 $(ARGS)
+	$(BIN)/pytest -q -n 3 --dist loadfile --timeout 900 tests/server/scenarios -m 'not slow and not external' --cluster-env=sim --flake-hunt=20 $(ARGS)
 
 flakes: scenarios-sim ## that, and 20 runs of every real one on processes (over an hour)
-	$(BIN)/pytest -q -n 2 tests/scenarios -m real --cluster-env=local --flake-hunt=20
+	$(BIN)/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local --flake-hunt=20
 
 fuzz: $(STAMP)   ## damaged inputs against the Kafka listener, the Raft listener and the history readers
 	$(BIN)/python tests/server/fuzz/campaign.py --target kafka --inputs 8000000

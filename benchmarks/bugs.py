@@ -27,8 +27,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from seatrial.harness import registry
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.drivers import registry
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings import THREAD_DIED, logged_exceptions, symptoms_of
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.model import Trial

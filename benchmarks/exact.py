@@ -15,8 +15,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from seatrial.harness.exact.build import built
-from seatrial.harness.exact.recording import Recording
+from seatrial.harness.environments.exact.build import built
+from seatrial.harness.environments.exact.recording import Recording
 
 
 def cpu_s() -> float:

@@ -25,13 +25,13 @@ import time
 from pathlib import Path
 
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.environments.local.nodes import clean_environment
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.conversation import Conversation
 from seatrial.harness.explore.experiments import open_bench, run_experiment
 from seatrial.harness.explore.plan import NodePlan
 from seatrial.harness.explore.records import State
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.history import OpType
 

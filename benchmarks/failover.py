@@ -19,7 +19,7 @@ import httpx
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 
 ATTEMPT_S = 0.25  # a node that does not answer a write within this is left for the next one
 GIVE_UP_S = 30.0

@@ -23,7 +23,7 @@ import httpx
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 
 VALUE = os.urandom(1 << 20)
 IDLE_S = 5.0

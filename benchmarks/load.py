@@ -18,8 +18,8 @@ from random import Random
 
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.rundir import RecordWriter
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.output.rundir import RecordWriter
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.trial.prepared import Prepared

@@ -18,8 +18,8 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.local.machine_faults import machine_lacks, needed_at_start
+from seatrial.harness.environments.spawn import spawn_cluster
 
 WRITERS = 4
 TURN_S = 0.3

@@ -41,7 +41,7 @@ EOF
   tests/checkers/test_anomalies.py \
   tests/cli/test_endings.py \
   tests/cli/test_shipped.py::test_every_page_is_listed_and_printed_by_its_full_or_short_name \
-  "tests/harness/exact/test_trials.py::test_a_named_system_replays[pysyncobj]" \
+  "tests/harness/environments/exact/test_trials.py::test_a_named_system_replays[pysyncobj]" \
   tests/harness/faults/test_nemesis.py \
   tests/harness/proxy/test_ours.py \
   tests/harness/trial/test_runs.py::test_our_own_cluster_keeps_its_promises_under_faults \

@@ -19,7 +19,7 @@ from peers import Own
 from producing import throughput
 from sizes import SMALL
 
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 
 RATIO_MIN = 0.9
 

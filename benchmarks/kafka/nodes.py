@@ -1,7 +1,7 @@
 """A peer's processes in one measure: started, killed, weighed, and all of it away again.
 
 Rule: leaving `prepared` leaves no process and no directory behind, also by an exception or a signal; what is left when
-this process itself is killed is ended by the guardian (seatrial.harness.local.reaper).
+this process itself is killed is ended by the guardian (seatrial.harness.environments.local.reaper).
 Knows nothing of Kafka's protocol.
 """
 
@@ -17,11 +17,11 @@ from pathlib import Path
 import psutil
 from peers import Peer
 
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.cluster.ports import lease_addresses
-from seatrial.harness.local.nodes import clean_environment
-from seatrial.harness.local.process import NodeProcess, Processes
-from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
-from seatrial.harness.node import Address, Node
+from seatrial.harness.environments.local.nodes import clean_environment
+from seatrial.harness.environments.local.process import NodeProcess, Processes
+from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
 
 LAST_WORDS = 2000  # characters of each log
 

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.node import Node
-from seatrial.harness.systems.own_server import OwnDriver, rack_of
+from seatrial.harness.cluster.node import Node
+from seatrial.harness.drivers.own_server import OwnDriver, rack_of
 
 KAFKA_VERSION: Final = "4.3.0"
 # What Kafka's own start scripts give the JVM.  With a heap of 256 MB it is slower, and dies of 1,500 partitions.

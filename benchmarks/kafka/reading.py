@@ -23,7 +23,7 @@ from producing import started
 from reader import END, MARK, SENT_AT
 from sizes import Sizes
 
-from seatrial.harness.systems.own_server import rack_of
+from seatrial.harness.drivers.own_server import rack_of
 
 TOPIC = "read"
 DELAY_PACE_S = 0.005

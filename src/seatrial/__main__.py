@@ -1,6 +1,6 @@
 """`python -m seatrial`: the `seatrial` command."""
 
-from seatrial.launcher import main
+from seatrial.cli.launcher import main
 
 if __name__ == "__main__":
     main()

@@ -7,9 +7,9 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.linear.user_model import linearizable
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Companion, Container, Driver, Failpoints, NotReady, Service, Status
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.faults.base import Effect, Fault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.node import Address, Node
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload

@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 
 EXPLORE = Path(__file__).parents[1] / "harness/explore"
 BUGS = next(

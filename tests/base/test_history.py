@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from seatrial.harness.rundir import RecordWriter, RunDirectory, write_whole
+from seatrial.harness.output.rundir import RecordWriter, RunDirectory, write_whole
 from seatrial.history import FaultEvent, History, MalformedRecord, Op, OpType, StatusSample, load_records, to_json
 
 VALUES = st.none() | st.integers() | st.text(max_size=5) | st.lists(st.integers(), max_size=3)

@@ -16,7 +16,7 @@ import tempfile
 from pathlib import Path
 
 from seatrial.checkers.registry import MODELS
-from seatrial.harness.commands.check_command import check_command
+from seatrial.cli.check_command import check_command
 
 WORKLOADS = {
     "kv": [("write", 1, 1), ("cas", [1, 2], [1, 2]), ("read", None, 2), ("read", None, 1)],

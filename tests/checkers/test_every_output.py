@@ -21,10 +21,10 @@ from seatrial.checkers.invariants import Bank
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.levels import ANOMALIES
 from seatrial.checkers.weak_registers import SessionOrder
-from seatrial.harness.report import html
-from seatrial.harness.report.console import Console
-from seatrial.harness.report.junit import junit
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.report import html
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.report.junit import junit
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.verdict import results
 from seatrial.history import Assertion, History, to_json
 

@@ -24,7 +24,7 @@ from seatrial.checkers.formats.fast_jsonl import PlainOps
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.registry import MODELS
 from seatrial.checkers.txn.levels import LEVELS
-from seatrial.harness.commands.check_command import check_command
+from seatrial.cli.check_command import check_command
 from seatrial.history import to_json
 
 CASES = [40, pytest.param(int(os.environ.get("SEATRIAL_CASES", "300")), marks=pytest.mark.full, id="long")]

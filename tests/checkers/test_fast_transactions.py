@@ -21,7 +21,7 @@ from seatrial.checkers.formats import loader
 from seatrial.checkers.formats.loader import load, load_suspects
 from seatrial.checkers.formats.records import read_records
 from seatrial.checkers.txn.levels import LEVELS
-from seatrial.harness.commands import check_progress
+from seatrial.cli import check_progress
 from seatrial.history import History, OpType
 
 COUNTS = {"anomalies": 0, "consequences": 0}  # these depend on which of several equally short cycles is found

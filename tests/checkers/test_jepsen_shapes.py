@@ -10,8 +10,8 @@ import pytest
 from seatrial.checkers import registry
 from seatrial.checkers.formats import decoding
 from seatrial.checkers.txn import levels
-from seatrial.cli import run_arguments
-from seatrial.harness import registry as systems
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.drivers import registry as systems
 from seatrial.scenario import checking
 
 

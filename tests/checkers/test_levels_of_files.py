@@ -5,7 +5,7 @@ import json
 import pytest
 
 from seatrial.checkers.subset_sums import SubsetSums
-from seatrial.harness.commands.check_command import check_command
+from seatrial.cli.check_command import check_command
 from seatrial.harness.trial.model import BadTrial
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from seatrial.checkers.formats.loader import load
-from seatrial.cli import run_arguments
-from seatrial.harness.report.nemesis import nemesis_spans
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.output.report.nemesis import nemesis_spans
 
 
 @pytest.fixture

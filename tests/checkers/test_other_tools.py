@@ -9,7 +9,7 @@ from seatrial.checkers.base import Evidence
 from seatrial.checkers.formats.loader import load
 from seatrial.checkers.linear.string_kv import StringKv
 from seatrial.checkers.linear.user_model import linearizable
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 
 EVENTS = """\
 0\t:invoke\t:write\t3

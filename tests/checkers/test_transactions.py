@@ -31,7 +31,7 @@ from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.graph import Dependencies
 from seatrial.checkers.txn.levels import ANOMALIES, LEVELS, PROCESS, REALTIME, forbids, implied, ruled_out_by
 from seatrial.checkers.txn.list_append import ListAppend
-from seatrial.harness.commands.check_command import check_command
+from seatrial.cli.check_command import check_command
 from seatrial.history import OpType
 
 

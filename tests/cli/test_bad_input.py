@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from seatrial.cli import COMMAND_SECTIONS, command_line, run_arguments
+from seatrial.cli.parser import COMMAND_SECTIONS, command_line, run_arguments
 from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.trial.output_directory import claimed, run_output
 from seatrial.inputs.files import SETTINGS_MAX

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from seatrial import __version__
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 
 GOOD = [
     {"index": 0, "time_ns": 0, "client": 0, "type": "invoke", "f": "write", "key": "x", "value": 1},
@@ -119,7 +119,7 @@ def test_list_prints_a_line_each(what: str, capsys: pytest.CaptureFixture[str]) 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["run", "up", "serve", "check", "proxy", "list", "report"])
 def test_every_command_has_its_help(command: str) -> None:
-    program = [sys.executable, "-c", "from seatrial.launcher import main; main()", command, "--help"]
+    program = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()", command, "--help"]
     done = subprocess.run(program, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 0
     assert "usage" in done.stdout.lower()
@@ -156,7 +156,7 @@ def test_a_trial_files_options_are_kept_where_no_others_are_given(
 
 
 def test_python_without_assertions_is_refused() -> None:
-    program = [sys.executable, "-O", "-c", "from seatrial.launcher import main; main()", "list", "faults"]
+    program = [sys.executable, "-O", "-c", "from seatrial.cli.launcher import main; main()", "list", "faults"]
     done = subprocess.run(program, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode != 0
     assert "assertions" in done.stderr
@@ -182,7 +182,7 @@ def test_an_interrupt_is_one_line_its_own_exit_status_and_leaves_nothing(
     said = tmp_path / "stderr"
     with said.open("wb") as stderr:
         process = subprocess.Popen(
-            [sys.executable, "-c", "from seatrial.launcher import main; main()", *arguments],
+            [sys.executable, "-c", "from seatrial.cli.launcher import main; main()", *arguments],
             stdout=stderr, stderr=stderr, cwd=tmp_path, process_group=0,
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),  # not ignored, as by nohup
         )  # fmt: skip

@@ -14,10 +14,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from seatrial import cli
-from seatrial.harness.rundir import RunDirectory
+from seatrial.cli import parser as cli
+from seatrial.harness.output.rundir import RunDirectory
 
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 FULL = Path("/dev/full")
 
 
@@ -114,7 +114,7 @@ sys.exit(run_command(run))
 def test_an_interrupt_after_the_command_has_finished_changes_nothing() -> None:
     program = """
 import atexit, signal
-from seatrial.launcher import main
+from seatrial.cli.launcher import main
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
 atexit.register(signal.raise_signal, signal.SIGINT)
@@ -140,7 +140,7 @@ def test_a_defect_of_ours_is_unknown_with_its_place(
     def broken(*_: object, **__: object) -> int:
         raise error
 
-    monkeypatch.setattr("seatrial.harness.commands.check_command.check_command", broken)
+    monkeypatch.setattr("seatrial.cli.check_command.check_command", broken)
     assert cli.run_arguments(["check", "x", "--json"]) == 2
     captured = capsys.readouterr()
     assert "internal error in Seatrial" in captured.err and "in broken" in captured.err
@@ -172,7 +172,7 @@ def test_what_a_full_disk_holds_of_a_history_are_whole_records(tmp_path: Path) -
 import resource
 from pathlib import Path
 from seatrial.history import Op, OpType
-from seatrial.harness.rundir import CannotRecord, RecordWriter
+from seatrial.harness.output.rundir import CannotRecord, RecordWriter
 resource.setrlimit(resource.RLIMIT_FSIZE, (1000, 1000))
 writer = RecordWriter(Path({str(tmp_path / "history.jsonl")!r}))
 for index in range(100):

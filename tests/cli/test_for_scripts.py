@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from jsonschema import Draft202012Validator
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
+from seatrial.cli.schema_command import SCHEMAS
 from seatrial.exit_status import print_error
-from seatrial.harness.commands.schema_command import SCHEMAS
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.run import begin

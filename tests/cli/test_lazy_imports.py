@@ -19,7 +19,7 @@ def test_check_imports_no_client_and_no_page(tmp_path: Path) -> None:
     history = tmp_path / "history.jsonl"
     history.write_text(HISTORY)
     program = (
-        "import sys; from seatrial.cli import run_arguments; status = run_arguments(sys.argv[1:]); "
+        "import sys; from seatrial.cli.parser import run_arguments; status = run_arguments(sys.argv[1:]); "
         "print(status, sorted({name.split('.')[0] for name in sys.modules}))"
     )
     done = subprocess.run(

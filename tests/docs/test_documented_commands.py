@@ -31,13 +31,13 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.compose.project import parser
+from seatrial.harness.drivers.compose.project import parser
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
 LATEST_RELEASE = "1268d4fa"
 Page = Path | zipfile.Path
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 MOSTLY_INVALID = "INVALID in most runs"
 # The exit statuses that each comment allows. Only earlier releases use the last two without a test of their own.
 STATED = {"VALID": (0,), "INVALID": (1,), MOSTLY_INVALID: (0, 1), "VALID, unless it hits etcd's bug": (0, 1)}

@@ -13,7 +13,7 @@ yaml = pytest.importorskip("yaml")
 ROOT = Path(__file__).resolve().parents[2]
 ACTION = yaml.safe_load((ROOT / "action.yml").read_text())
 SCRIPTS = {step["id"]: step for step in ACTION["runs"]["steps"] if "run" in step}
-STORE = ROOT / "tests/harness/systems/habits.py"
+STORE = ROOT / "tests/harness/drivers/habits.py"
 
 
 def run_step(name, directory, *, programs=Path(sys.executable).parent, **inputs):

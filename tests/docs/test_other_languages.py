@@ -12,7 +12,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/guides/kafka-application.md"
-UP = [sys.executable, "-c", "from seatrial.launcher import main; main()", "up", "--control", "127.0.0.1:0"]
+UP = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()", "up", "--control", "127.0.0.1:0"]
 FETCH = {
     "go": "go mod download",
     "node": "npm install --loglevel=error --engine-strict --no-fund --no-audit",

@@ -27,19 +27,20 @@ from seatrial.checkers.registry import ALIASES as MODEL_ALIASES
 from seatrial.checkers.registry import MODELS, OPERATIONS
 from seatrial.checkers.txn import levels as isolation
 from seatrial.checkers.txn.levels import ALIASES as LEVEL_ALIASES
-from seatrial.cli import command_line
-from seatrial.harness import registry as systems
-from seatrial.harness import rundir
+from seatrial.cli.parser import command_line
 from seatrial.harness.cluster import spec
 from seatrial.harness.cluster.machine_faults import NEEDS, FileCall
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers import toml_driver
+from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.storm import Aim, Reaction
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
+from seatrial.harness.output import rundir
 from seatrial.harness.proxy.process import parser as proxy_parser
-from seatrial.harness.systems import toml_driver
-from seatrial.harness.systems.own_server import OwnDriver
+from seatrial.harness.scripted.run_records import HistoryHandle, Operation
 from seatrial.harness.trial.model import ENVIRONMENTS, Trial
 from seatrial.harness.trial.prepared import lacks
 from seatrial.harness.workloads import http_outcomes
@@ -51,7 +52,6 @@ from seatrial.pytest_plugin import options as plugin_options
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
-from seatrial.scenario.run_records import HistoryHandle, Operation
 from seatrial.scenario.traffic import Traffic
 from seatrial.server.config import argument_parser
 from seatrial.server.transport.filters import RULES

@@ -1,4 +1,4 @@
-"""Generate tests/scenarios/README.md from the suites. `SEATRIAL_REWRITE=1` regenerates it."""
+"""Generate tests/server/scenarios/README.md from the suites. `SEATRIAL_REWRITE=1` regenerates it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-SUITES = ROOT / "tests" / "scenarios"
+SUITES = ROOT / "tests/server/scenarios"
 PAGE = SUITES / "README.md"
 LEAST = 110
 # By the beginning of the file's name; the page has them in this order.
@@ -33,15 +33,16 @@ NAMES = {
 }
 HEAD = """# Scenarios
 
-Every scenario of `tests/scenarios/`, one test each, written once for `cluster`. *Where*: sim is the simulator,
+Every scenario of `tests/server/scenarios/`, one test each, written once for `cluster`. *Where*: sim is the simulator,
 over many seeds; local is real processes, where CI runs those marked †; etcd is etcd {version}, by
-`SEATRIAL_ETCD=/path/to/etcd pytest --cluster-env=local --cluster-system=etcd tests/scenarios`, for what needs nothing
+`SEATRIAL_ETCD=/path/to/etcd pytest --cluster-env=local --cluster-system=etcd tests/server/scenarios`,
+for what needs nothing
 of our own server. *Fails on*: [mutants](../simtest/mutants/README.md) on which the scenario was seen to fail;
 `--cluster-mutant=NAME` plants one.
 
 `make scenarios-sim` runs each in the simulator with 20 seeds, and prints how often each passed, with the interval in
 which its true rate lies; `make scenarios` then runs the real ones on processes, `make flakes` those 20 times. In
-network namespaces: `pytest tests/scenarios -m real --cluster-env=netns`.
+network namespaces: `pytest tests/server/scenarios -m real --cluster-env=netns`.
 
 Made from the suites: `SEATRIAL_REWRITE=1 pytest tests/docs/test_scenarios.py`.
 """
@@ -132,7 +133,7 @@ def test_the_page_of_scenarios_says_what_the_suites_are() -> None:
     made = page()
     if os.environ.get("SEATRIAL_REWRITE"):
         PAGE.write_text(made)
-    assert PAGE.read_text() == made, "tests/scenarios/README.md is behind: SEATRIAL_REWRITE=1 pytest tests/docs"
+    assert PAGE.read_text() == made, "tests/server/scenarios/README.md is behind: SEATRIAL_REWRITE=1 pytest tests/docs"
 
 
 def test_there_are_as_many_scenarios_as_were_promised_and_each_says_its_claim() -> None:

@@ -48,7 +48,15 @@ async def test_the_log_client_works_in_the_simulator(cluster: Any) -> None:
 
 @pytest.mark.parametrize(("environment", "workloads"), [("local", "log"), ("sim", "log,groups,transactions,compacted")])
 def test_the_kafka_workloads_run(environment: str, workloads: str, tmp_path: Path) -> None:
-    command = [sys.executable, "-c", "from seatrial.launcher import main; main()", "run", "--json", "--faults", "none"]
+    command = [
+        sys.executable,
+        "-c",
+        "from seatrial.cli.launcher import main; main()",
+        "run",
+        "--json",
+        "--faults",
+        "none",
+    ]
     options = ["--env", environment, "--workload", workloads, "--duration", "4s", "--seed", "1", "--out", "run"]
     done = subprocess.run([*command, *options], cwd=tmp_path, capture_output=True, text=True, timeout=110, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -8,7 +8,7 @@ import threading
 
 import pytest
 
-from seatrial.harness.local.process import die_with_parent
+from seatrial.harness.environments.local.process import die_with_parent
 from seatrial.pytest_plugin.sync_bridge import TestLoop
 
 

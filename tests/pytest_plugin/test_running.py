@@ -7,7 +7,7 @@ import shutil
 import pytest
 from tests.pytest_plugin.conftest import RunTests, properties_in
 
-from seatrial.harness.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
 pytest_plugins = ["pytester"]
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]  # of a busy machine

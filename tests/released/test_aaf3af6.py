@@ -18,7 +18,7 @@ import httpx
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
-from seatrial.cli import command_line
+from seatrial.cli.parser import command_line
 
 ARCHIVE = zipfile.ZipFile(Path(__file__).with_name("aaf3af6.zip"))
 API = [line.split(maxsplit=1) for line in ARCHIVE.read("api.txt").decode().splitlines() if not line.startswith("#")]

@@ -23,9 +23,9 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.cli import command_line, run_arguments
-from seatrial.harness.local.linux.disk_faults import unavailable
-from seatrial.harness.local.netns.client import unavailable as without_namespaces
+from seatrial.cli.parser import command_line, run_arguments
+from seatrial.harness.environments.local.linux.disk_faults import unavailable
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
 RELEASES = ("10572d9d", "f97a83e3", "1268d4fa")
 ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}

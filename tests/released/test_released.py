@@ -25,7 +25,7 @@ from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
 from seatrial.scenario import local
 
 ROOT = Path(__file__).parents[2]
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-m", "seatrial"]
 NAME = re.compile(r"^\| `([^`(]+)", flags=re.MULTILINE)  # what a row of a table is about
 KEY = re.compile(r"^ *(\[[a-z]+\]|[a-z_]+ =)", flags=re.MULTILINE)  # of a system's file
 

@@ -15,7 +15,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 RELEASES = sorted(archive.stem for archive in Path(__file__).parent.glob("*.zip"))
-DIRECTORIES = ("tests/scenarios", "tests/scenario_api", "tests/scenario/api")
+DIRECTORIES = ("tests/scenarios", "tests/server/scenarios", "tests/scenario_api", "tests/scenario/api")
 PUBLIC = re.compile(r"seatrial(\.(api|env|scenario|sim))?")
 DEADLINE_S = 900
 # The tests that expect a wrong result, which a later release corrected.

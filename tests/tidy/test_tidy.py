@@ -24,74 +24,93 @@ MAY_IMPORT = {
     **dict.fromkeys(SHARED, ""),
     "exit_status": "inputs.terminal",
     "history": "inputs.fault_traits",
-    "__main__": "launcher",
-    "launcher": "cli server harness.proxy",
-    "cli": "scenario info_commands record_commands search_command server_commands harness",
-    "search_command": "harness",
-    "info_commands": "harness",
-    "record_commands": "scenario harness",
-    "server_commands": "simtest harness server",
+    "__main__": "cli.launcher",
+    "cli": "scenario applications simtest harness checkers sim server",
+    "cli.launcher": "cli.parser server harness.proxy",
+    "cli.zoo": "harness.environments.local harness.drivers.packages harness.drivers harness.trial",
     "pytest_plugin": "scenario simtest.mutants harness checkers sim",
     "api": "harness checkers",
     "systems": "api",
-    "scenario": "harness checkers sim",
+    "scenario": "applications harness checkers sim",
+    "applications": "harness checkers",
     "simtest": "harness checkers sim server",
     "checkers": "",
     "sim": "",
     "server": "",
+    "server.kafka": "server.state",
     "server.raft": "",
+    "server.state": "server.raft",
     "server.storage": "server.raft",
     "server.transport": "server.raft",
-    "server.state": "server.raft",
-    "server.kafka": "server.state",
-    "harness.node": "",
-    "harness.packages": "",
-    "harness.subreaper": "",
-    "harness.program": "harness.node",
-    "harness.rundir": "",
-    "harness.record_file": "",
-    "harness.assertion_files": "harness.rundir",
-    "harness.proxy": "harness.subreaper",
-    "harness.cluster": "harness.node harness.proxy",
-    "harness.workloads": "harness.node harness.program checkers",
-    "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
-    "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client "
+    "harness.cluster": "harness.cluster.node harness.proxy",
+    "harness.cluster.node": "",
+    "harness.drivers": "harness.cluster harness.environments.containers harness.drivers.packages harness.workloads",
+    "harness.drivers.compose": "harness.output.assertion_files harness.cluster harness.environments.containers "
+    "harness.environments.local harness.drivers harness.drivers.packages harness.proxy harness.output.rundir "
+    "harness.workloads",
+    "harness.drivers.maelstrom": "harness.cluster harness.workloads.program harness.workloads.program_client "
     "harness.workloads.resting",
-    "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
-    "harness.systems harness.packages harness.proxy harness.rundir harness.workloads",
-    "harness.containers": "harness.cluster harness.node harness.packages",
-    "harness.systems": "harness.cluster harness.containers harness.packages harness.node harness.workloads",
-    "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
-    "harness.containers harness.subreaper harness.systems",
-    "harness.registry": "harness.cluster harness.compose harness.containers harness.maelstrom harness.packages "
-    "harness.systems",
-    "harness.spawn": "harness.cluster harness.local harness.node harness.packages harness.proxy "
-    "harness.registry harness.rundir harness.systems",
-    "harness.search": "harness.cluster harness.exact harness.faults harness.record_file "
-    "harness.registry harness.report harness.rundir harness.trial checkers",
-    "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
-    "harness.exact": "harness.cluster harness.local harness.node harness.packages harness.registry harness.spawn "
-    "harness.systems harness.workloads.lean_http checkers.base sim.shim",
-    "harness.report": "harness.record_file harness.rundir harness.workloads.kv_api checkers",
-    "harness.explain": "harness.cluster.status harness.faults.base harness.report.summary checkers",
-    "harness.view": "harness.report harness.rundir",
-    "harness.trial": "harness.assertion_files harness.cluster harness.exact harness.registry harness.spawn "
-    "harness.explain harness.faults harness.local harness.node harness.report harness.rundir "
-    "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
-    "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
-    "harness.subreaper "
-    "harness.packages harness.program harness.registry harness.spawn harness.trial harness.workloads checkers",
-    "harness.commands": "harness checkers",
-    "harness.doctor": "harness checkers",
-    "harness.zoo": "harness.local harness.packages harness.systems harness.trial",
+    "harness.drivers.packages": "",
+    "harness.drivers.registry": "harness.cluster harness.drivers.compose harness.environments.containers "
+    "harness.drivers.maelstrom harness.drivers.packages harness.drivers",
+    "harness.environments.containers": "harness.cluster harness.drivers.packages",
+    "harness.environments.exact": "harness.cluster harness.environments.local harness.drivers.packages "
+    "harness.drivers.registry harness.environments.spawn harness.drivers harness.workloads.lean_http "
+    "checkers.base sim.shim",
+    "harness.environments.exact.trial": "harness.environments.exact harness.trial harness.cluster "
+    "harness.drivers.registry harness.output.report harness.output.rundir harness.workloads harness.faults.plan "
+    "checkers",
+    "harness.environments.local": "harness.output.assertion_files harness.cluster harness.proxy "
+    "harness.output.rundir harness.environments.containers harness.environments.local.subreaper harness.drivers",
+    "harness.environments.local.subreaper": "",
+    "harness.environments.simulated": "harness.cluster harness.proxy harness.drivers harness.workloads server sim",
+    "harness.environments.simulated.trial": "harness.environments.simulated harness.trial "
+    "harness.drivers.registry harness.output.report harness.output.rundir checkers sim",
+    "harness.environments.spawn": "harness.cluster harness.environments.local harness.drivers.packages "
+    "harness.proxy harness.drivers.registry harness.output.rundir harness.drivers",
+    "harness.explore": "harness.cluster harness.environments.local harness.output.report harness.output.rundir "
+    "harness.drivers harness.environments.local.subreaper harness.drivers.packages harness.workloads.program "
+    "harness.drivers.registry harness.environments.spawn harness.trial harness.workloads checkers",
+    "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
+    "harness.output.assertion_files": "harness.output.rundir",
+    "harness.output.explain": "harness.cluster.status harness.faults.base harness.output.report.summary checkers",
+    "harness.output.record_file": "",
+    "harness.output.report": "harness.output.record_file harness.output.rundir harness.workloads.kv_api checkers",
+    "harness.output.rundir": "",
+    "harness.output.view": "harness.output.report harness.output.rundir",
+    "harness.proxy": "harness.environments.local.subreaper",
+    "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
+    "harness.search": "harness.cluster harness.environments.exact harness.faults harness.output.record_file "
+    "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
+    "harness.trial.shrink harness.trial.repeat",
+    "harness.trial": "harness.output.assertion_files harness.cluster harness.environments.exact "
+    "harness.drivers.registry harness.environments.spawn harness.output.explain harness.faults "
+    "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
+    "harness.environments.simulated harness.drivers harness.workloads checkers sim",
+    "harness.trial.repeat": "harness checkers",
+    "harness.trial.run_command": "harness.trial harness.environments.exact.trial "
+    "harness.environments.simulated.trial harness.faults harness.output.report harness.output.rundir",
+    "harness.trial.shrink": "harness",
+    "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
+    "harness.workloads.program": "harness.cluster.node",
 }
+# These packages only group others.
+GROUPS = ("harness", "harness.environments", "harness.output")
 # These packages are pure state machines, so `marks` is the only shared module that they may use.
 PURE = {"server.raft", "server.state", "server.kafka"}
-STANDARD_LIBRARY_ONLY = {"env", "marks", "exit_status", "history", "harness.node", "harness.rundir", "server.raft"}
+STANDARD_LIBRARY_ONLY = {
+    "env",
+    "marks",
+    "exit_status",
+    "history",
+    "harness.cluster.node",
+    "harness.output.rundir",
+    "server.raft",
+}
 # Each of these third-party packages is confined to the listed modules.
 STANDS_IN = {
-    "jinja2": {"harness.report.html"},
-    "click": {"cli", "inputs.click_commands"},
+    "jinja2": {"harness.output.report.html"},
+    "click": {"cli.parser", "inputs.click_commands"},
     "prometheus_client": {"server.metrics", "harness.proxy.metrics"},
     "uvloop": {"server.process", "harness.proxy.process"},
     "numpy": {
@@ -103,7 +122,7 @@ STANDS_IN = {
         "checkers.linear.unique_values_numpy",
     },
     "grpc": {"server.transport.grpc"},
-    "cryptography": {"harness.systems.certificates"},
+    "cryptography": {"harness.drivers.certificates"},
     "google": {"server.transport.raft_pb2"},
 }
 BANNED_IN_SERVER = frozenset({"time", "random", "secrets", "threading", "uuid", "datetime", "subprocess", "tempfile"})
@@ -131,6 +150,9 @@ def name_of(path: Path) -> str:
     return ".".join(parts)
 
 
+MODULE_NAMES = frozenset(f"seatrial.{name_of(path)}" for path in MODULES)
+
+
 @functools.cache
 def imports_of(path: Path) -> tuple[tuple[str, int], ...]:
     """Every module that a file imports, wherever in it, with the line; none of them is relative."""
@@ -140,8 +162,10 @@ def imports_of(path: Path) -> tuple[tuple[str, int], ...]:
             found += [(alias.name, node.lineno) for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
             assert node.level == 0, f"{path}:{node.lineno}: relative import; write it in full"
-            found.append((node.module or "", node.lineno))
-            found += [(f"{node.module}.{alias.name}", node.lineno) for alias in node.names]
+            names = [f"{node.module}.{alias.name}" for alias in node.names]
+            if not MODULE_NAMES.issuperset(names):
+                names.append(node.module or "")
+            found += [(name, node.lineno) for name in names]
     return tuple(found)
 
 
@@ -173,15 +197,14 @@ def may_import(module, target):
 def test_imports_follow_the_table() -> None:
     def offences() -> Iterator[str]:
         for path in MODULES:
-            if (name := name_of(path)) in ("", "harness"):
+            if (name := name_of(path)) in ("", *GROUPS):
                 continue
             if layer_of(name) is None:
                 yield f"{path} is not in the import table; add its package here and to ARCHITECTURE.md"
                 continue
             for module, line in imports_of(path):
                 target = module.removeprefix("seatrial.")
-                # `from seatrial.harness import rundir` also lists the bare parent package.
-                if target not in (module, "harness", "server") and not may_import(name, target):
+                if target != module and not may_import(name, target):
                     yield f"{path}:{line}: {layer_of(name)} may not import {target}"
 
     nowhere(offences())
@@ -195,7 +218,8 @@ def test_the_packages_of_the_harness_form_no_cycle():
         if (layer := layer_of(name_of(path))) in uses:
             uses[layer].update(layer_of(module.removeprefix("seatrial.")) for module, _ in imports_of(path))
     order = list(TopologicalSorter({layer: used - {layer} for layer, used in uses.items()}).static_order())
-    assert order.index("harness.local") < order.index("harness.compose") < order.index("harness.trial")
+    chain = ["harness.drivers", "harness.environments.local", "harness.drivers.compose", "harness.trial"]
+    assert sorted(chain, key=order.index) == chain
 
 
 def test_the_import_table_applies_inside_the_server_and_the_harness():
@@ -203,7 +227,7 @@ def test_the_import_table_applies_inside_the_server_and_the_harness():
     assert not may_import("server.raft.node", "server.storage")
     assert not may_import("server.raft.node", "env")
     assert not may_import("server.kafka.handlers.fetch", "server.node")
-    assert not may_import("harness.local.cluster", "server.node")
+    assert not may_import("harness.environments.local.cluster", "server.node")
     assert not may_import("sim.world", "server.raft")
 
 
@@ -256,7 +280,9 @@ def test_modules_and_functions_stay_small() -> None:
             for node in nodes_of(path):
                 if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                     # The signature of a command declares its options, so only its body counts.
-                    first = node.body[0].lineno if name_of(path) in ("cli", "server_commands") else node.lineno
+                    first = (
+                        node.body[0].lineno if name_of(path) in ("cli.parser", "cli.options.server") else node.lineno
+                    )
                     length = (node.end_lineno or first) - first + 1
                     if length > FUNCTION_LINES_MAX:
                         yield f"{path}:{node.lineno}: {node.name} has {length} lines"
@@ -297,7 +323,7 @@ def test_no_module_is_dead() -> None:
     imported |= {
         f"seatrial.{name_of(path.resolve())}" for path in (ROOT / "examples").glob("*.py") if path.is_symlink()
     }
-    entry_points = {"launcher", "pytest_plugin", "pytest_plugin.hooks", "simtest.search.strategies", "api"}
+    entry_points = {"cli.launcher", "pytest_plugin", "pytest_plugin.hooks", "simtest.search.strategies", "api"}
     for path in MODULES:
         name = name_of(path)
         if path.name in ("__init__.py", "__main__.py") or name in entry_points:

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.harness.rundir import RecordWriter, RunDirectory
+from seatrial.harness.output.rundir import RecordWriter, RunDirectory
+from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.verdict import fault_counts, results, write_with_report
 from seatrial.history import AnyRecord, Json
 from seatrial.inputs.screen import COLUMNS, ROWS, clipped, rows_of
 from seatrial.pytest_plugin.unawaited import NeverAwaited
-from seatrial.scenario.errors import CheckFailed
 
 if TYPE_CHECKING:
     from seatrial.pytest_plugin.executors import Executor

@@ -13,18 +13,18 @@ from typing import Final
 
 import pytest
 
-from seatrial.harness import registry
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.exact.execution import ORDER, WORK_DIRECTORY, Settings
-from seatrial.harness.exact.launcher import Launcher
-from seatrial.harness.exact.recording import Recording
+from seatrial.harness.drivers import registry
+from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY, Settings
+from seatrial.harness.environments.exact.launcher import Launcher
+from seatrial.harness.environments.exact.recording import Recording
 from seatrial.inputs.plugins import file_of
 from seatrial.pytest_plugin.settings import ClusterRequest
 
 INSIDE: Final = "SEATRIAL_UNDER_ENGINE"
 SPARE_S: Final = 1800  # Virtual time for fixtures and start-up, which have limits of their own.
 MODULES: Final = (
-    *("pytest", "seatrial.harness.exact.cluster", "seatrial.scenario.local"),
+    *("pytest", "seatrial.harness.environments.exact.cluster", "seatrial.scenario.local"),
     *(f"seatrial.pytest_plugin.{name}" for name in ("items", "runner", "exact_runner")),
 )
 START: Final = (

@@ -213,6 +213,6 @@ def _why_not(
 
 
 def _without_namespaces() -> str | None:
-    from seatrial.harness.local.netns.client import unavailable  # simulated tests do not need this import
+    from seatrial.harness.environments.local.netns.client import unavailable  # simulated tests do not need this import
 
     return unavailable()

@@ -19,10 +19,10 @@ from queue import SimpleQueue
 from threading import Event, Thread
 from typing import Any
 
+from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.inputs.cancellation import Runner
-from seatrial.scenario.errors import CheckFailed
 
-OURS = "seatrial.scenario."
+OURS = ("seatrial.scenario.", "seatrial.applications.", "seatrial.harness.scripted.")
 WAKE_UP_S = 0.5
 
 

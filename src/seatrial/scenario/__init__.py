@@ -4,13 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from seatrial.harness.scripted.errors import (
+    CheckFailed,
+    InvariantViolation,
+    NotSupported,
+    OperationError,
+    Refused,
+    Unavailable,
+)
+from seatrial.harness.scripted.waiting import WaitTimeout, eventually, retry
 from seatrial.scenario.cluster import ScenarioCluster
-from seatrial.scenario.errors import CheckFailed, InvariantViolation, NotSupported, OperationError, Refused, Unavailable
 from seatrial.scenario.local import local
-from seatrial.scenario.waiting import WaitTimeout, eventually, retry
 
 if TYPE_CHECKING:
-    from seatrial.harness.simulated.preload import warm
+    from seatrial.harness.environments.simulated.preload import warm
     from seatrial.scenario.simulation import Simulation, simulated
 
 # The names that older releases used.
@@ -44,7 +51,7 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     """Import the simulator on first use."""
     if name == "warm":
-        from seatrial.harness.simulated.preload import warm
+        from seatrial.harness.environments.simulated.preload import warm
 
         return warm
     if name in ("Simulation", "simulated"):

@@ -15,8 +15,9 @@ from aiokafka import TopicPartition
 from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import AIOKafkaConnection, create_conn
 
+from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.ports import split_address
-from seatrial.harness.node import KafkaLogin
+from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
     BACKOFF_MS,
     CLIENT_ERRORS,
@@ -26,7 +27,6 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
     start_client,
 )
 from seatrial.harness.workloads.kafka.security import ANYBODY, Servers, for_aiokafka
-from seatrial.scenario.errors import NotSupported
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone
 

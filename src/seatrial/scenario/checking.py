@@ -22,12 +22,12 @@ from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.checking import Checks, raft_invariants
 from seatrial.harness.trial.run_record import StatusTraits
 from seatrial.history import History, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.scenario.errors import CheckFailed
 from seatrial.scenario.key_value import STALE_READ
 
 CONFIGURATIONS_MAX = 300_000  # The size limit of one linearizability search, which is about 100 MB.

@@ -14,6 +14,12 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
+from seatrial.applications.application import Applications, wait_for_commits
+from seatrial.applications.feed import EXPLORING_RETRIES, Feed, Part
+from seatrial.applications.process import Application
+from seatrial.applications.requests.findings import judge_exploration, ways_named
+from seatrial.applications.shape import Expect, Identify, Results, Shape, as_topics
+from seatrial.applications.topic_reader import records_in
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
@@ -23,6 +29,9 @@ from seatrial.harness.faults.base import Fault, Injection
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault, build_fault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.scripted.errors import NotSupported
+from seatrial.harness.scripted.run_records import HistoryHandle
+from seatrial.harness.scripted.waiting import TIMEOUT_S, eventually, retry
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.trial.status_poller import INTERVAL_S
@@ -35,24 +44,15 @@ from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import FaultEvent, MessageSeen
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.wording import plural
-from seatrial.scenario.application import Applications, wait_for_commits
-from seatrial.scenario.application_process import Application
-from seatrial.scenario.application_shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.scenario.checking import demand_valid, judge
 from seatrial.scenario.environment import EnvironmentOps
 from seatrial.scenario.episodes import plan_of_episode
-from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.feed import EXPLORING_RETRIES, Feed, Part
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
 from seatrial.scenario.node_checks import DIGEST_TIMEOUT_S, NodeChecks
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.request_findings import judge_exploration, ways_named
-from seatrial.scenario.run_records import HistoryHandle
-from seatrial.scenario.topic_reader import records_in
 from seatrial.scenario.traffic import Traffic
-from seatrial.scenario.waiting import TIMEOUT_S, eventually, retry
 
 LOG_LINES = 20
 

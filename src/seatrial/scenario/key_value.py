@@ -16,15 +16,15 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from seatrial.env import Rng
+from seatrial.harness.scripted.errors import NotSupported, Refused
+from seatrial.harness.scripted.run_records import recorded
+from seatrial.harness.scripted.waiting import TIMEOUT_S
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.history import Json, OpType
-from seatrial.scenario.errors import NotSupported, Refused
 from seatrial.scenario.key_value_protocols import ABSENT, PROTOCOLS, Consistency, KeyValueProtocol, Session
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
-from seatrial.scenario.run_records import recorded
-from seatrial.scenario.waiting import TIMEOUT_S
 
 T = TypeVar("T")
 ATTEMPT_S = 1.2  # timeout of one attempt when retrying

@@ -15,10 +15,10 @@ from typing import Any, Final, Literal, TypeAlias
 
 import httpx
 
+from seatrial.harness.scripted.errors import NotSupported, Refused
 from seatrial.harness.workloads import kv_api
 from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of
 from seatrial.harness.workloads.http_outcomes import NEVER_SENT, REFUSALS
-from seatrial.scenario.errors import NotSupported, Refused
 from seatrial.scenario.retries import NotDone
 
 Consistency: TypeAlias = Literal["linearizable", "lease", "stale"]

@@ -17,16 +17,16 @@ import httpx
 from seatrial.env import Clock, RealClock, Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.exact.cluster import spawn_exact
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.exact.cluster import spawn_exact
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.primary import connection_strings
+from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.inputs.system_names import system_name
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
 from seatrial.scenario.environment import OWN_OPTIONS, Environment
-from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.primary import connection_strings
 
 
 @contextlib.asynccontextmanager

@@ -25,6 +25,9 @@ from aiokafka.protocol.produce import ProduceRequest
 from aiokafka.protocol.transaction import InitProducerIdRequest
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 
+from seatrial.harness.scripted.errors import Refused, Unavailable
+from seatrial.harness.scripted.run_records import recorded
+from seatrial.harness.scripted.waiting import TIMEOUT_S
 from seatrial.harness.workloads.base import Endpoint, Request, SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_clients import CLIENT_ERRORS, format_error
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, create_topic, fetch, high_watermark
@@ -32,11 +35,8 @@ from seatrial.harness.workloads.kafka.fetch import FETCH_BYTES, Fetched, fetch_r
 from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND
 from seatrial.history import OpType
 from seatrial.scenario.brokers import CLIENT_ID, Brokers
-from seatrial.scenario.errors import Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
-from seatrial.scenario.run_records import recorded
-from seatrial.scenario.waiting import TIMEOUT_S
 
 Value: TypeAlias = int | str | bytes
 ATTEMPT_S: Final = 1.5

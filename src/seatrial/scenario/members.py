@@ -16,7 +16,7 @@ from typing import Any
 
 import httpx
 
-from seatrial.scenario.errors import NotSupported, Refused, Unavailable
+from seatrial.harness.scripted.errors import NotSupported, Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
 

@@ -16,7 +16,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.status import StatusByNode
-from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.trial.checking import Checks, cause_outside, judge, node_checkers
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.run_record import Observations, RunRecord, StatusTraits, Wait

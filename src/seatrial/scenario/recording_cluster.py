@@ -27,12 +27,12 @@ from seatrial.harness.faults.base import Fault, Injection, choose_nodes, injecte
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.targets import Role, Target, parse_target, qualified
+from seatrial.harness.scripted.errors import NotSupported
+from seatrial.harness.scripted.faults import FaultLog, RecordedLinks
+from seatrial.harness.scripted.run_records import Records
 from seatrial.history import StatusSample
 from seatrial.scenario.environment import DAMAGES, Environment, EnvironmentOps
-from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.faults import FaultLog, RecordedLinks
 from seatrial.scenario.messages import Direction, by_rule, on_links
-from seatrial.scenario.run_records import Records
 
 F = TypeVar("F", bound=Callable[..., Any])
 DOWN = ("kill", "terminate", "power-failure")

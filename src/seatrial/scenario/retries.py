@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from seatrial.scenario.errors import Refused, Unavailable
-from seatrial.scenario.waiting import PAUSE_S, PAUSE_S_MAX
+from seatrial.harness.scripted.errors import Refused, Unavailable
+from seatrial.harness.scripted.waiting import PAUSE_S, PAUSE_S_MAX
 
 T = TypeVar("T")
 

@@ -16,15 +16,15 @@ from contextlib import closing
 from typing import Any, TypeVar
 
 from seatrial.env import Clock, Rng
-from seatrial.harness import registry as systems
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
-from seatrial.harness.simulated.cluster import SimulatedCluster
-from seatrial.harness.simulated.hosts import TrialHosts, TrialServer
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.simulated.cluster import SimulatedCluster
+from seatrial.harness.environments.simulated.hosts import TrialHosts, TrialServer
+from seatrial.harness.scripted.errors import InvariantViolation
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, is_log_file, newest, torn_write
 from seatrial.scenario.environment import DAMAGES, OWN_OPTIONS, Environment
-from seatrial.scenario.errors import InvariantViolation
 from seatrial.sim.net.network import run as run_world
 
 T = TypeVar("T")

@@ -22,6 +22,9 @@ from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
 from seatrial.harness.faults.obligations import IDLE_S
 from seatrial.harness.faults.plan import Load
+from seatrial.harness.scripted.errors import NotSupported, Unavailable
+from seatrial.harness.scripted.run_records import Records
+from seatrial.harness.scripted.waiting import TIMEOUT_S
 from seatrial.harness.trial.audit import audit_recovery, auditable
 from seatrial.harness.trial.checking import Checks, judge
 from seatrial.harness.trial.quiet_check import SLOW_WRITES
@@ -37,10 +40,7 @@ from seatrial.history import Assertion, History, Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.wording import plural
 from seatrial.scenario.checking import demand_valid
-from seatrial.scenario.errors import NotSupported, Unavailable
 from seatrial.scenario.node_checks import NodeChecks
-from seatrial.scenario.run_records import Records
-from seatrial.scenario.waiting import TIMEOUT_S
 
 FINAL_TIMEOUT_S = 30.0
 RECOVERED_OPERATIONS = 5

@@ -60,5 +60,5 @@ def refuse_late_imports(before: Collection[str]) -> None:
     if late:
         raise ImportedLate(
             f"{', '.join(late)} was imported during the run instead of before it, so replays may differ; please "
-            "report this bug (the module is missing from harness/simulated/preload.py)"
+            "report this bug (the module is missing from harness/environments/simulated/preload.py)"
         )

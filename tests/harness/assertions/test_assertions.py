@@ -11,9 +11,9 @@ import pytest
 
 from seatrial.checkers.assertions import Assertions, merged
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.harness import assertion_files
-from seatrial.harness.local.linux.disk_faults import unavailable
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.environments.local.linux.disk_faults import unavailable
+from seatrial.harness.output import assertion_files
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import FaultEvent, History
 from seatrial.scenario import CheckFailed, local
 

@@ -17,9 +17,9 @@ import httpx
 import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.linux import clock_patch, deadlines
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.linux import clock_patch, deadlines
+from seatrial.harness.environments.spawn import spawn_cluster
 
 pytestmark = [
     pytest.mark.slow,
@@ -172,7 +172,7 @@ sys.stdin.readline()
 """
 SKEWS = """
 import asyncio, collections, subprocess, sys
-from seatrial.harness.local.linux import clock_patch
+from seatrial.harness.environments.local.linux import clock_patch
 
 async def run(node):
     node.stdout.readline()

@@ -15,8 +15,8 @@ import pytest
 from seatrial.harness.cluster.cluster import Cluster, LinkContext
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.spawn import spawn_cluster
-from seatrial.scenario.waiting import eventually
+from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.scripted.waiting import eventually
 
 pytestmark = pytest.mark.slow
 TESTDATA = Path(__file__).parent / "testdata"

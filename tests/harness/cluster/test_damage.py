@@ -11,9 +11,9 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles, damaged
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import Fault, injected
 from seatrial.harness.faults.machine import BitFlip, Truncate
-from seatrial.harness.spawn import spawn_cluster
 
 NOTEBOOK = Path(__file__).parent / "testdata" / "notebook.py"
 CONTENT = b"written" + bytes(100)  # with room behind it

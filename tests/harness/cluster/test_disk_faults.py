@@ -21,16 +21,16 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.linux import ptrace as held
+from seatrial.harness.environments.local.linux import seccomp_attach
+from seatrial.harness.environments.local.linux.disk_faults import NAME, unavailable
+from seatrial.harness.environments.local.linux.seccomp_exec import SYNCS, WRITES
+from seatrial.harness.environments.local.machine_faults import needed_at_start
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import DelayCall, FailCall
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.linux import ptrace as held
-from seatrial.harness.local.linux import seccomp_attach
-from seatrial.harness.local.linux.disk_faults import NAME, unavailable
-from seatrial.harness.local.linux.seccomp_exec import SYNCS, WRITES
-from seatrial.harness.local.machine_faults import needed_at_start
-from seatrial.harness.spawn import spawn_cluster
-from seatrial.scenario.waiting import eventually
+from seatrial.harness.scripted.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 NOTEBOOK = Path(__file__).parent / "testdata" / "notebook.py"

@@ -9,8 +9,8 @@ import pytest
 
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.linux.ext4_images import unavailable
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.local.linux.ext4_images import unavailable
+from seatrial.harness.environments.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 DUMMY = str(Path(__file__).parent / "testdata" / "dummy.toml")

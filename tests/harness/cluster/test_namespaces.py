@@ -15,13 +15,13 @@ import httpx
 import pytest
 
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
+from seatrial.harness.cluster.node import Address
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.linux import ptrace
-from seatrial.harness.local.netns.client import COMMAND, unavailable
-from seatrial.harness.local.process import die_with_parent
-from seatrial.harness.node import Address
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.linux import ptrace
+from seatrial.harness.environments.local.netns.client import COMMAND, unavailable
+from seatrial.harness.environments.local.process import die_with_parent
+from seatrial.harness.environments.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 TESTDATA = Path(__file__).parent / "testdata"

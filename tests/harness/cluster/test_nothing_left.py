@@ -19,9 +19,9 @@ import psutil
 import pytest
 
 from seatrial.harness.cluster.ports import split_address
-from seatrial.harness.local.linux.disk_faults import unavailable
-from seatrial.harness.local.linux.ext4_images import unavailable as without_images
-from seatrial.harness.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.local.linux.disk_faults import unavailable
+from seatrial.harness.environments.local.linux.ext4_images import unavailable as without_images
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
 pytestmark = pytest.mark.slow
 TESTDATA = Path(__file__).parent / "testdata"

@@ -10,8 +10,8 @@ import httpx
 import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.linux.ptrace import unavailable
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.local.linux.ptrace import unavailable
+from seatrial.harness.environments.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 CHATTY = Path(__file__).parent / "testdata" / "chatty.py"

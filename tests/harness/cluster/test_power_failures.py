@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.linux.disk_faults import unavailable
-from seatrial.harness.spawn import spawn_cluster
-from seatrial.harness.systems.etcd import find_binary
+from seatrial.harness.drivers.etcd import find_binary
+from seatrial.harness.environments.local.linux.disk_faults import unavailable
+from seatrial.harness.environments.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 TESTDATA = Path(__file__).parent / "testdata"

@@ -14,9 +14,9 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import StatusByNode
-from seatrial.harness.registry import prepare
-from seatrial.harness.spawn import spawn_cluster
-from seatrial.harness.systems.etcd import CATCH_UP_ENTRIES, EtcdDriver
+from seatrial.harness.drivers.etcd import CATCH_UP_ENTRIES, EtcdDriver
+from seatrial.harness.drivers.registry import prepare
+from seatrial.harness.environments.spawn import spawn_cluster
 
 pytestmark = pytest.mark.slow
 OWN = pytest.param("own", None, id="own")

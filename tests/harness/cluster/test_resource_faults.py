@@ -16,13 +16,13 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.linux import rlimits
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import OpenFiles
 from seatrial.harness.faults.process import Cpu
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.linux import rlimits
-from seatrial.harness.spawn import spawn_cluster
-from seatrial.scenario.waiting import eventually
+from seatrial.harness.scripted.waiting import eventually
 
 pytestmark = pytest.mark.slow
 limited = pytest.mark.skipif(rlimits.unavailable() is not None, reason=str(rlimits.unavailable()))

@@ -10,13 +10,13 @@ import pytest
 
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import statuses_of
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.local.nodes import command_of
-from seatrial.harness.node import Address, Node
-from seatrial.harness.registry import by_name
-from seatrial.harness.spawn import spawn_cluster
-from seatrial.harness.systems.toml_driver import TomlDriver
-from seatrial.harness.systems.toml_status import find
+from seatrial.harness.drivers.registry import by_name
+from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.drivers.toml_status import find
+from seatrial.harness.environments.local.nodes import command_of
+from seatrial.harness.environments.spawn import spawn_cluster
 
 DUMMY = Path(__file__).parent / "testdata" / "dummy.toml"
 DUMMY_ONE_ADDRESS = Path(__file__).parent / "testdata" / "dummy_one_address.toml"

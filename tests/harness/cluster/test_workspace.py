@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.local.temp_dirs import MARKER, PREFIX, SWEEP_AGE_S, TemporaryWorkspace, sweep
+from seatrial.harness.environments.local.temp_dirs import MARKER, PREFIX, SWEEP_AGE_S, TemporaryWorkspace, sweep
 
 
 @pytest.fixture(autouse=True)

@@ -2,8 +2,8 @@ import json
 
 import pytest
 
-from seatrial.cli import run_arguments
-from seatrial.harness.local.linux.disk_faults import unavailable
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.environments.local.linux.disk_faults import unavailable
 
 
 @pytest.fixture(autouse=True)

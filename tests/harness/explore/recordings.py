@@ -1,7 +1,7 @@
 """Recordings of small imaginary stores, for testing the plan and the grouping without processes."""
 
+from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.explore.records import Incarnation, Phase, Step
-from seatrial.harness.local.persistence import Operation
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 

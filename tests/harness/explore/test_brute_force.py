@@ -11,11 +11,11 @@ import pytest
 from tests.harness.explore import generated_program
 from tests.harness.explore.test_plan import run, started
 
+from seatrial.harness.environments.local.persistence import Operation, Tree
 from seatrial.harness.explore.coverage import coverage_of, gaps_in
 from seatrial.harness.explore.occurrences import ENDS_OF_COMMAND
 from seatrial.harness.explore.plan import NodePlan
 from seatrial.harness.explore.records import CRASHES, MODES, Incarnation, Outcome, Phase, Step
-from seatrial.harness.local.persistence import Operation, Tree
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 

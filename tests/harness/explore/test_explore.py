@@ -10,11 +10,11 @@ from xml.etree import ElementTree
 
 import pytest
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.explore.explorer import replay
 from seatrial.harness.explore.records import Experiment, Injection, Point
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.linux.disk_faults import unavailable
 from seatrial.inputs import cancellation
 
 PLANTED = Path(__file__).with_name("planted_store.py")

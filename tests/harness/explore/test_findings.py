@@ -6,11 +6,11 @@ import pytest
 from tests.harness.explore.recordings import LOG, log_store
 
 from seatrial.harness.cluster.logs import complaint_in
+from seatrial.harness.environments.local.persistence import Operation, Tree
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.findings import group
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.records import Experiment, Injection, Outcome, Point, Symptom
-from seatrial.harness.local.persistence import Operation, Tree
 
 RECORDED = log_store(syncs=False)
 STEADY, COMPACTION = "steady state", "maintenance: compact"

@@ -6,10 +6,10 @@ import random
 import pytest
 
 from seatrial.env import Rng
+from seatrial.harness.environments.local.persistence import PAGE, Mode, Operation, Tree, surviving
 from seatrial.harness.explore.orderings import losses
 from seatrial.harness.explore.plan import NodePlan
 from seatrial.harness.explore.records import CRASHES, Incarnation, Outcome
-from seatrial.harness.local.persistence import PAGE, Mode, Operation, Tree, surviving
 
 FILES = {"data": 1, "index": 2}
 PAGES, SLOTS = 3, 2  # A program writes whole slots, of which each page has several.

@@ -5,14 +5,14 @@ from itertools import islice
 import pytest
 from tests.harness.explore.recordings import log_store, recovery_from
 
+from seatrial.cli.explore_command import modes_of
+from seatrial.harness.environments.local.persistence import Operation, Tree
 from seatrial.harness.explore import damage
-from seatrial.harness.explore.command import modes_of
 from seatrial.harness.explore.coverage import coverage_of, gaps_in
 from seatrial.harness.explore.explorer import Limits
 from seatrial.harness.explore.omissions import Omissions
 from seatrial.harness.explore.plan import NodePlan, unsynced_acknowledgement
 from seatrial.harness.explore.records import MODE_GROUPS, Injection, Outcome, Phase, Point
-from seatrial.harness.local.persistence import Operation, Tree
 
 ALL = MODE_GROUPS["all"]
 

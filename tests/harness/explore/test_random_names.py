@@ -6,8 +6,8 @@ import uuid
 
 import pytest
 
+from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.explore.random_names import learn, masked, shown
-from seatrial.harness.local.persistence import Operation
 
 CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 SCHEMES = {

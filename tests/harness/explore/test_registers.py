@@ -3,11 +3,11 @@
 import pytest
 
 from seatrial.checkers.base import Evidence
+from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.explore.conversation import history_of
 from seatrial.harness.explore.plan import NodePlan
 from seatrial.harness.explore.records import Incarnation, Step
 from seatrial.harness.explore.registers import Abilities, Durability, Registers
-from seatrial.harness.local.persistence import Operation
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 

@@ -5,9 +5,9 @@ import shutil
 
 import pytest
 
-from seatrial.cli import run_arguments
+from seatrial.cli.explore_command import replay_verdict
+from seatrial.cli.parser import run_arguments
 from seatrial.harness.explore import provenance
-from seatrial.harness.explore.command import replay_verdict
 from seatrial.harness.explore.records import Injection, Outcome, Point, Symptom
 from seatrial.harness.explore.results import Recipe
 from seatrial.harness.explore.subject import Subject

@@ -23,7 +23,7 @@ from seatrial.history import OpType
 from seatrial.inputs import plugins
 
 BROUGHT = Path(__file__).with_name("brought.py")
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 
 
 def ran(directory: Path, *words: str) -> tuple[int, dict[str, Any], str]:
@@ -198,7 +198,7 @@ def test_a_read_that_failed_changed_nothing() -> None:
 @pytest.mark.full
 def test_a_users_system_is_configured_started_joined_and_asked(tmp_path: Path) -> None:
     from seatrial.harness.cluster.spec import ClusterSpec
-    from seatrial.harness.spawn import spawn_cluster
+    from seatrial.harness.environments.spawn import spawn_cluster
 
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(system=f"{BROUGHT}:Dummy", directory=tmp_path)) as cluster:
@@ -216,7 +216,7 @@ def test_a_users_system_is_configured_started_joined_and_asked(tmp_path: Path) -
 def test_a_driver_that_fails_is_blamed_with_its_line(tmp_path: Path) -> None:
     from seatrial.harness.cluster.errors import CannotRunHere
     from seatrial.harness.cluster.spec import ClusterSpec
-    from seatrial.harness.spawn import spawn_cluster
+    from seatrial.harness.environments.spawn import spawn_cluster
 
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(system=f"{BROUGHT}:Broken", directory=tmp_path, links=False)):

@@ -14,8 +14,8 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults import base as faults
-from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.workloads import user_client
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.user_client import Client, Session

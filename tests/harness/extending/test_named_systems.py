@@ -12,10 +12,10 @@ import psutil
 import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.registry import BUILT_IN, by_name, systems
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.drivers.registry import BUILT_IN, by_name, systems
+from seatrial.harness.environments.spawn import spawn_cluster
 
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")
 
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(420)]

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
 
 pytestmark = [pytest.mark.slow, pytest.mark.external]

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.stored_run import check_run
 
 pytestmark = pytest.mark.slow
@@ -20,7 +20,7 @@ STUBBORN = Path(__file__).with_name("stubborn.py")
 
 @contextmanager
 def running(directory, *words, system="Idle", client="InMemory", limits=""):
-    launch = f"from seatrial.harness.trial import blocking; {limits}\nfrom seatrial.launcher import main; main()"
+    launch = f"from seatrial.harness.trial import blocking; {limits}\nfrom seatrial.cli.launcher import main; main()"
     command = [sys.executable, "-c", launch, "run", "--system", f"{STUBBORN}:{system}", "--nodes", "1", "--seed", "1"]
     command += ["--workload", "kv", "--client", f"{STUBBORN}:{client}", "--out", directory, "--json", *words]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:

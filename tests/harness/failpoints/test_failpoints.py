@@ -11,10 +11,10 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.drivers.registry import by_name
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.failpoints import Failpoint
-from seatrial.harness.registry import by_name
-from seatrial.harness.spawn import spawn_cluster
 
 TESTDATA = Path(__file__).with_name("testdata")
 SYSTEMS = {

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import Setting
@@ -15,7 +15,7 @@ from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFa
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.registry import FAULTS, by_name
 from seatrial.harness.faults.targets import NEED_LEADER, Target, budget_of
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 
 
 def plan(kinds, seed, nodes=5, **setting):

@@ -15,14 +15,14 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import Injection, injected
 from seatrial.harness.faults.messages import MESSAGE_RULES, Messages
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.scripted.waiting import eventually
 from seatrial.history import FaultEvent
-from seatrial.scenario.waiting import eventually
 from seatrial.server.transport.filters import RULES
 
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")

@@ -18,14 +18,14 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.links import PROOF
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.base import NoTarget, choose_nodes, injected, start_again
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.scripted.waiting import eventually
 from seatrial.history import FaultEvent, to_json
-from seatrial.scenario.waiting import eventually
 
 pytestmark = pytest.mark.slow
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")

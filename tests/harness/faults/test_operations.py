@@ -7,18 +7,18 @@ from pathlib import Path
 import pytest
 
 from seatrial.api import Client, Driver, Request, Rng, Status
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 from seatrial.harness.cluster.driver import NoAnswer, driver_lacks
 from seatrial.harness.cluster.driver_calls import statuses_of
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.drivers.etcd import find_binary
+from seatrial.harness.drivers.registry import by_name as system_named
+from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.environments.local.nodes import command_of
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.plan import build_fault
-from seatrial.harness.local.nodes import command_of
-from seatrial.harness.node import Address, Node
-from seatrial.harness.registry import by_name as system_named
-from seatrial.harness.spawn import spawn_cluster
-from seatrial.harness.systems.etcd import find_binary
-from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.workloads.base import Endpoint

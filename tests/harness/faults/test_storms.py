@@ -10,6 +10,7 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import Setting
 from seatrial.harness.faults.nemesis import run_plan
@@ -17,7 +18,6 @@ from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.storm import Aim, Reaction, Storm
 from seatrial.harness.faults.storm_draws import planned_storm
-from seatrial.harness.spawn import spawn_cluster
 
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
 THREE = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), has_engine=True)

@@ -10,10 +10,10 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.local.machine_faults import machine_lacks, needed_at_start
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
-from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
-from seatrial.harness.spawn import spawn_cluster
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from seatrial.harness.exact.coverage import Coverage, ProgramCoverage
+from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.report.html import render_search
+from seatrial.harness.output.report.html import render_search
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.causes import STORY_LINES, STORY_WIDTH, story_of
 from seatrial.harness.search.findings import Examination, Failure, Symptom, failures_of

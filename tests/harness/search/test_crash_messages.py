@@ -9,7 +9,7 @@ import pytest
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import complaint_in
-from seatrial.harness.local.process import LOG_TAIL_BYTES, last_words_of
+from seatrial.harness.environments.local.process import LOG_TAIL_BYTES, last_words_of
 from seatrial.harness.search.findings import symptoms_of
 
 PROGRAM = """package main

@@ -7,7 +7,7 @@ import pytest
 
 from seatrial.checkers.base import Evidence
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, examination_of
 from seatrial.harness.search.findings import (
     Examination,

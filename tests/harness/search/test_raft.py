@@ -8,7 +8,7 @@ import pytest
 import tomli_w
 
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.exact.execution import Settings, execute
+from seatrial.harness.environments.exact.execution import Settings, execute
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RAFT = Path(__file__).parents[3] / "examples" / "raft"

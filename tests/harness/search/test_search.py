@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import Episode, Setting
 from seatrial.harness.faults.plan import Choice, FaultPlan, PlannedFault
 from seatrial.harness.faults.shapes import STEP_WEIGHTS
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination, Failure, logged_exceptions, symptoms_of
 from seatrial.harness.search.rounds import plan_of

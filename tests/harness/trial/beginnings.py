@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from seatrial.checkers.online import KEPT
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import Watch
 

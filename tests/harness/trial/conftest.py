@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness import registry
-from seatrial.harness.simulated.cluster import SimulatedCluster
-from seatrial.harness.simulated.hosts import TrialHosts
-from seatrial.harness.simulated.preload import warm
+from seatrial.harness.drivers import registry
+from seatrial.harness.environments.simulated.cluster import SimulatedCluster
+from seatrial.harness.environments.simulated.hosts import TrialHosts
+from seatrial.harness.environments.simulated.preload import warm
 from seatrial.sim.net.network import run
 
 Scenario = Callable[[SimulatedCluster], Awaitable[Any]]

@@ -9,7 +9,7 @@ import pytest
 from seatrial.api import Client, Failed
 from seatrial.checkers.base import Validity
 from seatrial.env import RealClock, Rng
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.trial.audit import Audit, audit_recovery
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kv_register import KvWorkload

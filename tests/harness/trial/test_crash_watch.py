@@ -15,12 +15,12 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.local import cluster as local_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import OpenFiles
 from seatrial.harness.faults.process import Pause
-from seatrial.harness.local import cluster as local_cluster
-from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial import crash_watch
 from seatrial.harness.trial.stored_run import check_run
 

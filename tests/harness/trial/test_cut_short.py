@@ -3,7 +3,7 @@
 import pytest
 
 from seatrial.env import RealClock
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.stored_run import check_run
 from seatrial.harness.workloads.base import Completion, Request

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import first_violation
 from seatrial.history import Op, OpType, to_json

@@ -8,13 +8,13 @@ import pytest
 
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
-from seatrial.harness import registry
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.exact.departures import Departures
-from seatrial.harness.report.console import Console
-from seatrial.harness.report.summary import load_summary
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.drivers import registry
+from seatrial.harness.environments.exact.departures import Departures
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.report.summary import load_summary
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.online_check import Watch

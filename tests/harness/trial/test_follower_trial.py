@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.environments.simulated.trial import run_simulated
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.simulated import run_simulated
 from seatrial.history import OpType
 
 pytestmark = pytest.mark.slow
@@ -29,9 +29,9 @@ from seatrial.simtest.mutants.registry import MUTANTS
 plant(MUTANTS[sys.argv[1]])
 from seatrial.sim.sandbox import install
 install()
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.simulated import Order, in_replayable_process
+from seatrial.harness.environments.simulated.trial import Order, in_replayable_process
 run = RunDirectory(Path(sys.argv[3]))
 verdict = in_replayable_process(Order(trial=Trial.load(Path(sys.argv[2])), root=str(run.root), quiet=True))
 print(json.dumps(verdict))

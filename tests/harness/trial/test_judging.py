@@ -13,8 +13,8 @@ import pytest
 
 from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
-from seatrial.harness.report.console import Console
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.checking import verdict_of_exits
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import CouldNotRun, prepare

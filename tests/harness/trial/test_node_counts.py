@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.environments.simulated.trial import run_simulated
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.simulated import run_simulated
 
 
 @pytest.mark.slow

@@ -9,10 +9,10 @@ import pytest
 from seatrial.api import Client, Failed
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.node import Node
 from seatrial.harness.trial.collected import Collected
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.quiet_check import QuietCheck, _narrowed, convergence_timeout

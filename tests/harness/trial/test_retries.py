@@ -6,7 +6,7 @@ import httpx
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.trial.retries import RetryCheck
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.kv_register import KvWorkload

@@ -15,10 +15,10 @@ from typing import Any
 import psutil
 import pytest
 
-from seatrial.harness.local.netns.client import unavailable as without_namespaces
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.output.rundir import RunDirectory
 
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 
 

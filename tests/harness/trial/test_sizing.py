@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import asdict, replace
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
 from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.resolver import describe_plan, resolve

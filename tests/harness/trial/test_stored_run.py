@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from seatrial.cli import run_arguments
-from seatrial.harness.rundir import RunDirectory
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.history import Op, OpType, to_json
 

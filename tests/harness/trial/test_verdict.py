@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import document, fault_counts
 from seatrial.history import FaultEvent, History, Op, OpType

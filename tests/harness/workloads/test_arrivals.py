@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.node import Address, Node
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.workloads import arrivals
 from seatrial.harness.workloads.base import Completion
 from seatrial.harness.workloads.kv_register import KvWorkload

@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.described_client import DescribedClient, RequestTemplate
 from seatrial.harness.workloads.user_client import Session

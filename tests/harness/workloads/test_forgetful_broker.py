@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.kafka.librdkafka_clients import AppendClient
 from seatrial.harness.workloads.kafka.log import LogWorkload

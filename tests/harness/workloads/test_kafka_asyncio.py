@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 
 from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.env import RealClock, Rng
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_clients import AsyncAppendClient, AsyncPollClient, stopped
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import AsyncFinalReadClient, create_topic

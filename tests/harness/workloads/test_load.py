@@ -12,7 +12,7 @@ import httpx
 import pytest
 from msgspec.structs import asdict
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.resolver import resolve

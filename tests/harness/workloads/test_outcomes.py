@@ -19,8 +19,10 @@ from liars import Exchange, Liar, LyingBroker, etcd_api, lying_http, lying_zooke
 
 from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.env import RealClock, Rng
-from seatrial.harness.node import Address, Node
-from seatrial.harness.registry import by_name
+from seatrial.harness.cluster.node import Address, Node
+from seatrial.harness.drivers.registry import by_name
+from seatrial.harness.scripted.errors import OperationError
+from seatrial.harness.scripted.run_records import Records
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.etcd.watch import WatchWorkload
 from seatrial.harness.workloads.http_outcomes import open_client
@@ -34,10 +36,8 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.history import History, OpType
-from seatrial.scenario.errors import OperationError
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
-from seatrial.scenario.run_records import Records
 
 pytestmark = pytest.mark.slow
 OPERATIONS = int(os.environ.get("SEATRIAL_OPERATIONS", "200"))  # of each client that change something

@@ -13,10 +13,10 @@ from seatrial import scenario
 from seatrial.api import Address, Client, Node
 from seatrial.checkers.base import Evidence, Validity, merge, run_checkers
 from seatrial.env import RealClock, Rng
-from seatrial.harness.program import ProgramFailed, fill_command
-from seatrial.harness.registry import by_name
-from seatrial.harness.subreaper import descendants
+from seatrial.harness.drivers.registry import by_name
+from seatrial.harness.environments.local.subreaper import descendants
 from seatrial.harness.workloads.base import Endpoint, SetupFailed
+from seatrial.harness.workloads.program import ProgramFailed, fill_command
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.registry import by_names
 from seatrial.harness.workloads.runner import run_final, run_workload

@@ -7,7 +7,7 @@ import pytest
 
 from seatrial.api import Client
 from seatrial.env import Rng
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.kv_client import KvClient

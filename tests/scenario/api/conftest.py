@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from seatrial import scenario
-from seatrial.harness.registry import by_name
+from seatrial.harness.drivers.registry import by_name
 from seatrial.scenario import ScenarioCluster
 
 Scenario = Callable[[ScenarioCluster], Awaitable[Any]]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.local.linux import ptrace
+from seatrial.harness.environments.local.linux import ptrace
 from seatrial.scenario import InvariantViolation, NotSupported, ScenarioCluster, Unavailable, eventually
 from seatrial.scenario.environment import DAMAGES
 

@@ -8,11 +8,11 @@ import pytest
 
 from seatrial.api import Client, Companion
 from seatrial.env import RealClock
-from seatrial.harness import registry
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.node_group import NodeState
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.simulated.cluster import SimulatedCluster
+from seatrial.harness.drivers import registry
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.simulated.cluster import SimulatedCluster
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.recording_cluster import RecordedCluster
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from seatrial.cli import run_arguments
-from seatrial.harness.node import Address, Node
-from seatrial.harness.systems.own_server import OwnDriver
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.cluster.node import Address, Node
+from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.scenario import ScenarioCluster
 
 NODE = Node(id=1, ports=dict.fromkeys(OwnDriver.ports, Address("127.0.0.1", 1)))

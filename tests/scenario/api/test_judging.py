@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.scripted.run_records import recorded
 from seatrial.history import OpType
 from seatrial.scenario import CheckFailed, Refused, ScenarioCluster, Simulation, Unavailable, WaitTimeout, eventually
-from seatrial.scenario.run_records import recorded
 from seatrial.sim.world import EventStorm
 
 pytestmark = pytest.mark.slow

@@ -18,11 +18,11 @@ from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 
 from seatrial.harness.cluster.ports import CLAIMS
-from seatrial.harness.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
 pytestmark = pytest.mark.slow
 
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 
 
 @contextmanager

@@ -24,7 +24,7 @@ from confluent_kafka.cimpl import NewTopic
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import StatusByNode, of_group
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 
 T = TypeVar("T")
 DEADLINE_S = 60.0

@@ -31,9 +31,9 @@ from kafka.errors import TopicAuthorizationFailedError as RefusedByKafkaPython
 from kcat_client import unavailable as kcat_unavailable
 
 from kafka import KafkaConsumer, KafkaProducer
+from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.node import KafkaLogin
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.workloads.kafka.security import for_aiokafka
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]

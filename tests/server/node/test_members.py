@@ -13,9 +13,9 @@ from node_cluster import NodeCluster
 from server_processes import leased_network
 
 from seatrial import marks
+from seatrial.cli.members_command import Failed, MembersOptions, carry_out, format_members, members_command, plan_of
 from seatrial.env import RealClock
 from seatrial.server.kafka.backend import BackendError
-from seatrial.server.members.command import Failed, MembersOptions, carry_out, format_members, members_command, plan_of
 from seatrial.server.partitions.partition import HostedPartition
 from seatrial.server.raft.ids import NodeId
 from seatrial.server.state.metadata import CreateTopic, ElectPreferred, encode_command

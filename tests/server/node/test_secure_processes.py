@@ -15,7 +15,7 @@ from confluent_kafka.admin import AdminClient
 from secure_clients import authority_file, issue
 from server_processes import HTTP, Servers, leased_network, servers, until
 
-from seatrial.server.members.command import MembersOptions, members_command
+from seatrial.cli.members_command import MembersOptions, members_command
 
 pytestmark = pytest.mark.slow
 DEADLINE_S = 60

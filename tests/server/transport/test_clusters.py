@@ -18,7 +18,7 @@ from wired_nodes import certificates
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
 DEADLINE_S = 30.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from seatrial.harness.simulated.consumer_invariants import ConsumerPromises
+from seatrial.harness.environments.simulated.consumer_invariants import ConsumerPromises
 from seatrial.server.raft.ids import Index, Term
 from seatrial.server.raft.messages import COMMAND, Entry
 from seatrial.server.state.consumer_groups import ConsumerRecord, ConsumersHead, SaveConsumers

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from seatrial.harness.simulated.observer import Observer
+from seatrial.harness.environments.simulated.observer import Observer
 from seatrial.server.errors import StartError
 from seatrial.server.raft.config import RaftConfig
 from seatrial.server.raft.ids import GroupId, Index, NodeId, Term

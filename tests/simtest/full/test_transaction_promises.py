@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from seatrial.harness.simulated.transaction_invariants import TransactionPromises
+from seatrial.harness.environments.simulated.transaction_invariants import TransactionPromises
 from seatrial.server.raft.ids import Index, Term
 from seatrial.server.raft.messages import COMMAND, Entry
 from seatrial.server.state import groups, transactions

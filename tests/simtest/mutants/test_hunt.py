@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.harness.environments.simulated.budget import malformed, over_budget
 from seatrial.sim.case import Case
 from seatrial.simtest.mutants.campaign import MutantResult, hunt_mutants
 from seatrial.simtest.mutants.cases import FAMILIES

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.harness.environments.simulated.budget import malformed, over_budget
 from seatrial.sim.case import Case, Outcome
 from seatrial.simtest.search.campaign import outcomes, run_quietly
 

@@ -29,6 +29,7 @@ from seatrial.harness.cluster.links import SHARE, LinkFault, Message
 from seatrial.harness.cluster.log_tail import LogTail, emit_rare_lines
 from seatrial.harness.cluster.machine_faults import Machines
 from seatrial.harness.cluster.message_filters import FilterFault
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import NodeGroup
 from seatrial.harness.cluster.status import (
     NodeStatus,
@@ -38,7 +39,6 @@ from seatrial.harness.cluster.status import (
     shard_leaders,
 )
 from seatrial.harness.cluster.survival import Survival
-from seatrial.harness.node import Node
 from seatrial.history import Assertion
 from seatrial.inputs.cancellation import cancel_and_wait
 

@@ -15,7 +15,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from seatrial.harness.node import Address, Node
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.inputs import plugins
 
 # The optional operations of a driver, by the capability that they provide.

@@ -14,8 +14,8 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Status
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
-from seatrial.harness.node import Node
 from seatrial.inputs import cancellation, plugins
 
 DIGEST_ATTEMPTS = 3

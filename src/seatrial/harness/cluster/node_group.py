@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Literal, TypeVar
 
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 
 T = TypeVar("T")
 TERMINATE_TIMEOUT_S = 10.0

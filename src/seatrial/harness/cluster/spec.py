@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.harness.cluster.machine_faults import NEEDS, NO_RINGS
-from seatrial.harness.node import NODES_MAX as NODES_MAX
+from seatrial.harness.cluster.node import NODES_MAX as NODES_MAX
 from seatrial.inputs.suggestions import unknown_name_message
 
 ENVIRONMENTS = ("local", "netns")

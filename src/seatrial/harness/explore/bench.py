@@ -16,17 +16,17 @@ import msgspec
 
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.logs import last_words
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.interruptions import BY_FILTER, EINTR_TEXT
+from seatrial.harness.environments.local.linux.disk_faults import CallFault, Recording
+from seatrial.harness.environments.local.linux.seccomp_confinement import Observation
+from seatrial.harness.environments.local.persistence import TEMPORARY, Operation, Tree
+from seatrial.harness.environments.local.projects import ProjectCluster
 from seatrial.harness.explore import private_home, random_names
 from seatrial.harness.explore.embedded import disconnect, without_redirection
 from seatrial.harness.explore.forking import ForkServer
 from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Launch, Outcome, State, Symptom
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.interruptions import BY_FILTER, EINTR_TEXT
-from seatrial.harness.local.linux.disk_faults import CallFault, Recording
-from seatrial.harness.local.linux.seccomp_confinement import Observation
-from seatrial.harness.local.persistence import TEMPORARY, Operation, Tree
-from seatrial.harness.local.projects import ProjectCluster
 from seatrial.inputs.terminal import printable_line
 
 NODE: Final = 1  # The only node of a bench that is not a cluster.

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from seatrial.harness.environments.local.persistence import NAMES, Operation, Tree, mask_path
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.random_names import shown, shown_path
 from seatrial.harness.explore.records import CHANGES, NOT_SITES, Harm, Injection, Phase, State
-from seatrial.harness.local.persistence import NAMES, Operation, Tree, mask_path
 
 CHANGE_OF: Final[dict[str, str]] = {Harm.LOST: "write", Harm.RESURRECTED: "deletion"}
 

@@ -24,12 +24,12 @@ from functools import partial
 from typing import Final
 
 from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.environments.local.linux.disk_faults import CallFault
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.conversation import Refused
 from seatrial.harness.explore.records import NOT_SITES, Experiment, Harm, Incarnation, Injection, Outcome, Phase, State
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
-from seatrial.harness.local.linux.disk_faults import CallFault
 from seatrial.harness.trial.convergence import converged
 from seatrial.inputs import cancellation
 

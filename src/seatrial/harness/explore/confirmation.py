@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from seatrial.harness.environments.local.persistence import Mode, mask_path, surviving
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.causes import Cause, cause_of
@@ -30,7 +31,6 @@ from seatrial.harness.explore.records import (
     State,
     strongest_mode,
 )
-from seatrial.harness.local.persistence import Mode, mask_path, surviving
 
 LIVE: Final = "on a live process and its real directory"
 MODELLED: Final = "in a new recording, with the persistence model"

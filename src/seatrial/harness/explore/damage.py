@@ -7,8 +7,8 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
+from seatrial.harness.environments.local.persistence import PAGE, File, Mode, Operation, Tree, mask_path, surviving
 from seatrial.harness.explore.records import CHANGES, Injection, State
-from seatrial.harness.local.persistence import PAGE, File, Mode, Operation, Tree, mask_path, surviving
 
 DESTRUCTIVE: Final = {"unlink": "deleted", "rename": "replaced", "truncate": "truncated"}
 

@@ -24,11 +24,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.harness import program
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.explore import embedded_host
-from seatrial.harness.node import Node
-from seatrial.harness.program import Body, ErrorReply, ProgramFailed
+from seatrial.harness.workloads import program
+from seatrial.harness.workloads.program import Body, ErrorReply, ProgramFailed
 from seatrial.harness.workloads.program_client import MessageClient
 from seatrial.inputs import plugins
 

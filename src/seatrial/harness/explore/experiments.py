@@ -11,6 +11,7 @@ from seatrial.checkers.assertions import verdict_of
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.cluster_bench import ClusterBench
 from seatrial.harness.explore.conversation import Undecided
@@ -18,7 +19,6 @@ from seatrial.harness.explore.node_bench import NodeBench
 from seatrial.harness.explore.program_bench import ProgramBench
 from seatrial.harness.explore.records import CORRUPTIONS, OUTAGES, Experiment, Injection, Outcome, Symptom
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.spawn import spawn_cluster
 from seatrial.inputs import cancellation, plugins
 
 # The kinds of fault by which a driver excuses an assertion under each mode. All other modes are power failures.

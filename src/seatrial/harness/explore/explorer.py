@@ -18,6 +18,8 @@ import msgspec
 from seatrial.checkers.base import Verdict
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.logs import routine_patterns
+from seatrial.harness.environments.local.linux.seccomp_confinement import Observation, Seen
+from seatrial.harness.environments.local.persistence import NAMES
 from seatrial.harness.explore import ledger
 from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.budget import CANCEL_AT, REQUIRED_FROM, SHRINKING, Budget
@@ -38,8 +40,6 @@ from seatrial.harness.explore.records import (
     Phase,
 )
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.linux.seccomp_confinement import Observation, Seen
-from seatrial.harness.local.persistence import NAMES
 from seatrial.harness.trial.dask_runner import on_workers
 from seatrial.inputs import cancellation
 

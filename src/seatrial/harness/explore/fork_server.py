@@ -16,9 +16,9 @@ import signal
 import socket
 import sys
 
-from seatrial.harness import subreaper
+from seatrial.harness.environments.local import subreaper
+from seatrial.harness.environments.local.linux import seccomp_exec
 from seatrial.harness.explore import embedded_host
-from seatrial.harness.local.linux import seccomp_exec
 from seatrial.inputs import process_lifetime
 
 TYPE_CHECKING = False  # Each imported module makes every fork slower.

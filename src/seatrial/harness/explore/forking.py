@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.linux import disk_faults, seccomp_exec
+from seatrial.harness.environments.local.node_tree import NodeTree, spawn_tree
+from seatrial.harness.environments.local.nodes import clean_environment
+from seatrial.harness.environments.local.process import Processes
 from seatrial.harness.explore import fork_server
 from seatrial.harness.explore.embedded import REDIRECT, ClassStore
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.linux import disk_faults, seccomp_exec
-from seatrial.harness.local.node_tree import NodeTree, spawn_tree
-from seatrial.harness.local.nodes import clean_environment
-from seatrial.harness.local.process import Processes
 
 NAME: Final = "the fork server"
 ANSWER_S: Final = 30.0

@@ -11,12 +11,12 @@ from typing import Final
 
 import msgspec
 
+from seatrial.harness.environments.local.linux.seccomp_confinement import OUTSIDE, Observation, Seen
+from seatrial.harness.environments.local.persistence import HOME, Operation, Tree
 from seatrial.harness.explore import private_home
 from seatrial.harness.explore.random_names import shown_path
 from seatrial.harness.explore.records import Incarnation, Injection, Outcome
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.linux.seccomp_confinement import OUTSIDE, Observation, Seen
-from seatrial.harness.local.persistence import HOME, Operation, Tree
 
 NAMES_SHOWN: Final = 3
 TEXTS: Final = {

@@ -13,6 +13,9 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.environments.local.linux.disk_faults import CallFault
+from seatrial.harness.environments.local.linux.seccomp_confinement import Observation, Seen
+from seatrial.harness.environments.local.persistence import Tree
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.bench import NODE, Bench
 from seatrial.harness.explore.conversation import Refused
@@ -30,9 +33,6 @@ from seatrial.harness.explore.records import (
     Symptom,
 )
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
-from seatrial.harness.local.linux.disk_faults import CallFault
-from seatrial.harness.local.linux.seccomp_confinement import Observation, Seen
-from seatrial.harness.local.persistence import Tree
 
 # Each file operation is delayed by this much, so that a response that does not wait for it arrives first.
 HOLD_S: Final = 0.002

@@ -11,9 +11,9 @@ from typing import Final
 
 import msgspec
 
+from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.explore.records import Incarnation, Injection, Point
 from seatrial.harness.explore.registers import DELETE_EVERY
-from seatrial.harness.local.persistence import Operation
 
 STRETCH: Final = DELETE_EVERY + 2  # So many consecutive requests create, overwrite and delete a key.
 

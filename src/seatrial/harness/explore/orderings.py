@@ -11,7 +11,7 @@ from itertools import product
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.local.persistence import SYNCS, Operation, Piece, PieceName, Tree, unsynced_pieces
+from seatrial.harness.environments.local.persistence import SYNCS, Operation, Piece, PieceName, Tree, unsynced_pieces
 
 EXHAUSTIVE_MAX: Final = 64  # If a crash point has at most this many states, all of them are tried.
 GROUPS_MAX: Final = 64  # Of more files or writes than this, only the first and the last ones are singled out.

@@ -15,6 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from seatrial.env import Rng
+from seatrial.harness.environments.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of, unsynced_pieces
 from seatrial.harness.explore import damage, orderings
 from seatrial.harness.explore.occurrences import ENDS_OF_COMMAND, first_to_fail, other_places, request_at, shapes_of
 from seatrial.harness.explore.random_names import shown, shown_path
@@ -36,7 +37,6 @@ from seatrial.harness.explore.records import (
     Site,
     State,
 )
-from seatrial.harness.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of, unsynced_pieces
 
 DEPTH = 2  # The maximum number of faults in one experiment: one in the workload, and one in the recovery from it.
 OCCURRENCES_MAX = 30  # How many of a site's last occurrences are searched for one at which a crash mode applies.

@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from seatrial.harness.local.linux.seccomp_confinement import COPY_BYTES_MAX, OUTSIDE, Observation
-from seatrial.harness.local.persistence import HOME, TEMPORARY
+from seatrial.harness.environments.local.linux.seccomp_confinement import COPY_BYTES_MAX, OUTSIDE, Observation
+from seatrial.harness.environments.local.persistence import HOME, TEMPORARY
 
 BASE_DIRECTORIES: Final = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME")
 

@@ -20,6 +20,8 @@ from typing import Final
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import LINE_MAX, last_words
+from seatrial.harness.environments.local.free_space import lack_of_space
+from seatrial.harness.environments.local.interruptions import BY_FILTER, EINTR_TEXT
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.bench import NODE, WorkloadFailed
 from seatrial.harness.explore.node_bench import NodeBench, triggers_of
@@ -36,8 +38,6 @@ from seatrial.harness.explore.records import (
     Step,
     Symptom,
 )
-from seatrial.harness.local.free_space import lack_of_space
-from seatrial.harness.local.interruptions import BY_FILTER, EINTR_TEXT
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 

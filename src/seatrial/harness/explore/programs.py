@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 
 STATUS_VARIABLE: Final = "SEATRIAL_COMMAND_STATUS"
 # The start of a command that runs a file: a path to a program, or the script of an interpreter.

@@ -12,7 +12,7 @@ from itertools import combinations, islice
 from os.path import commonprefix
 from typing import Final
 
-from seatrial.harness.local.persistence import Operation, mask_path, mask_random_parts
+from seatrial.harness.environments.local.persistence import Operation, mask_path, mask_random_parts
 
 TEMPFILE: Final = r"(tmp)([a-z0-9_]{8})((?:\..*)?)"  # The names that Python's `tempfile` makes.
 IDENTIFIERS: Final = (

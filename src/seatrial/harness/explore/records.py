@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from seatrial.harness.local.linux.seccomp_confinement import Observation
-from seatrial.harness.local.persistence import (
+from seatrial.harness.environments.local.linux.seccomp_confinement import Observation
+from seatrial.harness.environments.local.persistence import (
     ATTRIBUTES,
     INSPECTIONS,
     NAMES,

@@ -17,6 +17,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from seatrial.harness.environments.local.nodes import clean_environment
+from seatrial.harness.environments.local.persistence import Operation, Tree, mask_path
 from seatrial.harness.explore import damage, embedded_host, ledger, private_home, standalone_client
 from seatrial.harness.explore.budget import SCRIPTS_UNTIL
 from seatrial.harness.explore.confirmation import Confirmation
@@ -30,8 +32,6 @@ from seatrial.harness.explore.provenance import CODE, copies
 from seatrial.harness.explore.records import OUTAGES, Harm, Phase, State, Step
 from seatrial.harness.explore.registers import Registers
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.local.nodes import clean_environment
-from seatrial.harness.local.persistence import Operation, Tree, mask_path
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.inputs import plugins
 

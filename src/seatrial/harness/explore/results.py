@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.harness.cluster.logs import LINE_MAX, complaint_in
+from seatrial.harness.environments.local.persistence import PRIVATE, Tree
 from seatrial.harness.explore import damage, provenance
 from seatrial.harness.explore.bug_report import ending, format_report, shortened
 from seatrial.harness.explore.confirmation import Confirmation
@@ -27,9 +28,8 @@ from seatrial.harness.explore.reproducer import SCRIPT, Script
 from seatrial.harness.explore.severity import severity_of
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.explore.verdict import distinct_findings, verdict_of
-from seatrial.harness.local.persistence import PRIVATE, Tree
-from seatrial.harness.report.html import render_exploration
-from seatrial.harness.rundir import write_whole
+from seatrial.harness.output.report.html import render_exploration
+from seatrial.harness.output.rundir import write_whole
 from seatrial.inputs.terminal import printable_line
 from seatrial.inputs.wording import plural
 

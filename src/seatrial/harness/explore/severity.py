@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from enum import Enum
 
+from seatrial.harness.environments.local.persistence import CREATES, PRIVATE, Operation
 from seatrial.harness.explore.confirmation import NO_FLUSH, Confirmation
 from seatrial.harness.explore.findings import Finding
 from seatrial.harness.explore.records import MODES, OUTAGES, Harm, strongest_mode
-from seatrial.harness.local.persistence import CREATES, PRIVATE, Operation
 
 
 class Severity(Enum):

@@ -10,13 +10,13 @@ from typing import Any
 
 import msgspec
 
-from seatrial.harness import program as programs
-from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.drivers import registry as systems
 from seatrial.harness.explore.embedded import ClassStore, ProgramStore
 from seatrial.harness.explore.programs import Commands, ShellCommands
 from seatrial.harness.explore.registers import CONCURRENT, Abilities, Registers
 from seatrial.harness.trial.resolver import default_workloads
+from seatrial.harness.workloads import program as programs
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.user_client import Client

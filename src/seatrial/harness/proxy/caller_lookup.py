@@ -18,9 +18,9 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
+from seatrial.harness.environments.local.subreaper import descendants, list_proc
 from seatrial.harness.proxy.addresses import Address
 from seatrial.harness.proxy.errors import ApiError
-from seatrial.harness.subreaper import descendants, list_proc
 
 NETLINK_SOCK_DIAG = 4
 SOCK_DIAG_BY_FAMILY = 20

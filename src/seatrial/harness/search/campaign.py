@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from seatrial.harness.exact.coverage import Coverage
+from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.shapes import STEP_WEIGHTS
 from seatrial.harness.search.causes import Cause, story_of
 from seatrial.harness.search.findings import Examination, Failure, Harm, Symptom

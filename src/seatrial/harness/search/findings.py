@@ -13,12 +13,12 @@ import msgspec
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.harness.cluster.logs import LINE_MAX, complaint_in, message_of
-from seatrial.harness.exact.coverage import Coverage
+from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.record_file import FileHistory, RecordFile
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.record_file import FileHistory, RecordFile
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.log_lines import (
     LogLine,
     first_of_each_template,

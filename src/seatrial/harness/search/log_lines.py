@@ -11,8 +11,8 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
-from seatrial.harness.report.incident import LogSize
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.report.incident import LogSize
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.inputs.terminal import without_colors
 
 LINES_MAX: Final = 50_000  # of one file

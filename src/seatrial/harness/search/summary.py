@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from seatrial.harness.report.junit import junit
+from seatrial.harness.output.report.junit import junit
 from seatrial.harness.search.campaign import SITUATIONS
 from seatrial.inputs.terminal import printable
 from seatrial.inputs.wording import plural

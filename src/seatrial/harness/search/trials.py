@@ -15,11 +15,11 @@ from typing import Any, Final, Generic, Self, TypeVar
 from msgspec.structs import replace
 
 from seatrial.env import Rng
-from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.exact.execution import Settings as EngineSettings
-from seatrial.harness.exact.execution import execute
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.exact.execution import Settings as EngineSettings
+from seatrial.harness.environments.exact.execution import execute
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import FAILOVERS

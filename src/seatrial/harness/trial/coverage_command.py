@@ -9,14 +9,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from seatrial.exit_status import print_error
-from seatrial.harness.exact.blocks.elf import MALFORMED
-from seatrial.harness.exact.coverage import COVERAGE, Coverage
+from seatrial.harness.environments.exact.blocks.elf import MALFORMED
+from seatrial.harness.environments.exact.coverage import COVERAGE, Coverage
 from seatrial.harness.trial.settings import BadTrial
 from seatrial.inputs.terminal import printable_line
 from seatrial.inputs.wording import plural
 
 if TYPE_CHECKING:
-    from seatrial.harness.exact.blocks.lines import SourceCoverage
+    from seatrial.harness.environments.exact.blocks.lines import SourceCoverage
 
 FUNCTIONS_LISTED: Final = 10
 
@@ -25,7 +25,7 @@ def coverage_command(directory: Path, lcov: Path | None) -> int:
     """Print the coverage of a run or search, write it to `lcov`, and return the exit status. Raises BadTrial."""
     coverage = functools.reduce(Coverage.merged, _stored_in(directory))
     try:
-        from seatrial.harness.exact.blocks.lines import SourceCoverage
+        from seatrial.harness.environments.exact.blocks.lines import SourceCoverage
     except ModuleNotFoundError as error:
         return print_error(f"coverage requires the package {error.name}, which is installed only on Linux on x86-64")
     source = SourceCoverage()

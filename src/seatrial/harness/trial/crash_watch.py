@@ -14,7 +14,7 @@ import msgspec
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.status import majority_of
-from seatrial.harness.rundir import RunDirectory, write_whole, writing
+from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.history import MalformedRecord
 
 POLL_S = 0.05

@@ -7,9 +7,9 @@ import json as json_library
 import msgspec
 
 from seatrial.exit_status import print_error
-from seatrial.harness import registry as systems
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.faults.plan import SECOND_US, PlannedFault
-from seatrial.harness.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.obstacles import obstacles
 from seatrial.harness.trial.prepared import Prepared

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from seatrial.harness import registry as systems
-from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.model import FORMAT, Generated, Trial
 from seatrial.harness.trial.sizing import unstored_plan
 

@@ -13,8 +13,8 @@ from typing import Final
 
 import msgspec
 
-from seatrial.harness.report.incident import LogSize
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.report.incident import LogSize
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.inputs.cancellation import cancel_and_wait
 
 INTERVAL_S: Final = 0.1

@@ -15,7 +15,7 @@ from typing import Any, Literal, Self
 
 import msgspec
 
-from seatrial.harness.node import NODES_MAX
+from seatrial.harness.cluster.node import NODES_MAX
 from seatrial.harness.trial.checkout import relocation, store_places
 from seatrial.harness.trial.settings import SETTINGS, parse_fields
 from seatrial.harness.trial.settings import BadTrial as BadTrial

@@ -6,10 +6,10 @@ import shutil
 from collections.abc import Iterator
 
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.node import Address, Node
+from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.node import Address, Node
-from seatrial.harness.systems.own_server import OwnDriver
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.workloads.program_client import ProgramClient
@@ -66,7 +66,7 @@ def _may_speak(driver: Driver, nodes: int, protocol: str) -> bool:
 
 def _invalid_server_options(trial: Trial) -> Iterator[str]:
     # Imported here, because the simulator is large and other systems do not need it.
-    from seatrial.harness.simulated.hosts import OF_REAL_PROCESSES, read_options
+    from seatrial.harness.environments.simulated.hosts import OF_REAL_PROCESSES, read_options
 
     options = {name.replace(".", "_").replace("-", "_"): value for name, value in trial.options.items()}
     try:

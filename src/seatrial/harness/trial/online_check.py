@@ -20,10 +20,10 @@ from typing import Final
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.budget import OutOfBudget, budget
 from seatrial.checkers.online import KEPT, recent_of
-from seatrial.harness import registry as systems
-from seatrial.harness.local.process import die_with_parent
-from seatrial.harness.report.loading import RecordReader
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.local.process import die_with_parent
+from seatrial.harness.output.report.loading import RecordReader
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.checking import Checks, status_checkers
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.sizing import workloads_of

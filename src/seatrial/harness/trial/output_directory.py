@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from seatrial.harness.rundir import RunDirectory, writing
+from seatrial.harness.output.rundir import RunDirectory, writing
 from seatrial.harness.trial.settings import BadTrial
 
 # What runs write besides the files that `RunDirectory` names.

@@ -18,13 +18,13 @@ from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.links import NO_TRAFFIC
+from seatrial.harness.cluster.node import through_client_proxies
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE
-from seatrial.harness.node import through_client_proxies
-from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
 from seatrial.harness.trial import final_phase
 from seatrial.harness.trial.audit import auditable
 from seatrial.harness.trial.collected import Collected as Collected
@@ -41,7 +41,7 @@ from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:
-    from seatrial.harness.report.console import Progress
+    from seatrial.harness.output.report.console import Progress
     from seatrial.harness.trial.crash_watch import CrashWatch
     from seatrial.harness.trial.prepared import Prepared
     from seatrial.harness.trial.probes import Probes
@@ -405,7 +405,7 @@ async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collec
 
 async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:
     # This import is free, because the console has already loaded the module.
-    from seatrial.harness.report.console import Progress
+    from seatrial.harness.output.report.console import Progress
 
     recorder = collected.recorder
     while True:

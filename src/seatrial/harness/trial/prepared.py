@@ -7,16 +7,16 @@ from functools import partial
 from typing import Self
 
 from seatrial.checkers.registry import by_model
-from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver, driver_lacks
 from seatrial.harness.cluster.machine_faults import NEEDS, WITHOUT_SITES, simulation_lacks
 from seatrial.harness.cluster.survival import declares_survival
-from seatrial.harness.exact.machines import exact_lacks
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.environments.exact.machines import exact_lacks
+from seatrial.harness.environments.local.machine_faults import machine_lacks
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.roles import unknown_service
-from seatrial.harness.local.machine_faults import machine_lacks
-from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.episode_load import enable_probes
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.sizing import plan_for, workloads_of
@@ -83,7 +83,7 @@ def _require_simulated_system(trial: Trial) -> None:
             "local, or --system own"
         )
     # Imported here, because the simulator is large and real processes do not need it.
-    from seatrial.harness.simulated.hosts import read_options
+    from seatrial.harness.environments.simulated.hosts import read_options
 
     read_options(trial.options)
 

@@ -14,10 +14,10 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
+from seatrial.harness.environments.local.bypass import Bypass, Sockets, describe_bypasses
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.local.bypass import Bypass, Sockets, describe_bypasses
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.process_tree import family
 from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.recovery import Recovery
 from seatrial.harness.workloads.recorder import Recorder

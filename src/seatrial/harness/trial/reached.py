@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from seatrial.checkers.base import Evidence, Verdict
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import Json, OpType, StatusSample
 
 REACTION_NS: Final = 500_000_000  # An event this soon after a fault was healed is still a reaction to it.

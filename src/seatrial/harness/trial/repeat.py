@@ -27,9 +27,9 @@ from msgspec.structs import replace
 from seatrial.checkers import assertions
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
-from seatrial.harness.exact.coverage import Coverage
-from seatrial.harness.report.junit import junit
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.output.report.junit import junit
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
 from seatrial.harness.trial.model import BadTrial, Trial

@@ -13,14 +13,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from seatrial.env import fresh_seed
-from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
 from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.drivers import older_build
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.faults.registry import by_name as fault_by_name
 from seatrial.harness.faults.targets import qualified
-from seatrial.harness.systems import older_build
-from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.earlier_releases import upgraded
 from seatrial.harness.trial.model import FORMAT, BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared, lacks

@@ -20,14 +20,14 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.diagnosis import with_diagnosis
+from seatrial.harness.environments.local.machine_faults import needed_at_start
+from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.diagnosis import with_diagnosis
-from seatrial.harness.local.machine_faults import needed_at_start
-from seatrial.harness.record_file import FileHistory, RecordFile
-from seatrial.harness.report.console import Console
-from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, writing
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.output.record_file import FileHistory, RecordFile
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.trial import loop_watchdog
 from seatrial.harness.trial.checking import Checks, judge
 from seatrial.harness.trial.crash_watch import CrashWatch, store_crashes

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.report.console import Console
-from seatrial.harness.report.junit import junit
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.report.junit import junit
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.output_directory import run_output
@@ -104,11 +104,11 @@ def run_in_environment(
     """Run the trial in its environment and return the verdict. Raises CouldNotRun, CannotRecord or BadTrial."""
     if prepared.trial.environment == "sim":
         # Imported here, because the simulator is large and real processes do not need it.
-        from seatrial.harness.trial.simulated import run_simulated
+        from seatrial.harness.environments.simulated.trial import run_simulated
 
         return run_simulated(prepared, run, quiet=quiet)
     if prepared.trial.environment == "exact":
-        from seatrial.harness.trial.exact import run_exact
+        from seatrial.harness.environments.exact.trial.run import run_exact
 
         return run_exact(prepared, run, console)
     return run_trial(prepared, run, console=console, keep_going=keep_going)

@@ -14,8 +14,8 @@ import msgspec
 from seatrial.checkers.base import Evidence, Verdict
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.exact.departures import Departures
-from seatrial.harness.rundir import RunDirectory, write_whole, writing
+from seatrial.harness.environments.exact.departures import Departures
+from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.earned import Claims
 from seatrial.history import MalformedRecord
 

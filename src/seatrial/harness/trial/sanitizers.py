@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.run_record import Environment
 
 SANITIZERS: Final = "sanitizers"

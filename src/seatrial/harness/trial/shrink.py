@@ -22,8 +22,8 @@ from msgspec.structs import replace
 
 from seatrial.exit_status import explain
 from seatrial.harness.faults.triggers import Trigger
-from seatrial.harness.report.console import Console
-from seatrial.harness.rundir import CannotRecord, RunDirectory
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.rundir import CannotRecord, RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
@@ -185,7 +185,7 @@ def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) ->
     """
     stored = replace(Trial.load(run.trial), recording=None)
     if stored.environment == "exact":
-        from seatrial.harness.trial.exact_replay import report_inevitable
+        from seatrial.harness.environments.exact.trial.replay import report_inevitable
 
         report_inevitable(run, lambda other: bool(found_in(other) & found_in(verdict)), out)
     plan = Prepared.of(stored).plan.to_data()

@@ -9,15 +9,15 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from seatrial.env import Rng
-from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.local.projects import ProjectDriver
 from seatrial.harness.faults.episodes import FAILOVERS, FEW_KINDS, Setting
 from seatrial.harness.faults.obligations import Rank, obligations_of
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds, wide_pace
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.sequential import generate, plan_of_release_0_2
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
-from seatrial.harness.local.projects import ProjectDriver
 from seatrial.harness.trial.model import Generated, Trial
 from seatrial.harness.trial.settings import option_text
 from seatrial.harness.workloads.base import Workload

@@ -16,13 +16,13 @@ import msgspec
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
-from seatrial.harness import assertion_files
-from seatrial.harness import registry as systems
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.exact import departures
-from seatrial.harness.report.loading import read_records
-from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
-from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.exact import departures
+from seatrial.harness.output import assertion_files
+from seatrial.harness.output.report.loading import read_records
+from seatrial.harness.output.report.summary import CheckerSummary, RunSummary, load_summary
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.checking import Checks, judge
 from seatrial.harness.trial.crash_watch import load_crashes
 from seatrial.harness.trial.earned import ASSUMPTIONS, Claims

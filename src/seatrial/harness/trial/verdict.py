@@ -23,14 +23,14 @@ from seatrial import __version__
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.explain.sentence import explanations
-from seatrial.harness.explain.timing import kinds_at
+from seatrial.harness.environments.local.free_space import ROOM_MIN
+from seatrial.harness.environments.local.projects import unreached_services
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.local.free_space import ROOM_MIN
-from seatrial.harness.local.projects import unreached_services
-from seatrial.harness.report.client_errors import most_common_errors
-from seatrial.harness.rundir import RunDirectory, write_whole
+from seatrial.harness.output.explain.sentence import explanations
+from seatrial.harness.output.explain.timing import kinds_at
+from seatrial.harness.output.report.client_errors import most_common_errors
+from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.earned import ASSUMPTIONS, Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.reached import count_log_lines, reached
@@ -231,7 +231,7 @@ def write(run: RunDirectory, verdict: Mapping[str, Json]) -> None:
 
 def write_with_report(run: RunDirectory, verdict: dict[str, Json]) -> dict[str, Json]:
     """Write verdict.json and then the report. Return the verdict, which notes a report that failed."""
-    from seatrial.harness.report.html import render  # It is imported late, because few pytest tests need it.
+    from seatrial.harness.output.report.html import render  # It is imported late, because few pytest tests need it.
 
     write(run, verdict)
     noted = amended(verdict, "the report", lambda: {"report": str(render(run))})

@@ -11,7 +11,7 @@ from typing import Protocol, runtime_checkable
 
 from seatrial.checkers.base import Checker
 from seatrial.env import Rng
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 from seatrial.history import Json, OpType
 
 Endpoint = Node  # a node as clients see it

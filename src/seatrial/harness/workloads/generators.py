@@ -11,8 +11,8 @@ from dataclasses import KW_ONLY, dataclass
 from itertools import pairwise
 
 from seatrial.env import Rng
-from seatrial.harness.program import NOT_SUPPORTED
 from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.program import NOT_SUPPORTED
 from seatrial.history import Json, OpType
 
 READ, WRITE = 0.4, 0.45  # The fractions of reads and writes. The remaining operations are compare-and-sets.

@@ -1,6 +1,6 @@
 """Runs a workload's clients in a child process, because librdkafka can crash on a malformed answer.
 
-The harness and the child exchange pickled requests and completions as the messages of `harness.program`.
+The harness and the child exchange pickled requests and completions as the messages of `harness.workloads.program`.
 
 Invariant: after a crash, the next operation of each client is `info`, because that client's state is lost.
 """
@@ -17,9 +17,9 @@ from contextlib import suppress
 from typing import Any
 
 from seatrial.env import Rng
-from seatrial.harness.program import LINE_BYTES_MAX, Body, ErrorReply, Program, ProgramFailed, decode, encode
 from seatrial.harness.workloads.bad_answers import TolerantClient, TolerantWorkload
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
+from seatrial.harness.workloads.program import LINE_BYTES_MAX, Body, ErrorReply, Program, ProgramFailed, decode, encode
 from seatrial.history import OpType
 
 START_S = 60.0

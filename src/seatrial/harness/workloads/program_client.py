@@ -13,10 +13,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-from seatrial.harness import program
-from seatrial.harness.node import Node
-from seatrial.harness.program import Body, ErrorReply, Program, ProgramFailed
+from seatrial.harness.cluster.node import Node
+from seatrial.harness.workloads import program
 from seatrial.harness.workloads.load import PaddedNumber
+from seatrial.harness.workloads.program import Body, ErrorReply, Program, ProgramFailed
 from seatrial.harness.workloads.user_client import Client, Failed
 
 EXACT_MAX: Final = 2**53  # Larger integers are sent as strings, because many JSON parsers would round them.

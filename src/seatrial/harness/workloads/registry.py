@@ -9,7 +9,6 @@ from typing import Any, Final, Literal, TypeVar
 from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
-from seatrial.harness.program import split_command
 from seatrial.harness.workloads import gossip
 from seatrial.harness.workloads.bad_answers import TolerantWorkload
 from seatrial.harness.workloads.bank import Bank
@@ -23,6 +22,7 @@ from seatrial.harness.workloads.kafka.log import LogWorkload, ReadFrom
 from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
 from seatrial.harness.workloads.list_append import Txn
+from seatrial.harness.workloads.program import split_command
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.queues import Queue, Stream
 from seatrial.harness.workloads.template import TemplateWorkload

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 from seatrial.checkers.base import Checker, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.env import Rng
-from seatrial.harness.node import Node
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.workloads.base import Completion, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Json, OpType

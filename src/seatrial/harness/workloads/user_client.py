@@ -27,11 +27,11 @@ import httpx
 from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.env import Rng
-from seatrial.harness.node import Node
-from seatrial.harness.program import ErrorReply, ProgramFailed
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.workloads.base import Completion, Endpoint, Request
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.node_choice import NodeChoice
+from seatrial.harness.workloads.program import ErrorReply, ProgramFailed
 from seatrial.harness.workloads.redirects import Exchanges
 from seatrial.harness.workloads.unreadable import UNPARSABLE, Parsing, parsing_of
 from seatrial.history import Json, OpType

@@ -18,12 +18,12 @@ from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import canonical
 from seatrial.env import Rng
-from seatrial.harness.program import ProgramFailed
 from seatrial.harness.workloads import base
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.leader_only import LeaderSeekingClient
+from seatrial.harness.workloads.program import ProgramFailed
 from seatrial.harness.workloads.touring_reads import TouringReads
 from seatrial.harness.workloads.user_client import Client, Session, arguments_of, method_of
 from seatrial.history import Json, OpType

@@ -15,7 +15,7 @@
                                        or for requests: {"results": "SELECT id FROM payments"}
     GET    /events                     the fault events as JSON lines; ?follow=true keeps streaming
 
-Every error is JSON {"error"}. `harness.view.http` checks access.
+Every error is JSON {"error"}. `harness.output.view.http` checks access.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
+from seatrial.applications.feed import FeedRequest
+from seatrial.applications.shape import Shape
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.node import through_client_proxies
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.node import through_client_proxies
-from seatrial.harness.report.spacetime import draw_messages
-from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
-from seatrial.harness.view.http import PAGE, refusal, refused
+from seatrial.harness.output.report.spacetime import draw_messages
+from seatrial.harness.output.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
+from seatrial.harness.output.view.http import PAGE, refusal, refused
 from seatrial.history import to_json
 from seatrial.inputs import plugins
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.application_shape import Shape
 from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.feed import FeedRequest
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 

@@ -14,9 +14,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.environments.local.projects import unreached_services
 from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.local.projects import unreached_services
 from seatrial.harness.trial.fault_effects import missing_effect
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.sizing import plan_for

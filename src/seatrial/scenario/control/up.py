@@ -19,28 +19,28 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from seatrial.applications.process import FAULTS, default_name
 from seatrial.checkers.base import merge
 from seatrial.exit_status import EXIT_STATUS, print_error
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.cluster.node import KafkaLogin
+from seatrial.harness.environments.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
-from seatrial.harness.node import KafkaLogin
+from seatrial.harness.output.view.http import listen, served, url_of
+from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.checking import verdict_of_exits
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.view.http import listen, served, url_of
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 from seatrial.harness.workloads.kafka.security import for_librdkafka
 from seatrial.inputs import cancellation
 from seatrial.inputs.terminal import printable
 from seatrial.scenario import ScenarioCluster, local
-from seatrial.scenario.application_process import FAULTS, default_name
 from seatrial.scenario.control.api import ControlApi, describe
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.errors import CheckFailed
 
 LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from seatrial.harness.simulated.observer import Observer
-from seatrial.harness.simulated.server_host import HTTP_PORT, KAFKA_PORT, ServerHost, host_name
+from seatrial.harness.environments.simulated.observer import Observer
+from seatrial.harness.environments.simulated.server_host import HTTP_PORT, KAFKA_PORT, ServerHost, host_name
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.sim.case import Case
 from seatrial.sim.hosts import SimHost

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from seatrial.harness.simulated.server_host import ServerHost
+from seatrial.harness.environments.simulated.server_host import ServerHost
 from seatrial.sim.case import FaultSpec
 from seatrial.sim.fs.disk import SimDisk
 from seatrial.simtest.full.active_fault import Carriers, Injected

@@ -17,7 +17,7 @@ from typing import Any, Final
 import httpx
 import msgspec
 
-from seatrial.harness.simulated.server_host import HTTP_PORT, host_name
+from seatrial.harness.environments.simulated.server_host import HTTP_PORT, host_name
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.sim.case import FaultSpec
 from seatrial.simtest.full.active_fault import Carriers, Injected

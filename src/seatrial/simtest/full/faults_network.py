@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from seatrial.harness.simulated.server_host import host_name
+from seatrial.harness.environments.simulated.server_host import host_name
 from seatrial.sim.case import FaultSpec
 from seatrial.sim.net.links import Link
 from seatrial.simtest.full.active_fault import Carriers, Injected

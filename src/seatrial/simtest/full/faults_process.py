@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from seatrial.harness.simulated.server_host import ServerHost
+from seatrial.harness.environments.simulated.server_host import ServerHost
 from seatrial.sim.case import FaultSpec
 from seatrial.simtest.full.active_fault import Carriers, Injected
 from seatrial.simtest.full.cluster import Cluster

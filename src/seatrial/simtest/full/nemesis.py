@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from seatrial.harness.simulated.budget import over_budget
+from seatrial.harness.environments.simulated.budget import over_budget
 from seatrial.server.raft.quorum import majority_size
 from seatrial.sim.case import FaultSpec
 from seatrial.sim.faults import KINDS

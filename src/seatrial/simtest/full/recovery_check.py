@@ -17,7 +17,7 @@ from functools import partial
 from itertools import starmap
 from typing import Any, Final
 
-from seatrial.harness.simulated.server_host import ServerHost
+from seatrial.harness.environments.simulated.server_host import ServerHost
 from seatrial.server.broker import role_name
 from seatrial.server.replication.replica import Replica
 from seatrial.server.state.metadata import NodeState

@@ -13,8 +13,8 @@ from typing import Final
 
 from seatrial import marks
 from seatrial.env import Rng
-from seatrial.harness.simulated.budget import replication
-from seatrial.harness.simulated.preload import warm
+from seatrial.harness.environments.simulated.budget import replication
+from seatrial.harness.environments.simulated.preload import warm
 from seatrial.harness.workloads.payload import Payload, sometimes_large
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import OpType

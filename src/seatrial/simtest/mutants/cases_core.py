@@ -2,7 +2,7 @@
 
 Some families control when elections happen. They use long election timeouts, so that only a `campaign` fault, which
 makes a node start an election, can depose a leader. Each family fixes the conditions that its bug needs and randomizes
-the rest, and every case stays within the fault budget (`harness.simulated.budget`).
+the rest, and every case stays within the fault budget (`harness.environments.simulated.budget`).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Case generators (families) at the full level that target specific bugs in storage, retries and the server.
 
 Each family fixes the conditions that its bug needs and randomizes the rest, and every case stays within the fault
-budget (`harness.simulated.budget`).
+budget (`harness.environments.simulated.budget`).
 """
 
 from __future__ import annotations

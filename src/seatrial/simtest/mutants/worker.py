@@ -135,7 +135,7 @@ def _full_outcomes(cases: Iterable[Any]) -> Iterator[tuple[Any, Violations]]:
 
     All code is imported before the first fork, so that every case starts from the same state.
     """
-    from seatrial.harness.simulated.preload import warm
+    from seatrial.harness.environments.simulated.preload import warm
     from seatrial.sim import sandbox
     from seatrial.simtest.full import run_case
 

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from seatrial.env import RealClock
-from seatrial.harness.rundir import write_whole
+from seatrial.harness.output.rundir import write_whole
 from seatrial.simtest.search.campaign import Draw, Report
 from seatrial.simtest.search.corpus import Corpus
 from seatrial.simtest.search.regression import save

@@ -5,7 +5,7 @@ a generated case, followed by one seed for each mutation. It can therefore be re
 search that found it.
 
 Invariant: like its parent, a derived case contains only faults that Raft should survive (see
-`harness.simulated.budget`), so every violation is a real bug.
+`harness.environments.simulated.budget`), so every violation is a real bug.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from seatrial.env import Rng
-from seatrial.harness.simulated.budget import over_budget
+from seatrial.harness.environments.simulated.budget import over_budget
 from seatrial.sim.case import Case, FaultSpec
 from seatrial.simtest.search.fault_generator import weighted
 from seatrial.simtest.search.swarm import FAULTS_MAX, PACE, SECOND_US

@@ -1,7 +1,7 @@
 """Generate one random fault: its targets, start time, duration and intensity.
 
 All randomness comes from the given RNG stream. Of the limits that keep a case survivable for Raft (see
-`harness.simulated.budget`), this module enforces only two. Data is damaged only on the nodes in `Population.fragile`.
+`simulated.budget`), this module enforces only two. Data is damaged only on the nodes in `Population.fragile`.
 An initial member is removed only if it is in `Population.may_leave`.
 """
 

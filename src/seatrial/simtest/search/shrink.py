@@ -7,7 +7,7 @@ debugging: Zeller and Hildebrandt, 2002), simplify settings, remove nodes, targe
 gaps, and try other seeds that may need fewer faults.
 
 Invariant: a smaller case is well formed, fails with a violation of the same name, and stays within the fault budget
-(`harness.simulated.budget`) if the original did. No case is run twice.
+(`harness.environments.simulated.budget`) if the original did. No case is run twice.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from seatrial.env import Clock, RealClock
-from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.harness.environments.simulated.budget import malformed, over_budget
 from seatrial.sim.case import Case, FaultSpec, Violation
 from seatrial.simtest.search.shrink_steps import (
     fewer_links,

@@ -3,7 +3,7 @@
     case = draw_case(4711, "core")
 
 Each seed also picks the faults' intensities from log-uniform distributions, within the limits that Raft should survive
-(the *fault budget*, see `harness.simulated.budget`). Randomising the environment per seed detected mutants 13 times as
+(the *fault budget*, see `simulated.budget`). Randomising the environment per seed detected mutants 13 times as
 often as a fixed environment (swarm testing: Groce et al., ISSTA 2012).
 
 Invariant: the same arguments produce the same case. Every fault and every aspect (topology, network, disk, …) uses its
@@ -18,7 +18,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from seatrial.env import Rng
-from seatrial.harness.simulated import budget
+from seatrial.harness.environments.simulated import budget
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.sim.case import Case, Disk, FaultSpec, Level, Load, Network, Raft
 from seatrial.sim.faults import KINDS

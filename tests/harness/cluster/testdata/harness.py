@@ -13,7 +13,7 @@ from collections import Counter
 from contextlib import AsyncExitStack
 
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.spawn import spawn_cluster
+from seatrial.harness.environments.spawn import spawn_cluster
 
 
 async def main(system: str, how: str, environment: str = "local") -> None:

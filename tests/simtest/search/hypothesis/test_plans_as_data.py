@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, find, given, settings
 from hypothesis import strategies as st
 
-from seatrial.harness.simulated.budget import malformed
+from seatrial.harness.environments.simulated.budget import malformed
 from seatrial.server.raft.config import RaftConfig
 from seatrial.sim.case import Case, Disk, Load
 from seatrial.simtest.core import run_case

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.harness.environments.simulated.budget import malformed, over_budget
 from seatrial.sim.case import Case, FaultSpec, Network, Raft, Violation
 from seatrial.simtest.search.console import describe_shrinking
 from seatrial.simtest.search.shrink import NotFailing, Progress, shrink, shrink_list

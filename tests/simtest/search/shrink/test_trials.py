@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.shrink import most_useful, smaller_trials
 
-LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 
 
 def thirty_faults(environment):

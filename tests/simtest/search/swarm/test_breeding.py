@@ -7,8 +7,8 @@ from collections import Counter
 import msgspec
 import pytest
 
-from seatrial.cli import run_arguments
-from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.environments.simulated.budget import malformed, over_budget
 from seatrial.simtest.search.campaign import Draw, hunt, run_quietly
 from seatrial.simtest.search.checkpoint import Checkpoint
 from seatrial.simtest.search.corpus import CHILDREN_MAX, LINE_MAX, Corpus

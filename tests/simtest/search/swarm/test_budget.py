@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.harness.environments.simulated.budget import malformed, over_budget
 from seatrial.sim.case import Case, Disk, FaultSpec, Load, Network, Raft
 from seatrial.simtest.search.swarm import draw_case
 

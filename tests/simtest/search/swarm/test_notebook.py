@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 from seatrial.sim.case import Case, Violation
 from seatrial.simtest.search.campaign import Draw, Failing, Report
 from seatrial.simtest.search.checkpoint import Checkpoint

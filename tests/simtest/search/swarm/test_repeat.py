@@ -11,7 +11,7 @@ from xml.etree import ElementTree
 import psutil
 import pytest
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.prepared import Prepared

@@ -10,8 +10,8 @@ from types import ModuleType
 
 import pytest
 
-from seatrial.cli import run_arguments
-from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.environments.simulated.budget import malformed, over_budget
 from seatrial.sim.case import Case
 from seatrial.simtest.core import run_case
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.cli import run_arguments
+from seatrial.cli.parser import run_arguments
 from seatrial.simtest.search.campaign import Draw, Report, hunt
 
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.sampled, pytest.mark.timeout(300)]

@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.simulated.budget import malformed
+from seatrial.harness.environments.simulated.budget import malformed
 from seatrial.sim.case import Case, Level
 from seatrial.sim.faults import KINDS
 from seatrial.simtest.search.fault_generator import (

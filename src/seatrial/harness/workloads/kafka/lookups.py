@@ -10,7 +10,7 @@ from aiokafka.errors import for_code
 from aiokafka.protocol.coordination import FindCoordinatorRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
-from seatrial.harness.node import KafkaLogin
+from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.workloads.bad_answers import UNREADABLE, describe
 from seatrial.harness.workloads.kafka.aiokafka_clients import CLIENT_ERRORS, format_error
 from seatrial.harness.workloads.kafka.raw_connections import GROUP

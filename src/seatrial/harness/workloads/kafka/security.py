@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Iterable
 from typing import Any, Final, Self
 
-from seatrial.harness.node import KafkaLogin
+from seatrial.harness.cluster.node import KafkaLogin
 
 ANYBODY: Final = KafkaLogin()
 

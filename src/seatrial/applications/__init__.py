@@ -1,0 +1,1 @@
+"""Tests an application that uses a cluster: feeds it, injects faults, and checks its effects."""

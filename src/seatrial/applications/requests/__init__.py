@@ -1,0 +1,1 @@
+"""Tests an application that answers requests and stores their effects in a database."""

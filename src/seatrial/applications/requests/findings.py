@@ -1,0 +1,311 @@
+"""The faults with which one request is explored, and the verdict on their results.
+
+Invariant: only `results` and `check` decide INVALID. VALID requires that every experiment hit its commit.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from seatrial.applications.conditions import quoted, unless_untested
+from seatrial.applications.requests.feed import Sent
+from seatrial.applications.requests.results import Effects, Outcome
+from seatrial.applications.requests.verdict import (
+    NEVER_COMPLETES,
+    fate_of,
+    judge_requests,
+    with_untested,
+    wrong_requests,
+)
+from seatrial.checkers.base import Anomaly, Validity, Verdict
+from seatrial.harness.proxy import database_session as toxics
+from seatrial.history import FaultEvent, Json, OpType
+from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.wording import plural
+
+UNTIL_REMOVED: Final = {"delay": 600_000}
+
+
+@dataclass(frozen=True, slots=True)
+class Way:
+    """A way in which a commit fails. In `description`, {} stands for the commit."""
+
+    name: str
+    description: str
+    toxic: str
+    attributes: Mapping[str, int] = field(default_factory=dict)
+    kills: bool = False
+
+    @property
+    def prevents_commit(self) -> bool:
+        return self.toxic in (toxics.DROP_REQUEST, toxics.REQUEST_ERROR)
+
+
+WAYS: Final = (
+    Way("drop-response", "the response to {} was lost", toxics.DROP_RESPONSE),
+    Way("drop-request", "{} did not reach the database", toxics.DROP_REQUEST),
+    Way("delay-request", "{} committed after its connection broke", toxics.DELAY_REQUEST, UNTIL_REMOVED),
+    Way("request-error", "{} failed with a conflict", toxics.REQUEST_ERROR, {"error": toxics.CONFLICT}),
+    Way("kill-before", "the application was killed before {} committed", toxics.DROP_REQUEST, UNTIL_REMOVED, True),
+    Way("kill-after", "the application was killed after {} committed", toxics.DROP_RESPONSE, UNTIL_REMOVED, True),
+)
+STRAY: Final = "stray-effect"
+BROKEN_INVARIANT: Final = "check-failed"
+ATTEMPTS: Final = 3  # of an experiment whose effects are not clearly its own
+FIXES: Final = {
+    "duplicated": "Store the request's key under a unique constraint, in the same transaction as its effect.",
+    "lost": "Acknowledge a request, or mark a job or key as done, only in or after the transaction with its effect.",
+    "rejected-but-applied": "Respond with a 5xx status unless it is certain that nothing was committed.",
+    NEVER_COMPLETES: "Commit the request's writes together, or let a repeat finish them. "
+    "If a lock on the request's key expires later, allow more time to settle.",
+    STRAY: "Commit the request's writes together, or remove the earlier ones when a later one fails.",
+    BROKEN_INVARIANT: "Commit the writes that the invariant relates together, and only once for each request.",
+}
+FIX_OUTSIDE: Final = (
+    "A rollback does not undo this effect. Send the request's key with it, so that its receiver can drop a repeat."
+)
+FIXES_IF_OUTSIDE: Final = {
+    "duplicated": "If the effect is a call to another service, also send the key with it.",
+    "lost": "If the effect is a call to another service, commit a job for it, and retry the job until it succeeds.",
+}
+FIX_IN_REDIS: Final = "Check and store the request's key in the same script as its effect."
+
+
+def ways_named(names: Sequence[str]) -> list[Way]:
+    """Return the ways with these names, or all. `kill` stands for both kills. Raises ValueError."""
+    known = [*(way.name for way in WAYS), "kill", "all"]
+    for name in names:
+        if name not in known:
+            raise ValueError(unknown_name_message("fault of a request", name, known))
+    if not names or "all" in names:
+        return [*WAYS]
+    return [way for way in WAYS if way.name in names or (way.kills and "kill" in names)]
+
+
+@dataclass(frozen=True, slots=True)
+class Commit:
+    """One commit of a request.
+
+    Attributes:
+        earlier: How often the request has already committed a transaction of this name.
+        is_regular: Whether every request has it.
+    """
+
+    transaction: str
+    earlier: int = 0
+    is_regular: bool = True
+    is_sql: bool = True
+
+    def __str__(self) -> str:
+        return quoted(self.transaction) + (f" (number {self.earlier + 1})" if self.earlier else "")
+
+
+@dataclass(frozen=True, slots=True)
+class Experiment:
+    commit: Commit
+    way: Way
+
+    def __str__(self) -> str:
+        return self.way.description.format(self.commit)
+
+
+@dataclass(slots=True, kw_only=True)
+class ExplorationLog:
+    """The observations of an exploration, apart from the requests and their effects.
+
+    Attributes:
+        experiments: The fault that each request met, by its number.
+        left_work: The experiments after which more work was pending than before.
+        problems: The reasons why the exploration is incomplete.
+        notes: For each difference from a request without faults, a sentence about its first occurrence.
+        untested: The things that were left out on purpose, each with the reason.
+        works_in_background: Whether a request was seen to be acknowledged before all of its commits.
+        late_commits: The transactions that were seen to commit after the response.
+        unreadable: The number of connections that the proxy could not read.
+        strays: The effects without a request that appeared after the first fault. Each has the request during which it
+            appeared, or None.
+        violation: The complaint of `check` at the end.
+        violated_since: The request after which `check` never passed again.
+    """
+
+    commits: list[Commit] = field(default_factory=list)
+    experiments: dict[int, Experiment] = field(default_factory=dict)
+    left_work: list[Experiment] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    notes: dict[str, str] = field(default_factory=dict)
+    untested: dict[str, str] = field(default_factory=dict)
+    works_in_background: bool = False
+    late_commits: list[str] = field(default_factory=list)
+    unreadable: int = 0
+    strays: list[tuple[str, int | None]] = field(default_factory=list)
+    violation: str = ""
+    violated_since: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Explored:
+    """Everything on which the verdict of an exploration depends, apart from the faults' records."""
+
+    log: ExplorationLog
+    sent: Mapping[int, Sent]
+    outcome: Outcome
+    format: Literal[1] = 1
+
+    def __post_init__(self) -> None:
+        if not self.sent or not self.log.experiments.keys() <= self.sent.keys():
+            raise ValueError("the record of an exploration lacks some of its requests")
+
+
+def judge_exploration(explored: Explored, faults: Sequence[FaultEvent]) -> Verdict:
+    """Return the verdict. An effect counts as missing only if no background job can still produce it."""
+    log, outcome = explored.log, explored.outcome
+    judged = judge_requests(explored.sent, _effects(explored), faults, exactly_once=True, pending=outcome.pending)
+    findings = [*_wrong_requests(explored), *_strays(explored), *_violation(explored)]
+    may_be_pending = log.works_in_background if outcome.pending is None else bool(outcome.pending)
+    doubtful = [one for one in findings if may_be_pending and one.may_be_repaired]
+    findings = [one for one in findings if one not in doubtful]
+    problems = [*log.problems, *_describe_doubts(doubtful, explored)]
+    if judged.validity is Validity.UNKNOWN:
+        problems.append(judged.reason)
+    if log.strays and not any(_strays(explored)):
+        problems.append(
+            f"`results` gained {log.strays[0][0][:80]!r}, which belongs to no request, and no fault reproduced that: "
+            "if the application writes it by itself, leave it out of `results`"
+        )
+    if log.unreadable:
+        problems.append(f"{plural(log.unreadable, 'connection')} could not be read: disable TLS")
+    if not log.experiments:
+        problems.append("no fault hit a commit")
+    anomalies = tuple(_anomaly(one, explored) for one in findings)
+    wrong: dict[str, list[int]] = {"lost": [], "duplicated": [], "rejected-but-applied": []}
+    for one in findings:
+        wrong[one.name] = sorted({*wrong.get(one.name, ()), *one.requests})
+    unfinished = [f"`pending` rose after {experiment}" for experiment in log.left_work if outcome.pending]
+    experiments = len({(one.commit, one.way.name) for one in log.experiments.values()})
+    stats: dict[str, Json] = {
+        **judged.stats,
+        **{name: len(numbers) for name, numbers in wrong.items()},
+        "requests": wrong,
+        "anomalies": dict(Counter(anomaly.name for anomaly in anomalies)),
+        "commits": [commit.transaction for commit in log.commits],
+        "experiments": experiments,
+        "notes": [*(problems if anomalies else ()), *unfinished, *log.notes.values()],
+    }
+    verdict = Verdict(
+        checker=judged.checker,
+        validity=Validity.INVALID if anomalies else Validity.VALID,
+        anomalies=anomalies,
+        reason=f"{plural(experiments, 'fault')} at {plural(len(log.commits), 'commit')} of the request",
+        stats=stats,
+    )
+    return unless_untested(with_untested(verdict, log.untested), "; ".join(problems))
+
+
+@dataclass(frozen=True, slots=True)
+class _Finding:
+    """One kind of damage, and the requests that had it after a fault at the same commit."""
+
+    name: str
+    requests: Sequence[int]
+    symptom: str
+    fix: str
+
+    @property
+    def may_be_repaired(self) -> bool:
+        """Whether a background job could still undo the damage."""
+        return self.name not in ("duplicated", "rejected-but-applied")
+
+
+def _effects(explored: Explored) -> Mapping[str, int]:
+    """Return the effects for the statistics: those in the first source, or else the acknowledgements."""
+    if explored.outcome.sources:
+        return explored.outcome.sources[0].counts
+    return {str(number): 1 for number, sent in explored.sent.items() if sent.outcome is OpType.OK}
+
+
+def _by_commit(numbers: Sequence[int], log: ExplorationLog) -> list[list[int]]:
+    groups: dict[Commit | None, list[int]] = {}
+    for number in numbers:
+        groups.setdefault(log.experiments[number].commit if number in log.experiments else None, []).append(number)
+    return [*groups.values()]
+
+
+def _wrong_requests(explored: Explored) -> Iterator[_Finding]:
+    sources = explored.outcome.sources
+    for position, source in enumerate(sources, 1):
+        where = f"in results {position}, " if len(sources) > 1 else ""
+        for name, numbers in wrong_requests(explored.sent, source.counts, exactly_once=True).items():
+            for group in _by_commit(numbers, explored.log):
+                fate = fate_of(name, explored.sent[group[0]], source.counts.get(str(group[0]), 0))
+                yield _Finding(
+                    name, group, f"{where}request {group[0]} {fate}", _fix(name, group, source, explored.log)
+                )
+
+
+def _fix(name: str, numbers: Sequence[int], source: Effects, log: ExplorationLog) -> str:
+    experiments = [log.experiments[number] for number in numbers if number in log.experiments]
+    fix = FIXES[name]
+    if name == "duplicated" and experiments:
+        # If the first commit failed and an effect remained, the effect is in none of the transactions.
+        survives_rollback = any(one.way.prevents_commit and one.commit in log.commits[:1] for one in experiments)
+        if survives_rollback and not source.is_query:
+            return FIX_OUTSIDE
+        if not experiments[0].commit.is_sql:
+            fix = FIX_IN_REDIS
+    return fix if source.is_query else f"{fix} {FIXES_IF_OUTSIDE.get(name, '')}".strip()
+
+
+def _strays(explored: Explored) -> Iterator[_Finding]:
+    """Yield the effects without a request that each attempt of an experiment produced."""
+    log = explored.log
+    effect_of = {number: effect for effect, number in log.strays if number in log.experiments and number is not None}
+    attempts = [log.experiments[number] for number in effect_of]
+    reproduced = [number for number in effect_of if attempts.count(log.experiments[number]) >= ATTEMPTS]
+    for group in _by_commit(reproduced, log):
+        symptom = f"request {group[0]} left the effect {effect_of[group[0]][:80]!r}, which belongs to no request"
+        yield _Finding(STRAY, group, symptom, FIXES[STRAY])
+
+
+def _violation(explored: Explored) -> Iterator[_Finding]:
+    log = explored.log
+    if log.violation:
+        number = log.violated_since or max(explored.sent)
+        symptom = f"`check` has failed since request {number}: {log.violation}"
+        yield _Finding(BROKEN_INVARIANT, [number], symptom, FIXES[BROKEN_INVARIANT])
+
+
+def _cause(finding: _Finding, log: ExplorationLog) -> str:
+    experiment = log.experiments.get(finding.requests[0])
+    return f"after {experiment}" if experiment else "without a fault of its own"
+
+
+def _describe_doubts(doubtful: Sequence[_Finding], explored: Explored) -> list[str]:
+    """Describe each finding that a job may still repair, and then how to decide them."""
+    log = explored.log
+    doubts = [f"{_cause(one, log)}, {one.symptom}{' yet' if one.name == 'lost' else ''}" for one in doubtful]
+    if doubts and explored.outcome.pending is None:
+        late = f" ({quoted(*log.late_commits)} commits after the response)" if log.late_commits else ""
+        doubts[-1] += (
+            f": give `pending`, to count the jobs that may still run{late}, or `--pending 0` if there are none"
+        )
+    return doubts
+
+
+def _anomaly(finding: _Finding, explored: Explored) -> Anomaly:
+    log = explored.log
+    first = finding.requests[0]
+    experiments = [log.experiments[number] for number in finding.requests if number in log.experiments]
+    cause = _cause(finding, log)
+    detail: dict[str, Json] = {
+        "request": first,
+        "transaction": experiments[0].commit.transaction if experiments else None,
+        "faults": [*dict.fromkeys(one.way.name for one in experiments)],
+        "cause": cause,
+        "symptom": finding.symptom,
+        "fix": finding.fix,
+    }
+    message = f"{cause}, {finding.symptom}. {finding.fix}"
+    return Anomaly(name=finding.name, message=message, time_ns=explored.sent[first].end_ns, detail=detail)

@@ -1,0 +1,308 @@
+"""`seatrial debug` and `seatrial run --until`: replay a recorded run up to a moment, and look inside.
+
+Invariant: the replay is compared with the recording as far as it went, and a difference is an error.
+"""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from seatrial.exit_status import print_error
+from seatrial.harness.environments.exact import messages
+from seatrial.harness.environments.exact.blocks.symbols import add_go_symbols
+from seatrial.harness.environments.exact.execution import Execution
+from seatrial.harness.environments.exact.inspector import CannotInspect, Inspector, gdb_command, inspecting
+from seatrial.harness.environments.exact.pcap import write_pcap
+from seatrial.harness.environments.exact.recording import Recording
+from seatrial.harness.environments.exact.trial.run import ExactRun, first_crash
+from seatrial.harness.environments.exact.trial.stored import read_trial
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.report.summary import load_summary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.model import RECORDING, BadTrial, Trial, parse_duration
+from seatrial.harness.trial.output_directory import new_output
+from seatrial.harness.trial.phases import CouldNotRun
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.run_command import fresh_directory
+from seatrial.history import OpType
+from seatrial.inputs.terminal import printable_line
+
+CALLS_BEFORE_NS: Final = 10**9  # calls.log holds the system calls of this last stretch.
+CALL_NS: Final = 2500  # calls.log shows when a call ended, 2 us after it began, and rounds that time.
+QUIT_TIMEOUT_S: Final = 5
+ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DebugOptions:
+    """The options of `seatrial debug`."""
+
+    node: int | None
+    at: str | None
+    process: str | None
+    core: bool
+    messages: bool
+    out: Path | None
+    allow_code: bool
+    gdb_arguments: Sequence[str]
+
+
+class Moment(NamedTuple):
+    """A time of the history, and the node that it suggests."""
+
+    time_ns: int
+    node: int | None = None
+    description: str = ""
+    is_given: bool = False  # The user has given the time, perhaps from calls.log.
+
+
+def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Sequence[object]) -> int:
+    """Replay a recorded run up to a time of its history, keep its files and return the exit status.
+
+    `others` holds the values of the options that do not apply. Raises BadTrial.
+    """
+    if any(others):
+        raise BadTrial("--until stops one replay and gives no verdict; only --out can be added")
+    if trial.environment != "exact" or trial.recording is None:
+        raise BadTrial("--until needs the trial.toml of a finished run with --env exact")
+    try:
+        with new_output(out, fresh_directory(trial)) as root:
+            _Replay(trial, root, round(until_s * 1e9)).keep_files()
+    except CouldNotRun as error:
+        return print_error(f"could not run: {error}")
+    return 0
+
+
+def debug_command(path: Path, options: DebugOptions) -> int:
+    """Run `seatrial debug`, and return the exit status. Raises BadTrial."""
+    stored = RunDirectory(path.parent if path.name == "trial.toml" else path)
+    if not (stored.root / RECORDING).is_file():
+        raise BadTrial(f"{stored.root} has no {RECORDING}; give the directory of a finished run with --env exact")
+    if options.node is not None and not stored.node(options.node).is_dir():
+        raise BadTrial(f"--node {options.node}: the run has no such node")
+    if options.gdb_arguments and (options.core or options.messages):
+        raise BadTrial(f"{options.gdb_arguments[0]!r} is an argument for gdb, which --core and --messages do not start")
+    moment = find_moment(stored, options.at)
+    trial = resolve({}, read_trial(stored.trial, {}, allow_code=options.allow_code))
+    try:
+        if not options.core and not options.messages:
+            _debug(trial, moment, options)
+            return 0
+        with new_output(options.out, fresh_directory(trial)) as out:
+            if options.core:
+                _write_cores(_Replay(trial, out, moment.time_ns), options)
+            else:
+                _Replay(trial, out, moment.time_ns if options.at else None).keep_files()
+    except (CouldNotRun, CannotInspect) as error:
+        return print_error(str(error))
+    return 0
+
+
+def find_moment(run: RunDirectory, at: str | None) -> Moment:
+    """Interpret `--at`: a time, an operation's number, or None for the first anomaly. Raises BadTrial."""
+    number = (at or "").removeprefix("op").strip()
+    if at is not None and not number.isdecimal():
+        return Moment(round(parse_duration(at) * 1e9), is_given=True)
+    recorded = _recording_of(run)
+    if recorded and recorded.ended_early:
+        if at is not None:
+            raise BadTrial(f"--at {at}: the run ended early, so give a time since the start of the cluster")
+        return _before_early_end(recorded)
+    if at is not None:
+        return _invocation(run, int(number))
+    for _, anomaly in load_summary(run.verdict).anomalies:
+        if anomaly.ops:
+            return _invocation(run, anomaly.ops[0])
+        if anomaly.time_ns is not None:
+            node = anomaly.node if isinstance(anomaly.node, int) else None
+            return Moment(max(0, anomaly.time_ns - CALLS_BEFORE_NS), node, f", before the {anomaly.name}")
+    if crash := first_crash(run):
+        return Moment(max(crash.started_ns, crash.time_ns - CALLS_BEFORE_NS), crash.node, ", before the first crash")
+    return Moment(0)
+
+
+def _recording_of(run: RunDirectory) -> Recording | None:
+    if not (run.root / RECORDING).exists():
+        return None
+    try:
+        return Recording.load(run.root / RECORDING)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _before_early_end(recorded: Recording) -> Moment:
+    """A start script's commands may fail without harm, so a death by a signal is the likelier cause."""
+    if not recorded.error_exits:
+        return Moment(0)
+    signalled = [one for one in recorded.error_exits if one.status < 0 and one.status != -signal.SIGTERM]
+    node, _, started_ns, time_ns = (signalled or recorded.error_exits)[0]
+    begin_ns = min(max(started_ns, time_ns - CALLS_BEFORE_NS), recorded.elapsed_ns - 1)
+    return Moment(max(0, begin_ns - recorded.origin_ns), node, ", before the failure that ended the run")
+
+
+def _invocation(run: RunDirectory, number: int) -> Moment:
+    """Return the moment at which an operation began. The number is that of either of its events."""
+    history = list(run.load_history())
+    if number >= len(history):
+        raise BadTrial(f"--at {number}: the last operation is {len(history) - 1}; a time needs a unit, as in {number}s")
+    of_client = [op for op in history if op.client == history[number].client]
+    invoked = [op for op in of_client if op.type is OpType.INVOKE and op.index <= number][-1]
+    completed = next((op for op in of_client if op.index > invoked.index), invoked)
+    what = f"{invoked.f} {invoked.key or ''}".strip()
+    return Moment(invoked.time_ns, completed.node or invoked.node, f", before op {number} ({what})")
+
+
+class _Replay:
+    """A replay into the directory `out` that stops at a time of the history, or else at its end."""
+
+    def __init__(self, trial: Trial, out: Path, stop_ns: int | None, *, quiet: bool = False) -> None:
+        run = RunDirectory(out)
+        self.out = out
+        self._stop_ns = stop_ns
+        self._console = Console(sys.stderr, quiet=quiet)
+        self._exact = ExactRun(Prepared.of(trial), run, self._console, must_replay=True)
+        recorded = self._exact.recorded
+        assert recorded is not None
+        self._origin_ns = recorded.origin_ns
+        self._may_fail = recorded.ended_early
+        end_ns = recorded.elapsed_ns - recorded.origin_ns
+        if stop_ns is not None and stop_ns >= end_ns:
+            raise BadTrial(f"cannot stop at {stop_ns / 1e9:g} s: the run ended at {end_ns / 1e9:.3f} s")
+
+    def execute(self, **settings: Any) -> Execution:
+        """Raises CouldNotRun, also if the execution is not the recorded one."""
+        if self._stop_ns is not None:
+            settings["until_ns"] = self._origin_ns + self._stop_ns
+        try:
+            execution = self._exact.execute(trace_origin_ns=self._origin_ns, **settings)
+        finally:
+            self._console.close()
+        if execution.failure and not self._may_fail:
+            raise CouldNotRun(f"--env exact: {execution.failure}")
+        if reason := self._exact.launcher.divergence(execution):
+            raise CouldNotRun(reason)
+        return execution
+
+    def keep_files(self, **settings: Any) -> None:
+        """Replay, write the calls and the messages, and print where they are."""
+        calls, text, packets = (self.out / name for name in ("calls.log", "network.log", "network.pcap"))
+        from_ns = self._origin_ns + max(0, (self._stop_ns or 0) - CALLS_BEFORE_NS)
+        with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as file:
+            capture = Path(file.name)
+            self.execute(trace=calls, trace_from_ns=from_ns, capture=capture, **settings)
+            messages.write_text(messages.read_capture(capture, self._origin_ns), text)
+            write_pcap(messages.read_capture(capture, self._origin_ns), packets)
+        when = "the end" if self._stop_ns is None else f"{self._stop_ns / 1e9:g} s"
+        print(f"stopped at {when} of the recorded execution")
+        print(f"files   {shlex.quote(str(self.out / 'nodes'))}")
+        print(f"calls   {shlex.quote(str(calls))}")
+        print(f"network {shlex.join([str(text), str(packets)])}")
+
+    def sysroot(self) -> Path:
+        """Return the directory that holds the run's libraries."""
+        bundle = self._exact.bundle
+        if bundle is None:
+            return Path("/")
+        bundle.write_sysroot(self.out / "sysroot")
+        return self.out / "sysroot"
+
+
+def _write_cores(replay: _Replay, options: DebugOptions) -> None:
+    commands = []
+
+    def write(inspector: Inspector) -> None:
+        sysroot = replay.sysroot()
+        for process in inspector.matching(options.node, options.process):
+            program = inspector.copy_program(process, replay.out / "cores" / f"node{process.node}-{process.pid}")
+            core = program.with_name(f"{program.name}.core")
+            inspector.write_core(process, core)
+            commands.append([*gdb_command(program, sysroot), str(core)])
+
+    with inspecting(write) as channel:
+        replay.keep_files(inspector=channel)
+    for command in commands:
+        print(f"core    {printable_line(shlex.join(command))}")
+
+
+def _debug(trial: Trial, moment: Moment, options: DebugOptions) -> None:
+    node = options.node or moment.node
+    if node is None and trial.nodes > 1:
+        raise BadTrial(f"the run has {trial.nodes} nodes; choose one with --node")
+    if not shutil.which("gdb"):
+        raise CannotInspect("gdb is not installed; install it, or use --core")
+    stop_ns = max(0, moment.time_ns - CALL_NS) if moment.is_given else moment.time_ns
+    with (
+        tempfile.TemporaryDirectory(prefix="seatrial-debug-") as scratch,
+        new_output(options.out, Path(scratch, "run")) as out,
+    ):
+        replay = _Replay(trial, out, stop_ns, quiet=True)
+        print(f"replaying to {moment.time_ns / 1e9:.6f} s{printable_line(moment.description)}", flush=True)
+        execution = _Session(replay, node or 1, options).run()
+    if execution.ending == "until":
+        print("the replay was the recorded execution until gdb ended it")
+    else:
+        print(f"replayed exactly: {execution.calls:,} system calls, digest {execution.digest}")
+
+
+class _Session:
+    """A replay with gdb. Ctrl-C belongs to gdb while that runs, but SIGTERM and SIGHUP end both."""
+
+    def __init__(self, replay: _Replay, node: int, options: DebugOptions) -> None:
+        self._replay = replay
+        self._node = node
+        self._options = options
+        self._gdb: subprocess.Popen[bytes] | None = None
+
+    def run(self) -> Execution:
+        handled = [number for number in ENDING_SIGNALS if signal.getsignal(number) is not signal.SIG_IGN]
+        previous = {number: signal.signal(number, self._interrupt) for number in handled}
+        try:
+            with inspecting(self._attach) as channel:
+                execution = self._replay.execute(inspector=channel)
+            if self._gdb is not None:
+                self._gdb.wait()
+            return execution
+        finally:
+            for number, handler in previous.items():
+                signal.signal(number, handler)
+            self._stop_gdb()
+
+    def _stop_gdb(self) -> None:
+        if self._gdb is None:
+            return
+        self._gdb.terminate()
+        with suppress(subprocess.TimeoutExpired):
+            self._gdb.wait(QUIT_TIMEOUT_S)
+        self._gdb.kill()
+        self._gdb.wait()
+
+    def _interrupt(self, number: int, _: object) -> None:
+        is_debugging = self._gdb is not None and self._gdb.poll() is None
+        if number != signal.SIGINT or not is_debugging:
+            raise KeyboardInterrupt
+
+    def _attach(self, inspector: Inspector) -> None:
+        if not inspector.is_running(self._node):
+            print(f"node {self._node} is down, so the replay continues to its next start", flush=True)
+            inspector.await_start(self._node)
+        process, *others = inspector.matching(self._node, self._options.process)
+        print(printable_line(f"node {self._node}, {process}"), flush=True)
+        for other in others:
+            print(printable_line(f"--process also selects {other}"), flush=True)
+        program = inspector.copy_program(process, self._replay.out / "program")
+        sysroot = self._replay.sysroot()
+        if self._replay.out in sysroot.parents:  # gdb reads the program from there after a restart.
+            add_go_symbols(sysroot / process.program.lstrip("/"))
+        command = gdb_command(program, sysroot)
+        self._gdb = inspector.start_gdb(process, command, self._options.gdb_arguments)

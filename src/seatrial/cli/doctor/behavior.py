@@ -1,0 +1,99 @@
+"""Observes how a running system behaves, and proposes the settings that describe it."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, endpoints_of
+from seatrial.harness.workloads.base import Completion, Request, Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.history import OpType
+
+FAILOVER_S_MAX: Final = 15.0
+REQUEST_S: Final = 20.0
+PAUSE_S: Final = 0.1
+VALUE: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """A fact about the system. `setting` is the key and value that declare it, if the description should change."""
+
+    text: str
+    setting: tuple[str, object] | None = None
+
+
+async def observe(cluster: ProcessCluster, workloads: Sequence[Workload]) -> AsyncIterator[Observation]:
+    """Find out who serves, how long a failover takes and whether data survives. This pauses and kills nodes."""
+    registers = next((workload for workload in workloads if isinstance(workload, KvWorkload)), None)
+    driver = cluster.driver
+    if registers is not None and registers.is_leader_only and driver.serves is None:
+        yield Observation("only the leader serves clients; the followers refuse requests", ("serves", "leader"))
+    try:
+        if driver.tells_leader and not driver.sharded and len(cluster.nodes) > 2:
+            yield await _failover(cluster)
+        if registers is not None:
+            yield await _survival(cluster, registers)
+    except (ClusterError, TimeoutError) as error:
+        yield Observation(f"the cluster did not recover from a pause or a kill, so runs with faults may fail: {error}")
+
+
+async def _failover(cluster: ProcessCluster) -> Observation:
+    declared_s = cluster.driver.failover_time
+    limit_s = 3 * declared_s + 2 if declared_s else FAILOVER_S_MAX
+    now = asyncio.get_running_loop().time
+    leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+    await cluster.pause(leader)
+    began = now()
+    try:
+        await cluster.wait_for_leader(limit_s, other_than=leader)
+    except DeadlineExceeded:
+        return Observation(
+            f"no node replaced the paused leader within {limit_s:g} s; if one should, set failover_time to the time "
+            "that it needs"
+        )
+    finally:
+        taken_s = now() - began
+        await cluster.resume(leader)
+    text = f"a paused leader was replaced after {taken_s:.1f} s"
+    if declared_s is not None and taken_s <= 2 * declared_s:
+        return Observation(text)
+    return Observation(text, ("failover_time", math.ceil(taken_s)))
+
+
+async def _survival(cluster: ProcessCluster, registers: KvWorkload) -> Observation:
+    key = registers.registers.spare_key()
+    await _until_served(cluster, registers, Request("write", key, VALUE))
+    await cluster.kill_all()
+    await cluster.start_all()
+    deadline = asyncio.get_running_loop().time() + (REQUEST_S if registers.needs_quiet else 0)
+    while (await _until_served(cluster, registers, Request("read", key))).value != VALUE:
+        if asyncio.get_running_loop().time() >= deadline:
+            text = "an acknowledged write was lost when all nodes were killed"
+            if "kill" not in cluster.driver.survives_on_all_nodes:
+                return Observation(f"{text}, as the description allows")
+            return Observation(f"{text}; that is a bug, unless the system promises less", ("survives_on_all_nodes", []))
+        await asyncio.sleep(PAUSE_S)
+    return Observation("an acknowledged write survived a kill of all nodes")
+
+
+async def _until_served(cluster: ProcessCluster, registers: KvWorkload, request: Request) -> Completion:
+    """Repeat a request until it succeeds. Raises TimeoutError with the last error."""
+    client = registers.client(endpoints_of(cluster), 0, Rng(1))
+    deadline = asyncio.get_running_loop().time() + REQUEST_S
+    try:
+        while (completion := await client.perform(request)).type is not OpType.OK:
+            if asyncio.get_running_loop().time() >= deadline:
+                raise TimeoutError(f"no {request.f} succeeded within {REQUEST_S:g} s; last error: {completion.error}")
+            await client.reconnect()
+            await asyncio.sleep(PAUSE_S)
+    finally:
+        await client.close()
+    return completion

@@ -1,0 +1,65 @@
+"""Reports which environments, faults and package managers work on this host. Each fault's mechanism is tried."""
+
+from __future__ import annotations
+
+import json as json_library
+import platform
+import shutil
+import sys
+import textwrap
+from collections import defaultdict
+from collections.abc import Iterator
+
+from seatrial.cli.list_command import environment_lacks
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.drivers.packages import package_managers
+from seatrial.harness.environments.local.machine_faults import host_lacks
+from seatrial.harness.faults import registry as faults
+from seatrial.harness.trial.model import ENVIRONMENTS
+
+
+def fault_lacks(need: str) -> str | None:
+    """Return why the faults with this requirement cannot be injected into real processes here, or None."""
+    if reason := environment_lacks("netns" if need == "packets" else "local"):
+        return reason
+    return host_lacks(need) if need in NEEDS else None
+
+
+def findings() -> Iterator[tuple[str, str, str | None]]:
+    """Yield the topic and name of each feature, and its problem with the fix, or None if it works."""
+    for name in ENVIRONMENTS:
+        yield "environments", name, environment_lacks(name)
+    for entry in faults.entries():
+        yield "faults", entry.name, fault_lacks(entry.needs)
+    yield "commands", "explore", fault_lacks("disks")
+    installers = (
+        ("pip", package_managers.pip_command(), "etcd, nats and patroni", "pip or uv"),
+        ("apt", shutil.which("apt-get"), "galera", "MariaDB with Galera yourself"),
+        ("conda", package_managers.conda_program(), "mongodb and versions of postgres and redis", "micromamba"),
+        ("maven", shutil.which("mvn"), "kafka and zookeeper", "Maven and Java 17 or later"),
+        ("go", shutil.which("go"), "hashicorp-raft and current versions of etcd", "Go 1.21 or later"),
+        ("cargo", shutil.which("cargo"), "openraft", "Rust 1.88 or later"),
+    )
+    for name, found, systems, fix in installers:
+        yield "installers", name, None if found else f"it is not on the PATH; to test {systems}, install {fix}"
+
+
+def host_command(*, json: bool) -> int:
+    """Print the report. Return 0 if clusters of real processes can run here, and 2 otherwise."""
+    host = f"{platform.system()} {platform.release()} {platform.machine()}, Python {sys.version.split()[0]}"
+    topics: dict[str, dict[str, str | None]] = defaultdict(dict)
+    for topic, name, problem in findings():
+        topics[topic][name] = problem
+    print(json_library.dumps({"host": host, **topics}) if json else "\n".join([host, *_lines(topics)]))
+    return 2 if topics["environments"]["local"] else 0
+
+
+def _lines(topics: dict[str, dict[str, str | None]]) -> Iterator[str]:
+    for topic, problems in topics.items():
+        yield f"\n{topic}"
+        for problem in dict.fromkeys(sorted(problems.values(), key=bool)):
+            names = ", ".join(name for name, its in problems.items() if its == problem)
+            label = "  missing  " if problem else "  works    "
+            yield textwrap.fill(names, 100, initial_indent=label, subsequent_indent=" " * 11, break_on_hyphens=False)
+            if problem:
+                yield f"           {problem}"

@@ -1,0 +1,291 @@
+"""Checks the description of a system on a running cluster.
+
+Invariant: a system is ready only if a short trial without faults is VALID, in the environment that was asked for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json as json_library
+import shlex
+import shutil
+import sys
+import tempfile
+from collections.abc import Mapping
+from contextlib import AsyncExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from seatrial.checkers.access import access_of
+from seatrial.cli.doctor.behavior import observe
+from seatrial.env import RealClock, Rng
+from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver_calls import ask
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.drivers.registry import BUILT_IN, DRIVERS
+from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.diagnosis import (
+    USE_NETNS,
+    fault_limits,
+    file_findings,
+    port_findings,
+    sharing_findings,
+    strongest,
+)
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.probes import Probes
+from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.run_command import run_in_environment
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import run_final, run_workload
+from seatrial.history import Op, OpType
+from seatrial.inputs import cancellation
+from seatrial.inputs.terminal import printable
+
+REQUEST_TIMEOUT_S: Final = 20.0
+LOAD_S: Final = 1.0  # The nodes need some load to open the connections and files that a trial would see.
+TRIAL_S: Final = 2.0
+FILE_LINES_MAX: Final = 40
+COULD_NOT: Final = (ClusterError, ValueError, OSError)
+WEAKER_LEVEL: Final = (
+    "if the system allows stale reads, pass --consistency; if it reports errors in a 2xx response, describe them "
+    "under [client]"
+)
+
+
+class Report:
+    """The results by kind, such as "command" or "problem". Unless `quiet` is set, each is printed when it is added."""
+
+    def __init__(self, *, quiet: bool) -> None:
+        self.entries: dict[str, list[str]] = {"problem": []}
+        self._quiet = quiet
+        self.has_formed = False
+
+    @property
+    def may_need_namespaces(self) -> bool:
+        """Whether the nodes were started but formed no cluster."""
+        return "command" in self.entries and not self.has_formed
+
+    def add(self, kind: str, text: str) -> None:
+        self.entries.setdefault(kind, []).append(text)
+        if not self._quiet:
+            print(f"{kind:9}" + "\n         ".join(map(printable, text.splitlines())), flush=True)
+
+
+def system_command(options: Mapping[str, Any], *, json: bool) -> int:
+    """Check the system that these fields of `Trial` name. Return 0 if it is ready for a trial, and 2 otherwise.
+
+    Raises BadTrial if the description or an option is invalid.
+    """
+    if options.get("environment") == "sim":
+        raise BadTrial("doctor examines real processes: use --env local, netns or exact")
+    trial = resolve({"seed": 1, **options, "faults": (), "duration_s": TRIAL_S, "bundle": False})
+    report = Report(quiet=json)
+    prepared = Prepared.of(trial)
+    if trial.environment == "exact":  # Its processes cannot be examined from outside.
+        prepared = Prepared.of(replace(trial, environment=prepared.driver.required_environment or "local"))
+    directory = Path(tempfile.mkdtemp(prefix="doctor-seatrial-"))
+    directory.chmod(0o711)  # A node may run as another user.
+    examined = directory / prepared.trial.environment
+    problems = cancellation.run(_examine(prepared, examined, report, observes=True))
+    if report.may_need_namespaces and prepared.trial.environment == "local" and trial.nodes > 1:
+        problems = _try_namespaces(trial, directory / "netns", problems, report)
+    if not problems:
+        examined = directory / "trial"
+        problems = _try_a_trial(trial, RunDirectory(examined), report)
+    for problem in problems:
+        report.add("problem", problem)
+    if problems and any(directory.iterdir()):
+        report.add("logs", str(examined / "nodes"))
+    else:
+        shutil.rmtree(directory, ignore_errors=True)
+    summary = f"{trial.system} is {'not ready' if problems else 'ready'} for a trial"
+    print(json_library.dumps({"ready": not problems, **report.entries}) if json else f"\n{summary}")
+    return 2 if problems else 0
+
+
+def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
+    """Run the trial with its checkers and final reads. Return the reasons why it is not VALID."""
+    name = f"a trial of {trial.duration_s:g} s without faults, with --env {trial.environment},"
+    try:
+        with closing(Console(sys.stderr, quiet=True)) as console:
+            verdict = run_in_environment(Prepared.of(trial), run, console, quiet=True)
+    except CouldNotRun as error:
+        return [f"{name} could not run: {error}"]
+    if verdict["validity"] == "VALID":
+        report.add("trial", f"{name} is VALID ({verdict['stats']['ok']:,} acknowledged operations)")
+        return []
+    report.add("report", str(run.report))
+    problems = []
+    for checker in verdict["checkers"]:
+        if checker["validity"] != verdict["validity"]:
+            continue
+        anomalies = checker["anomalies"]
+        cause = f"{anomalies[0]['name']}: {anomalies[0]['message']}" if anomalies else checker["reason"]
+        hint = f"; {WEAKER_LEVEL}" if anomalies and anomalies[0]["name"] == "nonlinearizable" else ""
+        problems.append(f"{name} is {verdict['validity']}: {cause}{hint}")
+    return problems
+
+
+def _try_namespaces(trial: Trial, directory: Path, problems: list[str], report: Report) -> list[str]:
+    """Start a cluster that did not form again, in network namespaces. Return the problems that remain to be fixed."""
+    if reason := without_namespaces():
+        report.add("note", f"network namespaces could not be tried: {reason}")
+        return problems
+    report.add("note", "the cluster did not form; trying again with a network namespace for each node")
+    second = Report(quiet=True)
+    prepared = Prepared.of(replace(trial, environment="netns"))
+    remaining = cancellation.run(_examine(prepared, directory, second, observes=False))
+    if not second.has_formed:
+        report.add("note", "network namespaces do not help")
+        return problems
+    return [f"the cluster forms only if each node has its own network namespace; {USE_NETNS}", *remaining]
+
+
+async def _examine(prepared: Prepared, directory: Path, report: Report, *, observes: bool) -> list[str]:
+    """Start the cluster and use it. Return its problems, and add all other results to the report.
+
+    If it `observes` and finds no problem, it also pauses and kills nodes, to report how the system behaves.
+    """
+    trial = prepared.trial
+    spec = ClusterSpec(system=trial.system, nodes=trial.nodes, environment=trial.environment, directory=directory)
+    problems = []
+    async with AsyncExitStack() as stack:
+        try:
+            starting = spawn_cluster(spec, driver=prepared.driver, before_boot=partial(_show_commands, report))
+            cluster = await stack.enter_async_context(starting)
+        except COULD_NOT as error:
+            return [str(error)]
+        try:
+            await cluster.unless_exited(_check_statuses(cluster, report))
+            report.has_formed = True
+            for workload in prepared.workloads:
+                problems += await cluster.unless_exited(_check_requests(cluster, workload, report))
+        except COULD_NOT as error:
+            problems.append(str(error))
+        for finding in strongest([*sharing_findings(cluster), *port_findings(cluster), *file_findings(cluster)]):
+            if finding.is_error:
+                problems.append(finding.text)
+            else:
+                report.add("note", finding.text)
+        for limit in fault_limits(cluster):
+            report.add("faults", limit)
+        if observes and not problems:
+            problems += await _report_behavior(cluster, prepared, report)
+    return list(dict.fromkeys(problems))
+
+
+async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: Report) -> list[str]:
+    """Add the observations to the report, with the lines that declare them. Return the errors of the user's client."""
+    lines = []
+    try:
+        async for observation in observe(cluster, prepared.workloads):
+            report.add("observed", observation.text)
+            if observation.setting is not None:
+                key, value = observation.setting
+                lines.append(f"{key} = {json_library.dumps(value)}")
+    except COULD_NOT as error:
+        return [str(error)]
+    if lines and prepared.trial.system not in (*DRIVERS, *BUILT_IN):
+        place = "above the first table of the file" if isinstance(cluster.driver, TomlDriver) else "in the driver"
+        report.add("add", "\n".join([f"# {place}", *lines]))
+    return []
+
+
+def _show_commands(report: Report, cluster: ProcessCluster) -> None:
+    for node in cluster.nodes:
+        command = cluster.preview_command(node)
+        own = [f"{k}={v}" for k, v in command.environment.items() if k not in cluster.driver.package_environment]
+        report.add("command", f"node {node}: {shlex.join([*own, *command.argv])}")
+        for path in sorted(cluster.configuration.paths):
+            if path.is_relative_to(directory := cluster.data_directory(node)):
+                lines = path.read_text(errors="replace").splitlines()
+                shown = [f"  | {line}" for line in lines[:FILE_LINES_MAX]] + ["  ..."] * bool(lines[FILE_LINES_MAX:])
+                report.add("file", "\n".join([f"node {node}: {path.relative_to(directory)}", *shown]))
+
+
+async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
+    """Wait until the nodes agree, as a trial does, and show each node's answer beside what was read from it."""
+    driver = cluster.driver
+    if not (driver.implements("status") or driver.implements("leader")):
+        purpose = "the replicas are compared" if driver.leaderless else "faults can target the leader"
+        return report.add("note", f"the nodes report no status; add [status] so that {purpose}")
+    try:
+        if driver.tells_leader:
+            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        await cluster.wait_for_consensus(LEADER_TIMEOUT_S)
+    finally:
+        for place in cluster.places:
+            lines = [f"node {place.id}: {status.describe()}" for status in await cluster.status(place.id)]
+            if isinstance(driver, TomlDriver):
+                try:
+                    async with cluster.open_http() as http, asyncio.timeout(REQUEST_TIMEOUT_S):
+                        lines.append(f"  answer: {' '.join((await ask(http, driver.status_text, place)).split()):.400}")
+                except (NoAnswer, TimeoutError):
+                    lines.append("  no answer")
+            report.add("status", "\n".join(lines))
+
+
+async def _check_requests(cluster: ProcessCluster, workload: Workload, report: Report) -> list[str]:
+    """Run a workload until a write and a later read have succeeded. Return the problems, such as direct traffic."""
+    endpoints, stop, written = endpoints_of(cluster), asyncio.Event(), asyncio.Event()
+    requests: dict[int, Op] = {}
+    succeeded: dict[str, str] = {}
+    errors: dict[str, str | None] = {}
+    unwritten: list[Op] = []  # the reads of a register that returned text
+
+    def on_event(op: Op) -> None:
+        if isinstance(workload, KvWorkload) and isinstance(op.value, str):
+            unwritten.append(op)
+        if op.type is OpType.INVOKE:
+            requests[op.client] = op
+        elif (access := access_of(requests.pop(op.client, op))) and op.type is not OpType.OK:
+            errors[access] = op.error
+        elif access == "write" or (access and "write" in succeeded):
+            succeeded.setdefault(access, f"{op.f} {op.key or ''} {json_library.dumps(op.value):.100}")
+            written.set()
+
+    await workload.setup(endpoints, timeout=REQUEST_TIMEOUT_S)
+    record = Recorder(RealClock(), on_event)
+    load = asyncio.ensure_future(run_workload(workload, endpoints, record=record, rng=Rng(1), stop=stop))
+    waiting = asyncio.ensure_future(written.wait())
+    try:
+        await asyncio.wait([load, waiting], timeout=REQUEST_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.sleep(LOAD_S)
+        bypasses = await Probes(cluster, FaultPlan.from_data([])).find_bypasses() if cluster.proxies else []
+        stop.set()
+        await load
+    finally:
+        await cancellation.cancel_or_abandon([load, waiting])
+    if list(succeeded) == ["write"]:  # Some workloads read only at the end.
+        first = workload.final(endpoints)[:1]
+        await run_final(workload, endpoints, record=record, rng=Rng(2), timeout=REQUEST_TIMEOUT_S, only=first)
+    problems = []
+    for access in ("write", "read"):
+        if access not in succeeded:
+            said = f"no {access} of the workload {workload.name} succeeded; last error: {errors.get(access, 'none')}"
+            problems.append(f"{said}; check [endpoints], or describe a client under [client]")
+            break
+        report.add(access, f"{workload.name}: {succeeded[access]}")
+    for read in unwritten[:1]:
+        problems.append(
+            f"node {read.node} answered a read of {read.key} with status 200 and {read.value!r}, which no client "
+            "wrote; return 404 for a missing key and 503 for an error, or describe the responses under [client]"
+        )
+    if bypasses and cluster.driver.links == "per_link":
+        report.add("note", 'an advertised address leads through a proxy only with links = "per_destination"')
+    return [*problems, *bypasses]

@@ -1,0 +1,70 @@
+"""`seatrial list`: one line per available entry, including what this host lacks to use it."""
+
+from __future__ import annotations
+
+import json as json_library
+import platform
+import shutil
+from collections.abc import Callable, Mapping
+
+from seatrial import checkers
+from seatrial.exit_status import without_linux
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.local.machine_faults import machine_lacks
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.faults import registry as faults
+from seatrial.harness.trial.model import ENVIRONMENTS, BadTrial
+from seatrial.harness.workloads import registry as workloads
+from seatrial.inputs.suggestions import unknown_name_message
+
+
+def _systems() -> dict[str, str]:
+    return {entry.name: _line(entry.summary, entry.unavailable) for entry in systems.systems()}
+
+
+def _faults() -> dict[str, str]:
+    found = {}
+    for entry in faults.entries():
+        reason = without_namespaces() if entry.needs == "packets" else None
+        reason = machine_lacks(entry.needs) if entry.needs in NEEDS else reason
+        found[entry.name] = entry.summary if reason is None else f"{entry.summary} Not here: {reason}."
+    return found
+
+
+def environment_lacks(name: str) -> str | None:
+    """Return why this environment does not work here, or None."""
+    if name == "exact" and (platform.machine() != "x86_64" or not any(map(shutil.which, ("cc", "gcc", "clang")))):
+        return "it requires Linux on x86-64 and a C compiler"
+    return without_linux("a cluster") or (without_namespaces() if name in ("netns", "exact") else None)
+
+
+def _environments() -> dict[str, str]:
+    return {name: _line(line, environment_lacks(name)) for name, line in ENVIRONMENTS.items()}
+
+
+def _line(summary: str, unavailable: str | None) -> str:
+    return summary if unavailable is None else f"not available: {unavailable}"
+
+
+_LISTS: Mapping[str, Callable[[], Mapping[str, str]]] = {
+    "systems": _systems,
+    "faults": _faults,
+    "workloads": workloads.names,
+    "checkers": checkers.names,
+    "environments": _environments,
+}
+
+
+def catalogue_command(what: str, *, json: bool) -> int:
+    """Print one list. Raises BadTrial if there is no such list."""
+    if what not in _LISTS:
+        raise BadTrial(unknown_name_message("list of", what, _LISTS))
+    entries = _LISTS[what]()
+    if json:
+        print(json_library.dumps(dict(entries)))
+        return 0
+    width = max(map(len, entries))
+    for name, line in entries.items():
+        print(f"{name:<{width}}  {line}")
+    return 0

@@ -1,0 +1,1 @@
+"""Declares the options of the commands that `parser` does not declare itself."""

@@ -1,0 +1,85 @@
+"""The commands that print lists, the manual and the examples. `parser` adds them to the command line."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+from seatrial.inputs.click_commands import Argument, Json
+
+
+def catalogue(
+    what: Annotated[str, Argument(help="What to list: systems, faults, workloads, checkers or environments.")],
+    *,
+    json: Json = False,
+) -> int:
+    """List the systems, faults, workloads, checkers or environments.
+
+    The list also shows what this host lacks to use each one.
+
+    Example:
+
+    \b
+        seatrial list faults
+    """
+    from seatrial.cli.list_command import catalogue_command
+
+    return catalogue_command(what, json=json)
+
+
+def docs(
+    page: Annotated[
+        str | None,
+        Argument(help="The documentation page to show, such as first-run. Without it, all pages are listed."),
+    ] = None,
+    *,
+    json: Json = False,
+) -> int:
+    """Print a page of the documentation.
+
+    Example:
+
+    \b
+        seatrial docs first-run
+    """
+    from seatrial.cli.docs_command import docs_command
+
+    return docs_command(page, json=json)
+
+
+def examples(
+    directory: Annotated[Path, Argument(help="The destination directory. Default: examples.")] = Path("examples"),
+    *,
+    json: Json = False,
+) -> int:
+    """Copy the documentation's example files to a directory.
+
+    Example:
+
+    \b
+        seatrial examples my-examples
+    """
+    from seatrial.cli.docs_command import examples_command
+
+    return examples_command(directory, json=json)
+
+
+def schema(
+    kind: Annotated[
+        str | None, Argument(help="The kind of file: system, trial, plan or verdict. Without it, all are printed.")
+    ] = None,
+    *,
+    json: Json = False,
+) -> int:
+    """Print the JSON Schema of a kind of file.
+
+    Editors use it to complete and check a TOML file that begins with `#:schema FILE`.
+
+    Example:
+
+    \b
+        seatrial schema system
+    """
+    from seatrial.cli.schema_command import schema_command
+
+    return schema_command(kind)

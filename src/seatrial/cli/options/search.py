@@ -1,0 +1,64 @@
+"""The options of `seatrial search`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+from seatrial.harness.trial.settings import key_and_value, parse_duration, parse_options
+from seatrial.inputs.click_commands import Json, Option, SystemBinary, UpgradeFrom
+
+
+def search(
+    *,
+    system: Annotated[
+        str | None,
+        Option(help="A name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: own."),
+    ] = None,
+    system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    system_binary: SystemBinary = None,
+    upgrade_from: UpgradeFrom = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    nodes: Annotated[int | None, Option(help="The number of nodes. Default: 1, 3 or 5, chosen by each seed.")] = None,
+    workload: Annotated[str | None, Option(help="Comma-separated workloads. Default: chosen by each seed.")] = None,
+    client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
+    consistency: Annotated[str | None, Option(help="The level to check, as in `seatrial run`.")] = None,
+    faults: Annotated[str | None, Option(help="Comma-separated faults. Default: all that suit the system.")] = None,
+    env: Annotated[str | None, Option(help="exact, local or netns. Default: exact where it is available.")] = None,
+    convergence_timeout: Annotated[str | None, Option(help="The wait for replicas, as in `seatrial run`.")] = None,
+    seed: Annotated[int | None, Option(help="The seed of the first trial. Default: a new seed.")] = None,
+    budget: Annotated[
+        str | None, Option(help="Start new trials for this much wall time. Default: 10m without --repeat.")
+    ] = None,
+    repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
+    jobs: Annotated[int, Option(help="The number of concurrent trials.")] = 1,
+    on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
+    out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
+    findings: Annotated[
+        Path | None,
+        Option(help="The findings.toml of an earlier search. Its trials run first, and accepted findings do not fail."),
+    ] = None,
+    junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
+    lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,
+    json: Json = False,
+) -> int:
+    """Search for bugs without a plan.
+
+    Each round sends a few requests, injects faults and checks the replicas. Findings are shrunk, grouped by cause and
+    stored as trials. The exit status is 1 if there is a finding that is not accepted.
+
+    Example:
+
+    \b
+        seatrial search --system etcd --budget 10m
+    """
+    changes = parse_options(locals()) | {"options": dict(map(key_and_value, option or ()))}
+    from seatrial.cli.search_command import search_command
+    from seatrial.harness.search.trials import Space
+    from seatrial.harness.trial.repeat import Repeats
+
+    if budget is None and repeat is None:
+        budget = "10m"
+    repeats = Repeats(runs=repeat, budget_s=None if budget is None else parse_duration(budget), jobs=jobs, on=on)
+    space = Space.of(changes, system_binary, upgrade_from)
+    return search_command(space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov)

@@ -1,0 +1,606 @@
+"""The command line. Each command parses its arguments and calls one function, which it imports only when needed.
+
+The exit status is 0 for VALID, 1 for INVALID, 2 for UNKNOWN or a failure to run, and 64 for a usage error. With --json,
+stdout contains exactly one JSON object.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from json import dumps
+from pathlib import Path
+from typing import Annotated, Any, NoReturn
+
+import click
+
+from seatrial import __version__
+from seatrial.cli.options.info import catalogue, docs, examples, schema
+from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check, debug, report, view
+from seatrial.cli.options.search import search
+from seatrial.cli.options.server import members, serve, sim
+from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
+from seatrial.harness.trial.settings import BadTrial, key_and_value, parse_duration, parse_options, words
+from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
+
+# The headings of `seatrial --help`.
+COMMAND_SECTIONS = {
+    "Find bugs": "doctor run search debug explore check",
+    "Tools": "up proxy view report list zoo docs examples schema",
+    "The built-in server": "serve members sim",
+}
+# The headings of `run --help`. The options that are not listed come last.
+RUN_SECTIONS = {
+    "The test": "system nodes workload faults duration seed env",
+    "The system": "compose system_version system_binary upgrade_from option client consistency",
+    "Output": "dry_run out verbose json junit lcov view no_bundle allow_code",
+    "Search": "repeat budget jobs on shrink until keep_going",
+    "Load": "clients rate value_size load_shape read_from",
+    "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
+}
+
+App = Annotated[
+    list[str] | None,
+    Option(help="A shell command that runs your application, named app, app2 and so on as a target; repeatable."),
+]
+
+Compose = Annotated[Path | None, Option(help="A Compose file to run instead of --system. Faults reach every service.")]
+
+
+def main() -> NoReturn:
+    """Run the command in sys.argv and exit with its status."""
+    sys.exit(run_command(lambda: run_arguments(sys.argv[1:])))
+
+
+def run_arguments(arguments: list[str]) -> int:
+    """Run one command line and return its exit status. Raises KeyboardInterrupt."""
+    if not arguments:
+        run_arguments(["--help"])
+        return USAGE_ERROR
+    try:
+        command = command_line()
+        with command.make_context("seatrial", list(arguments)) as context:
+            result = command.invoke(context)
+    except click.exceptions.Exit as end:  # raised by --help and --version
+        return end.exit_code
+    except click.ClickException as error:  # commands return their status; only bad usage is raised
+        print_error(f"{error.format_message()}  (see `seatrial --help`)", "usage")
+        return USAGE_ERROR
+    except BadTrial as error:
+        print_error(str(error), "invalid-input")
+        return USAGE_ERROR
+    except Exception as error:  # An internal error is not evidence about any cluster, so the status is never INVALID.
+        if "--json" in arguments:
+            print(dumps(error_object(explain(error))))
+        return print_error(explain(error))
+    return result if isinstance(result, int) else 0
+
+
+class Commands(click.Group):
+    """A group whose help lists its commands under headings, in order of use."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        for heading, names in COMMAND_SECTIONS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name, self.commands[name].get_short_help_str(100)) for name in names.split()])
+
+
+def command_line() -> click.Group:
+    """Return the group of all commands, for `main` and for the generated reference."""
+    # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
+    plain = (doctor, search, debug, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
+    commands = [command_of(function) for function in (*plain, serve, members, sim)]
+    commands += [command_of(run, sections=RUN_SECTIONS), command_of(catalogue, "list")]
+    order = " ".join(COMMAND_SECTIONS.values()).split()
+    group = Commands(
+        help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
+        commands=sorted(commands, key=lambda command: order.index(str(command.name))),
+    )
+    return click.version_option(__version__, message="seatrial %(version)s", help="Print the version.")(group)
+
+
+def run(
+    trial_file: Annotated[
+        Path | None, Argument(help="A TOML file with the run's settings. Options override it.")
+    ] = None,
+    *,
+    system: Annotated[
+        str | None,
+        Option(
+            help="The system to test: a name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: builtin."
+        ),
+    ] = None,
+    system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    system_binary: SystemBinary = None,
+    upgrade_from: UpgradeFrom = None,
+    compose: Compose = None,
+    etcd_version: Annotated[
+        str | None, Option(help="Short for --system-version with --system etcd.", hidden=True)
+    ] = None,
+    nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
+    workload: Annotated[
+        str | None,
+        Option(
+            help="Comma-separated names from `seatrial list workloads`, or FILE.py:NAME. Default: set by the system."
+        ),
+    ] = None,
+    client: Annotated[
+        str | None, Option(help="Your client for kv, set, txn, bank, queue or stream: FILE.py:NAME or exec:COMMAND.")
+    ] = None,
+    clients: Annotated[
+        int | None,
+        Option(help="The number of concurrent clients of each workload. Default: 6 to 24, depending on the workload."),
+    ] = None,
+    rate: Annotated[
+        str | None,
+        Option(
+            help="Operations per second of each workload, or max for no limit. Default: 60 to 300 for most workloads, "
+            "and 20 with --env exact."
+        ),
+    ] = None,
+    value_size: Annotated[str | None, Option(help="Pad each written value to this size, e.g. 4KiB.")] = None,
+    load_shape: Annotated[
+        str | None,
+        Option(
+            help="How the request rate changes: steady keeps it constant; varied adds bursts and quiet periods "
+            "around faults; bursts sends requests only around faults. "
+            "Default: varied with --faults, except with --planner 1 and no --fault-duration."
+        ),
+    ] = None,
+    consistency: Annotated[
+        str | None,
+        Option(
+            help="The level to check: sequential, sessions or eventual for kv and set (default: linearizable), or an "
+            "isolation level for transactions (default: the one that the client declares)."
+        ),
+    ] = None,
+    read_from: Annotated[
+        str | None, Option(help="Where the log workload reads: leader or followers. Default: leader.")
+    ] = None,
+    faults: Annotated[
+        str | None,
+        Option(
+            help="Comma-separated names from `seatrial list faults`, or all, or none. all,-kill leaves one out. "
+            "Default: none."
+        ),
+    ] = None,
+    fault_duration: Annotated[
+        str | None,
+        Option(help="The range of fault durations, e.g. 2s-20s. Default: based on the system's failover time."),
+    ] = None,
+    planner: Annotated[
+        int | None,
+        Option(
+            help="How faults are scheduled: 1 injects one fault after another; 2 injects short sequences of "
+            "related faults, some triggered by events. Default: 2."
+        ),
+    ] = None,
+    plan: Annotated[
+        Path | None, Option(help="A TOML or JSON file that schedules faults, in addition to --faults.")
+    ] = None,
+    checker: Annotated[
+        str | None,
+        Option(help="Additional checkers, comma-separated: names from `seatrial list checkers`, or FILE.py:NAME."),
+    ] = None,
+    duration: Annotated[
+        str | None,
+        Option(
+            help="How long to run the workload and inject faults, e.g. 2m. Default: 30s, or longer if the faults "
+            "need it."
+        ),
+    ] = None,
+    seed: Annotated[
+        int | None, Option(help="The seed for all random choices. Default: a new seed, which is printed.")
+    ] = None,
+    env: Annotated[
+        str | None,
+        Option(help="Where the nodes run: local, exact, sim or netns (`seatrial list environments`). Default: local."),
+    ] = None,
+    unavailability_max: Annotated[
+        str | None, Option(help="Report INVALID if no operation succeeds for this long while a majority is connected.")
+    ] = None,
+    convergence_timeout: Annotated[
+        str | None, Option(help="How long a healed cluster may take to recover and converge. Default: at least 30s.")
+    ] = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,
+    dry_run: Annotated[bool, Option("--dry-run", help="Validate the trial and print its plan; start nothing.")] = False,
+    keep_going: Annotated[bool, Option("--keep-going", help="Continue after the first violation.")] = False,
+    shrink: Annotated[
+        bool, Option("--shrink", help="After an INVALID run, search for the smallest set of faults that reproduces it.")
+    ] = False,
+    until: Annotated[str | None, Option(help="Stop an exact replay at this time; keep its files and calls.")] = None,
+    repeat: Annotated[
+        int | None, Option(help="Run this many times with consecutive seeds, and keep the runs that are not VALID.")
+    ] = None,
+    budget: Annotated[str | None, Option(help="Repeat the run with consecutive seeds for this long, e.g. 30m.")] = None,
+    jobs: Annotated[int, Option(help="The number of concurrent runs with --repeat or --budget.")] = 1,
+    on: Annotated[str | None, Option(help="Distribute the runs over the workers of this Dask scheduler.")] = None,
+    view: Annotated[bool, Option("--view", help="Serve a live view of the run for a browser.")] = False,
+    junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
+    lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,
+    no_bundle: Annotated[
+        bool, Option("--no-bundle", help="With --env exact, neither pack a failure's programs nor replay packed ones.")
+    ] = False,
+    allow_code: AllowBundle = False,
+    verbose: Verbose = False,
+    json: Json = False,
+) -> int:
+    """Run a fault-injection test against a cluster.
+
+    This starts the cluster, runs clients, injects faults, checks the history and writes an HTML report. The exit status
+    is 0 for VALID, 1 for INVALID and 2 for UNKNOWN.
+
+    Examples:
+
+    \b
+        seatrial run --system etcd --workload kv --faults partition,kill
+        seatrial run --env sim --faults all --repeat 20
+    """
+    changes = parse_options(locals())
+    from seatrial.harness.environments.exact.trial.stored import read_trial
+    from seatrial.harness.trial.model import Trial
+    from seatrial.harness.trial.resolver import compose_system, resolve
+    from seatrial.harness.trial.run_command import read_plan
+
+    if etcd_version is not None and system not in (None, "etcd"):
+        raise BadTrial(f"--etcd-version requires --system etcd, not {system}; use --system-version")
+    changes |= {} if etcd_version is None else {"system": "etcd", "version": system_version or etcd_version}
+    changes |= {} if compose is None else {"system": compose_system(compose, system or etcd_version)}
+    changes |= {} if plan is None else {"plan": read_plan(plan)}
+    changes |= {} if option is None else {"options": dict(map(key_and_value, option))}
+    changes |= {"bundle": False} if no_bundle else {}
+    read = Trial.read_fields if repeat or budget else partial(read_trial, changes=changes, allow_code=allow_code)
+    stored = None if trial_file is None else read(trial_file)
+    trial = resolve(changes, stored, system_binary, upgrade_from)
+    if until is not None and not dry_run:
+        from seatrial.cli.debug_command import until_command
+
+        others = (json, shrink, view, junit, lcov, repeat, budget, on)
+        return until_command(trial, parse_duration(until), out, others=others)
+    command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
+    if dry_run:
+        from seatrial.harness.trial.dry_run import dry_run_command
+
+        return dry_run_command(trial, json=json)
+    return command(trial, out=out, json=json, junit_file=junit, lcov=lcov, then=_shrinker(json) if shrink else None)
+
+
+def _one_or_many(
+    runs: int | None, budget: str | None, jobs: int, on: str | None, *, view: bool, keep_going: bool, verbose: bool
+) -> Callable[..., int]:
+    if (runs, budget, jobs, on) == (None, None, 1, None):
+        from seatrial.harness.trial.run_command import run_command
+
+        if view:
+            from seatrial.harness.output.view.replay import shown
+        return partial(run_command, keep_going=keep_going, verbose=verbose, page=shown if view else None)
+    from seatrial.harness.trial.repeat import Repeats, repeat_command
+
+    if view:
+        raise BadTrial("--view shows one run; omit --repeat and --budget")
+    if verbose:
+        raise BadTrial("--verbose describes one run; omit --repeat and --budget, or use `seatrial check DIR --verbose`")
+    budget_s = None if budget is None else parse_duration(budget)
+    repeats = Repeats(runs=runs, budget_s=budget_s, jobs=jobs, on=on, keep_going=keep_going)
+    return partial(repeat_command, repeats=repeats)
+
+
+def _shrinker(json: bool) -> Any:
+    from seatrial.harness.trial.shrink import shrink_run
+
+    return partial(shrink_run, out=sys.stderr if json else sys.stdout)
+
+
+def explore(
+    command: Annotated[
+        list[str] | None, Argument(help="An ordinary program to explore, after --. It requires --check.")
+    ] = None,
+    *,
+    system: Annotated[
+        list[str] | None,
+        Option(
+            help="The system to test: a name from `seatrial list systems`, FILE.toml, FILE.py:NAME of a driver "
+            "or an embedded store, or exec:COMMAND of an embedded store in any language. "
+            "Default: own, the built-in server. With --request, repeat it to start further databases."
+        ),
+    ] = None,
+    system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    system_binary: SystemBinary = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    nodes: Annotated[
+        int | None, Option(help="The number of nodes: 1 for a single node, or 3 or more for a cluster. Default: 1.")
+    ] = None,
+    workload: Annotated[
+        str | None,
+        Option(help="One workload to run, or concurrent for kv with four writers. Default: kv, if the system has it."),
+    ] = None,
+    client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
+    operations: Annotated[
+        int | None,
+        Option(
+            help="The number of requests in the fault-free run that is recorded to find the crash points. Default: 60."
+        ),
+    ] = None,
+    faults: Annotated[
+        str | None,
+        Option(
+            help="Comma-separated fault modes, such as kill,EIO,power, or the groups power-failure, disk-full, "
+            "disk-error and corruption. Default: all, which omits corruption."
+        ),
+    ] = None,
+    setup: Annotated[
+        str | None, Option(help="A shell command that prepares the directory for COMMAND, or the database for --app.")
+    ] = None,
+    check: Annotated[
+        str | None,
+        Option(help="A shell command that exits with 0 if COMMAND or --request has left an acceptable state."),
+    ] = None,
+    app: App = None,
+    mock: Annotated[
+        list[str] | None, Option(help="A shell command that runs beside --app and is never killed; repeatable.")
+    ] = None,
+    login: Annotated[
+        str | None, Option(help="A shell command that logs in to --app, and prints headers as 'NAME: VALUE' lines.")
+    ] = None,
+    request: Annotated[
+        str | None,
+        Option(help="Fail each commit of this HTTP request instead: 'METHOD URL [BODY]', where {n} is its number."),
+    ] = None,
+    header: Annotated[list[str] | None, Option(help="'NAME: VALUE' for the request; repeatable.")] = None,
+    acknowledged: Annotated[list[int] | None, Option(help="A status besides 2xx that means success.")] = None,
+    retries: Annotated[int | None, Option(help="Repeats of a request whose outcome is unknown. Default: 5.")] = None,
+    results: Annotated[
+        list[str] | None,
+        Option(help="A query or exec:COMMAND that returns the request's {n} or {uuid} for each effect; repeatable."),
+    ] = None,
+    pending: Annotated[
+        str | None, Option(help="A query or exec:COMMAND that counts the application's unfinished jobs, or 0.")
+    ] = None,
+    settle: Annotated[str | None, Option(help="How long to wait for a late effect. Default: 10s.")] = None,
+    ignore: Annotated[list[str] | None, Option(help="Skip the commits that contain this text; repeatable.")] = None,
+    seed: Annotated[int | None, Option(help="The seed of the workload. Default: 0.")] = None,
+    budget: Annotated[
+        str | None, Option(help="The time to take, e.g. 30m. Default: 10m, or longer until every site has had a crash.")
+    ] = None,
+    jobs: Annotated[int | None, Option(help="Concurrent experiments. Default: one per core, up to 8.")] = None,
+    on: Annotated[str | None, Option(help="Run the experiments on the workers of this Dask scheduler.")] = None,
+    replay: Annotated[
+        Path | None,
+        Option(help="Reproduce the finding that is stored in this directory, such as runs/NAME/findings/1."),
+    ] = None,
+    resume: Annotated[
+        Path | None, Option(help="Continue the exploration in this run directory, with a new --budget.")
+    ] = None,
+    allow_code: AllowCode = False,
+    out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,
+    junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
+    json: Json = False,
+) -> int:
+    """Crash a node at every distinct file operation.
+
+    Each operation is also made to fail once. With --request, each commit of an application fails instead.
+
+    Example:
+
+    \b
+        seatrial explore --system etcd --faults kill,power --budget 5m
+    """
+    from seatrial.cli import explore_command as commands
+    from seatrial.harness.explore.explorer import Limits
+
+    systems = system or []
+    fields: dict[str, Any] = {
+        "system": systems[0] if systems else None,
+        "version": system_version,
+        "options": tuple(_system_options(next(iter(systems), "own"), option, system_binary).items()) or None,
+        "workload": workload,
+        "client": client,
+        "nodes": nodes,
+        "operations": operations,
+        "seed": seed,
+    }
+    given = {name: value for name, value in fields.items() if value is not None}
+    of_request: dict[str, Any] = {"app": app, "request": request, "header": header, "acknowledged": acknowledged}
+    of_request |= {"retries": retries, "results": results, "pending": pending, "ignore": ignore}
+    of_request |= {"mock": mock, "login": login}
+    of_request["settle_s"] = None if settle is None else parse_duration(settle)
+    if of_request := {name: value for name, value in of_request.items() if value is not None}:
+        if any(value is not None for value in (command, workload, client, operations, jobs, on, replay, resume)):
+            raise BadTrial("--request and its options exclude those for crash points, such as --workload and --jobs")
+        of_request |= {"setup": setup, "faults": words(faults or "all"), "budget_s": parse_duration(budget or "10m")}
+        of_request |= {"check": check, "further_systems": systems[1:]}
+        return _explore_request(given | of_request, out=out, as_json=json, junit_file=junit)
+    if len(systems) > 1:
+        raise BadTrial("--system can be repeated only with --request; give one system")
+    if replay is not None:
+        if given or (faults, jobs, on, out, resume, command, setup, check) != (None,) * 8:
+            raise BadTrial("--replay takes its settings from the finding; add only --allow-code, --json or --junit")
+        return commands.replay_command(replay, allow_code=allow_code, json=json, junit_file=junit)
+    modes = commands.modes_of(words("all" if faults is None else faults))
+    jobs = commands.DEFAULT_JOBS if jobs is None else jobs
+    budget_s = parse_duration("10m" if budget is None else budget)
+    limits = Limits(
+        modes=modes, budget_s=budget_s, jobs=jobs, on=on, may_shorten=operations is None, may_overrun=budget is None
+    )
+    if resume is not None:
+        if given or (faults, out, command, setup, check) != (None,) * 5:
+            raise BadTrial("--resume takes the system, the workload and the faults from the run directory; omit them")
+        return commands.resume_command(resume, limits, allow_code=allow_code, json=json, junit_file=junit)
+    subject = commands.subject_of(given, command, setup, check)
+    return commands.explore_command(subject, limits, out=out, json=json, junit_file=junit)
+
+
+def _explore_request(options: dict[str, Any], **output: Any) -> int:
+    from seatrial.cli.request_command import RequestOptions, explore_request_command
+
+    try:
+        return explore_request_command(RequestOptions(**options), **output)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def up(
+    command: Annotated[
+        list[str] | None,
+        Argument(
+            help="A command to run after --. It receives SEATRIAL_CONTROL and the connection string, such as "
+            "DATABASE_URL or BOOTSTRAP_SERVERS, in its environment."
+        ),
+    ] = None,
+    *,
+    system: Annotated[str, Option(help="The system to start: a name from `seatrial list systems`.")] = "own",
+    system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    system_binary: SystemBinary = None,
+    compose: Compose = None,
+    env: Annotated[
+        str, Option(help="Where the nodes run: local or netns (see `seatrial list environments`).")
+    ] = "local",
+    nodes: Annotated[int, Option(help="The number of nodes.")] = 3,
+    faults: Annotated[
+        str | None, Option(help="Comma-separated names from `seatrial list faults`, to inject until the end.")
+    ] = None,
+    seed: Annotated[int | None, Option(help="The seed of those faults. Default: a new seed, which is printed.")] = None,
+    app: App = None,
+    topic: Annotated[
+        list[str] | None, Option(help="A topic to create, as NAME or NAME:PARTITIONS; repeatable.")
+    ] = None,
+    directory: Annotated[
+        Path | None, Option(help="Keep the cluster's data in this directory. Default: a temporary directory.")
+    ] = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    tls: Annotated[
+        bool, Option("--tls", help="Require TLS for Kafka clients, with certificates generated for this cluster.")
+    ] = False,
+    users: Annotated[
+        Path | None,
+        Option(help='Require Kafka clients to authenticate as a user from this TOML file: alice = "password".'),
+    ] = None,
+    control: Annotated[str, Option(help="The listen address of the control API.")] = "127.0.0.1:8475",
+    control_token: Annotated[
+        str, Option(help="The bearer token that the control API requires.", envvar="SEATRIAL_CONTROL_TOKEN")
+    ] = "",
+    allow_fault: Annotated[
+        list[str] | None, Option(help="FILE.py:NAME of a user-defined fault that the control API may use; repeatable.")
+    ] = None,
+    json: Json = False,
+) -> int:
+    """Start a cluster with a fault-injection HTTP API.
+
+    It prints the connection string, and runs until Ctrl-C or until COMMAND exits.
+
+    Examples:
+
+    \b
+        seatrial up --topic orders:3
+        seatrial up --topic orders -- go test ./...
+        seatrial up --system patroni --faults kill:leader,drop-response -- npm test
+    """
+    from seatrial.harness.trial.resolver import compose_system
+    from seatrial.scenario.control.up import UpOptions, up_command
+
+    system = system if compose is None else compose_system(compose, None if system == "own" else system)
+    asked = UpOptions(
+        system=system,
+        version=system_version,
+        environment=env,
+        nodes=nodes,
+        directory=directory,
+        options=_system_options(system, option, system_binary),
+        tls=tls,
+        users=users,
+        topics=dict(map(_topic, topic or [])),
+        control=control,
+        token=control_token,
+        user_faults=allow_fault or (),
+        faults=words(faults) if faults else (),
+        seed=seed,
+        json=json,
+        command=command or (),
+        applications=app or (),
+    )
+    try:
+        return up_command(asked)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _topic(text: str) -> tuple[str, int]:
+    name, _, partitions = text.partition(":")
+    if not name or not (partitions or "1").isdecimal():
+        raise BadTrial(f"--topic {text}: write NAME or NAME:PARTITIONS, such as --topic orders:3")
+    return name, int(partitions or 1)
+
+
+def doctor(
+    *,
+    system: Annotated[
+        str | None, Option(help="Check this system instead of the host: a name, FILE.toml or FILE.py:NAME.")
+    ] = None,
+    nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
+    workload: Annotated[str | None, Option(help="The workloads to try. Default: set by the system.")] = None,
+    client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
+    env: Annotated[str | None, Option(help="Where the nodes run: local, netns or exact. Default: local.")] = None,
+    consistency: Annotated[str | None, Option(help="The level to check, as in `seatrial run`.")] = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    json: Json = False,
+) -> int:
+    """Report which environments and faults work on this host, or check the description of a system.
+
+    With --system, start the cluster, observe how it behaves, and exit with 0 if a short trial without faults is VALID.
+
+    Example:
+
+    \b
+        seatrial doctor
+        seatrial doctor --system mystore.toml
+    """
+    workloads = workload and tuple(workload.split(","))
+    given = {"system": system, "nodes": nodes, "workloads": workloads, "client": client, "environment": env}
+    settings = {"consistency": consistency, "options": option and dict(map(key_and_value, option))}
+    if options := {name: value for name, value in (given | settings).items() if value is not None}:
+        from seatrial.cli.doctor.system import system_command
+
+        return system_command(options, json=json)
+    from seatrial.cli.doctor.host import host_command
+
+    return host_command(json=json)
+
+
+def zoo(
+    name: Annotated[str | None, Argument(help="The bug to reproduce. Without it, all bugs are listed.")] = None,
+    *,
+    seeds: Annotated[
+        int | None,
+        Option(help="Run this many seeds with the bug and as many without it, and report how often the bug was found."),
+    ] = None,
+    save: Annotated[
+        Path | None, Option(help="Write the results of --seeds into the table in this Markdown file.")
+    ] = None,
+    json: Json = False,
+) -> int:
+    """Reproduce a known bug in a released system.
+
+    A control run, which must pass, shows that the bug causes the violation.
+
+    Examples:
+
+    \b
+        seatrial zoo
+        seatrial zoo etcd-13766
+    """
+    from seatrial.cli.zoo.command import zoo_command
+
+    return zoo_command(name, seeds=seeds, save=save, json=json)
+
+
+def proxy() -> int:
+    """Run the Toxiproxy-compatible proxy on its own."""
+    raise AssertionError("the `proxy` command must be handled by the launcher, not by this function")
+
+
+def _system_options(system: str, options: list[str] | None, binary: Path | None) -> dict[str, str]:
+    from seatrial.harness.trial.resolver import with_binary
+
+    return with_binary(system, dict(map(key_and_value, options or [])), binary)

@@ -1,0 +1,223 @@
+"""The `seatrial search` command. It runs generated trials with the runner of `seatrial run --repeat`.
+
+Invariant: search.json is complete after each trial, so an interrupted search keeps its findings.
+"""
+
+from __future__ import annotations
+
+import json as json_library
+import math
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import count, islice, takewhile
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import structs
+
+from seatrial.env import RealClock
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object
+from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.faults.process import Kill
+from seatrial.harness.output.report.html import render_search
+from seatrial.harness.output.rundir import write_whole
+from seatrial.harness.search.campaign import Campaign, Finding
+from seatrial.harness.search.findings import examine, is_worth_keeping
+from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.shrinking import candidates, has_storm, is_short, without_storm
+from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
+from seatrial.harness.search.summary import format_junit, format_progress, format_summary
+from seatrial.harness.search.trials import LARGE_VALUES, Space, with_plan
+from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
+from seatrial.harness.trial.dask_runner import NoWorkers
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.output_directory import new_output
+from seatrial.harness.trial.repeat import TRIES, Job, Repeats, Verdict, run_jobs
+from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
+from seatrial.inputs.terminal import printable
+
+RESULT: Final = "search.json"
+OVERVIEW: Final = "report.html"
+FINDINGS: Final = "findings.toml"
+UNFINISHED: Final = "the search has not finished"
+SHRINK_RUNS_MIN: Final = 4  # for each finding
+SHRINK_RUNS_MAX: Final = 12
+SHRINK_SHARE: Final = 0.25  # A finding gets more than the fewest runs only while shrinking has used less of the budget.
+
+
+def search_command(
+    space: Space,
+    repeats: Repeats,
+    *,
+    out: Path | None,
+    json: bool,
+    findings_file: Path | None = None,
+    junit_file: Path | None = None,
+    lcov: Path | None = None,
+) -> int:
+    """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
+    require_place_for_junit(junit_file)
+    require_coverage(lcov, space.base.environment)
+    stored = [] if findings_file is None else load_findings(findings_file, space.base)
+    with new_output(out, fresh_directory(space.base)) as root:
+        result = _search_in(root, space, repeats, stored)
+    write_lcov(root, lcov)
+    if junit_file is not None:
+        junit_file.write_bytes(format_junit(result))
+    print(json_library.dumps(result) if json else format_summary(_name_of(space), result))
+    return EXIT_STATUS[result["validity"]]
+
+
+def _name_of(space: Space) -> str:
+    return f"{space.driver.name} {space.base.version or ''}".strip()
+
+
+def _search_in(root: Path, space: Space, repeats: Repeats, stored: Sequence[StoredFinding]) -> dict[str, Any]:
+    search = _Search(space, repeats, root, stored)
+    try:
+        if repeats.on is None:  # A download or a build must not use up the budget.
+            systems.prepare(space.driver)
+        _note(f"searching with --env {space.base.environment} --seed {space.base.seed}, in {root}")
+        if space.why_not_exact:
+            _note(f"not with --env exact: {space.why_not_exact}")
+        problem = search.run()
+    except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
+        problem = str(error) or INTERRUPTED
+    return (error_object(problem) if problem else {}) | search.save(problem)
+
+
+class _Search:
+    def __init__(self, space: Space, repeats: Repeats, root: Path, stored: Sequence[StoredFinding]) -> None:
+        self._space = space
+        self._repeats = repeats
+        self._root = root
+        required = space.kinds if "faults" in space.fixed else ()
+        self._campaign = Campaign(kinds=space.kinds, required=required, stored=stored)
+        self._clock = RealClock()
+        self._shrinking_s = 0.0
+        self._retries = count(1)
+
+    def save(self, problem: str) -> dict[str, Any]:
+        base = self._space.base
+        result = self._campaign.to_data(problem)
+        result |= {"system": base.system, "environment": base.environment, "seed": base.seed}
+        result |= {"why_not_exact": self._space.why_not_exact, "report": str(self._root / OVERVIEW)}
+        result["findings_file"] = ""
+        if entries := self._campaign.to_store(base):
+            write_whole(self._root / FINDINGS, encode_findings(entries))
+            result["findings_file"] = str(self._root / FINDINGS)
+        write_whole(self._root / RESULT, json_library.dumps(result, indent=1) + "\n")
+        write_whole(self._root / OVERVIEW, render_search(_name_of(self._space), result, self._root))
+        return result
+
+    def run(self) -> str:
+        """Run trials until the budget is spent, and shrink each finding at once. Return why it ended earlier, or ""."""
+        seeds = self._seeds(self._clock.now_us())
+        for stored in self._campaign.stored:
+            self._try_again(stored)
+        while True:
+            for finding in self._unshrunk():
+                self._shrink(finding)
+            if problem := self._find(seeds):
+                return problem
+            if not self._unshrunk():
+                return ""
+
+    def _seeds(self, began_us: int) -> Iterator[int]:
+        """Yield the seeds of new trials until the budget is spent. Shrinking extends it by up to its share."""
+        first = self._space.base.seed
+        budget_s = self._repeats.budget_s or math.inf
+        for seed in islice(count(first), self._repeats.runs):
+            spent_s = (self._clock.now_us() - began_us) / 1e6 - min(self._shrinking_s, SHRINK_SHARE * budget_s)
+            if seed != first and spent_s >= budget_s:
+                return
+            yield seed
+
+    def _unshrunk(self) -> list[Finding]:
+        return [finding for finding in self._campaign.findings if finding.needs_shrinking]
+
+    def _try_again(self, stored: StoredFinding) -> None:
+        """Run the trials of an earlier search's finding until it recurs."""
+        _note(f"trying the stored finding: {stored.title}")
+        for trial in takewhile(lambda _: not self._campaign.has_seen(stored), stored.trials(self._space.base)):
+            self._add(trial, self._run_one(trial))
+        self._campaign.retried.append(stored)
+
+    def _find(self, seeds: Iterator[int]) -> str:
+        """Run trials until one has a finding that may be new. Return why the search cannot continue, or ""."""
+        campaign = self._campaign
+        for job, verdict in run_jobs(self._jobs(seeds), self._repeats, self._root):
+            self._add(job.trial, verdict)
+            if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
+                remedy = "; try --env local" if job.trial.environment == "exact" else ""
+                return f"none of the first trials could be completed{remedy}"
+        return ""
+
+    def _jobs(self, seeds: Iterator[int]) -> Iterator[Job]:
+        campaign = self._campaign
+        while not self._unshrunk() and (seed := next(seeds, None)) is not None:
+            unusable = [*campaign.unusable, *([LARGE_VALUES] if campaign.large_values_refused else [])]
+            space = self._space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
+            trial = space.trial(seed, unusable=unusable, avoided=campaign.avoided())
+            yield _job_of(trial)
+
+    def _add(self, trial: Trial, verdict: Verdict) -> None:
+        for finding in self._campaign.add(trial, verdict, is_usual_size=trial.nodes == self._space.base.nodes):
+            _note(f"found {finding.failure.symptom.name} with seed {trial.seed}")
+        if self._campaign.coverage.programs:
+            self._campaign.coverage.save(self._root)
+        _note(format_progress(self.save(UNFINISHED)))
+
+    def _run_one(self, trial: Trial) -> Verdict:
+        """Run a trial in a directory of its own, because another run may have had the same seed."""
+        place = self._root / f"retry-{next(self._retries)}"
+        place.mkdir()
+        ((_, verdict),) = run_jobs([_job_of(trial)], replace(self._repeats, jobs=1), place)
+        return verdict
+
+    def _shrink(self, finding: Finding) -> None:
+        """Replace the finding's example by smaller runs with the same cause, and then group it with the others."""
+        _note(f"shrinking {finding.failure.symptom.name} from {finding.example.faults} faults")
+        tried: list[Trial] = []
+        while (trial := self._next_candidate(finding, tried)) and self._may_shrink(len(tried)):
+            tried.append(trial)
+            began_us = self._clock.now_us()
+            if self._campaign.add_attempt(finding, trial, self._run_one(trial)):
+                _note(f"found it again with {finding.example.faults}")
+            self._shrinking_s += (self._clock.now_us() - began_us) / 1e6
+            self.save(UNFINISHED)
+        rounds = finding.failure.rounds
+        is_exhausted = trial is None and is_short(rounds)
+        # A storm draws its faults, so one that passes without a rule does not show that the rule is needed.
+        self._campaign.settle(finding, is_minimal=is_exhausted and not has_storm(rounds))
+        for place in self._root.glob("retry-*"):
+            with suppress(OSError):  # It holds an example.
+                place.rmdir()
+
+    def _next_candidate(self, finding: Finding, tried: Sequence[Trial]) -> Trial | None:
+        """Return a smaller trial that has not run. The candidates of a long plan get a second seed."""
+        trial, rounds = finding.example.trial, finding.failure.rounds
+        cause = self._campaign.cause_of(finding)
+        line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
+        direct = [] if line is None else without_storm(finding.failure, line)
+        plans = [plan_of(one) for one in (*direct, *candidates(rounds, may_kill=Kill.name in self._space.kinds))]
+        seeds = [trial.seed] if is_short(rounds) else [trial.seed, trial.seed + 1]
+        smaller = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)
+        return next((one for one in smaller if one not in tried), None)
+
+    def _may_shrink(self, runs: int) -> bool:
+        budget_s = self._repeats.budget_s
+        has_time = budget_s is None or self._shrinking_s < SHRINK_SHARE * budget_s
+        runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
+        return runs < SHRINK_RUNS_MIN or (has_time and runs < runs_max)
+
+
+def _job_of(trial: Trial) -> Job:
+    return Job(trial, trial.seed, examine, is_worth_keeping, shows_progress=True)
+
+
+def _note(text: str) -> None:
+    print(printable(text), file=sys.stderr, flush=True)

@@ -1,1 +1,0 @@
-"""The commands that run no trial: `check`, `report`, `list` and `docs`."""

@@ -1,0 +1,118 @@
+"""Creates the client class that the table [client] of a system's TOML file describes."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from seatrial.harness.drivers.toml_schema import ClientTable, HttpRequest, SystemFile
+from seatrial.harness.workloads.described_client import DescribedClient, RequestTemplate
+from seatrial.harness.workloads.program_client import program_client
+from seatrial.harness.workloads.registry import found
+from seatrial.harness.workloads.user_client import Client
+from seatrial.inputs.durations import seconds
+from seatrial.inputs.plugins import file_of
+from seatrial.inputs.suggestions import unknown_name_message
+
+WORKLOADS: Final = ("kv", "txn", "bank", "queue", "stream")
+HTTP_KEYS: Final = ("read", "write", "headers", "value", "error", "missing", "refused")
+_WORD_IN_BRACES: Final = re.compile(r"\{(\w+)\}")
+
+
+def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str, type[Client]]:
+    """Return the client class of each workload. `here` is the file's directory. Add any errors to `problems`."""
+    table = system.client
+    if table is None:
+        return {}
+    if errors := [f"[client] {error}" for error in _errors(table, system)]:
+        problems += errors
+        return {}
+    attributes: dict[str, Any] = {"any_node": True} if table.any_node else {}
+    if table.timeout:
+        attributes["timeout"] = seconds(str(table.timeout))
+    if table.consistency:
+        attributes["consistency"] = table.consistency
+    if table.command:
+        argv = [word.replace("{here}", str(here)) for word in table.command]
+        return dict.fromkeys(table.workloads or WORKLOADS, program_client(argv, directory=here, **attributes))
+    if not table.python:
+        return {"kv": _described(table).configured(**attributes)}
+    try:
+        kind = found(_beside(table.python, here), Client, "client").configured(**attributes)
+    except ValueError as error:
+        problems.append(f"[client] python: {error}")
+        return {}
+    return dict.fromkeys(table.workloads or WORKLOADS, kind)
+
+
+def _beside(reference: str, here: Path) -> str:
+    reference = reference.replace("{here}", str(here))
+    file = file_of(reference)
+    return reference if file is None else f"{here / file}:{reference.rpartition(':')[2]}"
+
+
+def _described(table: ClientTable) -> type[DescribedClient]:
+    assert table.read is not None
+    assert table.write is not None
+    attributes = {key: getattr(table, key) for key in HTTP_KEYS if key not in ("read", "write")}
+    attributes |= {"read_request": _template(table.read, "GET"), "write_request": _template(table.write, "POST")}
+    return type("[client]", (DescribedClient,), attributes)
+
+
+def _template(request: HttpRequest, method_without_body: str) -> RequestTemplate:
+    has_body = request.json is not None or request.body is not None
+    method = request.method or ("POST" if has_body else method_without_body)
+    return RequestTemplate(method=method.upper(), path=request.path, json=request.json, body=request.body)
+
+
+def _errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
+    is_http = any(getattr(table, key) for key in HTTP_KEYS)
+    if bool(table.command) + bool(table.python) + is_http != 1:
+        yield "needs exactly one of: command, python, or the requests read and write"
+    elif is_http:
+        yield from _http_errors(table, system)
+
+
+def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
+    if "http" not in system.endpoints:
+        yield "read and write require http under [endpoints], the address to which their paths are appended"
+    if set(table.workloads) - {"kv", "set"}:
+        yield "read and write serve only the workloads kv and set; omit workloads"
+    yield from _request_errors("read", table.read, ("key",))
+    yield from _request_errors("write", table.write, ("key", "value", "number"))
+    yield from _unknown_placeholders("value", table.value, ("key",))
+    for key in ("missing", "refused"):
+        try:
+            re.compile(getattr(table, key))
+        except re.error as error:
+            yield f"{key} is not a valid regular expression ({error})"
+    for name, text in table.headers.items():
+        if not re.fullmatch(r"[\w-]+: [ -~]*", f"{name}: {text}", re.ASCII):
+            yield f"headers: {name!r} = {text!r} is not a valid HTTP header"
+
+
+def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ...]) -> Iterator[str]:
+    if request is None:
+        yield f"{name} is missing"
+        return
+    if request.json is not None and request.body is not None:
+        yield f"{name} has both json and body"
+    try:
+        text = f"{request.path} {request.body} {json.dumps(request.json)}"
+    except TypeError:
+        yield f"{name}: json has a date or a time, which JSON lacks; put it in quotes"
+        return
+    yield from _unknown_placeholders(name, text, known)
+    if "{key}" not in text:
+        yield f"{name} does not use {{key}}"
+    if name == "write" and not re.search(r"\{(value|number)\}", text):
+        yield "write does not use {value} or {number}"
+
+
+def _unknown_placeholders(name: str, text: str, known: tuple[str, ...]) -> Iterator[str]:
+    for word in dict.fromkeys(_WORD_IN_BRACES.findall(text)):
+        if word not in known:
+            yield f"{name}: {unknown_name_message('placeholder', f'{{{word}}}', [f'{{{one}}}' for one in known])}"

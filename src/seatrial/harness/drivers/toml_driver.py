@@ -1,0 +1,358 @@
+"""The driver for any system described by a TOML file with its command line, ports and status endpoints.
+
+# Only name, command and the port `peer` are required. ./FILE is a file beside this one.
+name = "mystore"
+command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}", "{peers}"]
+image = "mystore:1.2"                   # runs `command` in this image; optional: entrypoint, user, data,
+                                        # working_dir, stop_signal
+first_command = ["mystore", "--create", "{data_dir}"]   # replaces `command` while the data directory is empty
+join_arguments = ["--join", "{first_address}"]          # appended for every node but the first
+join_command = ["mystore-cli", "join", "{first_address}"]   # run for each of those nodes, once all are ready
+form_command = ["mystore-cli", "init", "{*peers}"]      # run once after that; {*peers} is one argument per node
+version_command = ["mystore", "--version"]
+install = "apt-get install mystore"     # shown if the program is missing; [packages] can install it instead
+links = "per_link"                      # each node gets its own list of peers; "per_destination": all get the same
+env = "netns"                           # the system needs network namespaces, because of UDP or fixed addresses
+start_timeout = "60s"                   # the time for a node to become ready (20s)
+failover_time = "8s"                    # until a silent leader is replaced; generated faults scale with it
+node_count = 6                          # only if the system needs exactly this many nodes
+serves = "leader"                       # followers refuse requests; or "all"; by default, a run observes which
+survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
+client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
+
+[ports]
+peer = 7000                             # for traffic between nodes
+http = 8000
+admin = "10000 + {node}"
+
+[environment]                           # for the node, but not for the commands of other tables
+MYSTORE_SIZE = "{nodes}"
+
+[peers]                                 # how {peers} and {PORT_peers} are written
+format = "{node}={address}"             # also {host}, {port}, and each port of that node, as in {http_address}
+separator = ","
+include_self = true
+
+[files]                                 # written below {data_dir} before a node's first start
+"mystore.conf" = "port = {peer_port}"
+"more.conf" = { template = "more.conf.in" }    # a file beside this one, filled in likewise
+
+[health]                                # by default, a node is ready when `peer` accepts connections
+url = "http://{http_address}/health"    # returns 2xx; or command = [...], which exits with 0
+
+[status]                                # required for faults that target leaders
+url = "http://{http_address}/status"    # or command = [...]; the answer is JSON, or lines such as `key: value`
+leader = "raft.leader"                  # keys and list indexes, joined by dots; "." is the whole answer
+leader_format = "{node}"                # how the system names a node; takes the placeholders of [peers] format
+role = "raft.state"                     # instead of `leader`, if a node reports only its own role
+leader_role = "leader"                  # the value of `role` on the leader
+term = "raft.term"                      # and likewise commit_index, last_index, last_applied and digest
+atomic = true                           # only if all these fields are read at one instant; stricter checks then apply
+shards = "ranges"                       # a list or object with one entry per shard; the paths above start there
+shard = "id"                            # the shard's name; use it alone if each node belongs to one shard
+
+[endpoints]                             # client addresses; your own client finds them in `node.endpoints`
+http = "http://{http_address}"
+kafka = "{kafka_address}"
+nats = "nats://{peer_address}"
+sessions = true                         # only if a write repeated with the same Seatrial-Client-Id is applied once
+
+[client]                                # optional: timeout, consistency, any_node, workloads
+command = ["./client", "{http_address}"]    # a program; or python = "client.py:NAME"; or these HTTP requests:
+# read = { path = "/keys/{key}" }       # optional: method, and json or body
+# write = { path = "/set", json = { key = "{key}", value = "{value}" } }     # or {number}, for a JSON number
+# value = "result.value"                # the path of the value in the response; also error, missing, refused, headers
+
+[service]                               # how applications connect; optional: protocol = "postgres", "mysql", "redis"
+port = "http"
+variables = { STORE_URL = "http://{primary}" }    # {primary} follows the leader, and {nodes} lists all nodes
+
+[maintenance]                           # for the fault `maintenance` and explore: a URL to POST to, or a command
+snapshot = "http://{http_address}/snapshot"
+
+[operations]                            # likewise; filled in for the leader, and {other_...} for the other node
+transfer_leadership = "http://{http_address}/transfer?to={other_node}"
+remove_member = ["mystore-cli", "remove", "{other_node}"]     # also add_member and send_invalid_requests
+
+[tunables]                              # placeholders whose value the seed or --option picks; the default is first
+snapshot_count = [10000, 20]
+
+[log_events]                            # snapshot-transfer and snapshot-installed, as regular expressions
+snapshot-installed = "restored snapshot"
+
+[excused_assertions]                    # the kinds of fault under which an assertion in the system may fail
+"write failed: *" = ["disk-error"]
+
+[documented]                            # what the manual says about an anomaly; the verdict stays INVALID
+lost-write = "replication is asynchronous"
+
+[failpoints]                            # for the fault `failpoint`; optional: port, path, points
+library = "gofail"                      # or pingcap, or fail-rs
+
+[companions.etcd]                       # a service that is not a replica; its ports are {etcd_client_address}, ...
+system = "etcd"                         # a name or a TOML file; optional: version, options, count, start
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from msgspec import structs
+
+from seatrial.harness.cluster.driver import Container, Driver, NoAnswer, NotReady, Service, Status, accepts
+from seatrial.harness.cluster.driver_calls import fetch, request
+from seatrial.harness.cluster.node import Address, Node
+from seatrial.harness.drivers.toml_client import clients_of
+from seatrial.harness.drivers.toml_placeholders import Placeholders, fill, problems_in
+from seatrial.harness.drivers.toml_schema import IMAGE_KEYS, Operations, StatusQuery, load
+from seatrial.harness.drivers.toml_status import StatusReader
+from seatrial.harness.environments.containers.container import join_command
+from seatrial.harness.environments.containers.images import source_of
+from seatrial.inputs.durations import seconds
+from seatrial.inputs.files import text_of
+from seatrial.inputs.plugins import file_of
+from seatrial.inputs.suggestions import unknown_name_message
+
+PLACEHOLDERS_PAGE = "`seatrial docs your-own-system` lists the placeholders"
+
+
+class TomlDriver(Driver):
+    """Any other system, described by a TOML file: command template, ports, health and status URLs."""
+
+    def __init__(self, file: Path, options: Mapping[str, Any] | None = None, *, is_companion: bool = False) -> None:
+        super().__init__(None, options)
+        self._here = file.resolve().parent
+        self._system, problems = load(file, needs_peer=not is_companion)
+        self._set_attributes(file)
+        self._files = dict(self._read_files(problems))
+        defaults = {name: values[0] for name, values in self.tunables.items() if isinstance(values, list) and values}
+        per_link = self.links == "per_link"
+        self._words = Placeholders(self._here, defaults | self.options, self._system.peers, per_link=per_link)
+        self.status_has_digest = bool(self._system.status and self._system.status.digest)
+        self._reader = StatusReader(self._system.status or StatusQuery())
+        self._joined: set[int] = set()
+        self.clients = clients_of(self._system, self._here, problems)
+        # A companion can also use the ports of the other services, which are not known here.
+        if not is_companion and (unknown := list(dict.fromkeys(self._unknown_placeholders()))):
+            problems += [*unknown[:-1], f"{unknown[-1]} ({PLACEHOLDERS_PAGE})"]
+        if problems:
+            raise ValueError(f"{file}: " + "\n  ".join(problems))
+        for name in self.options:
+            if not self.tunables:
+                raise ValueError(f"a system from a file does not accept options; add them to the command in {file}")
+            if name not in self.tunables:
+                raise ValueError(f"{file}: {unknown_name_message('tunable', name, self.tunables)}")
+        system, constants = self._system, self._words.constants
+        if system.image:
+            self.container = self._container()
+        else:
+            self.program = self._words.command(system.command[:1], constants)[0]
+            self.version_command = system.version_command and self._words.command(system.version_command, constants)
+        if per_link:  # Only the ports whose proxies a node is told of can be between nodes.
+            text = (repr(system) + "".join(self._files.values())).replace("{*", "{")
+            used = [p for p in self.ports if f"{{{p}_peers}}" in text or f"{{first_{p}_" in text]
+            used += [p for p in self.ports if f"{{{p}_" in system.peers.format]
+            between_nodes = {"peer"} | set(used).difference(self.client_ports)
+            self.client_ports = [port for port in self.ports if port not in between_nodes]
+
+    def _container(self) -> Container:
+        system, here = self._system, str(self._here)
+        is_used = any(word in repr((system, self._files)) for word in ("{here}", "'./"))
+        return Container(
+            image=source_of(fill(system.image, self._words.constants), self._here),
+            read_only={here: here} if is_used else {},
+            **{key: value for key in IMAGE_KEYS if (value := getattr(system, key))},
+        )
+
+    def _set_attributes(self, file: Path) -> None:
+        system = self._system
+        for key, value in structs.asdict(system).items():
+            if key in vars(Driver) and not callable(vars(Driver)[key]):
+                setattr(self, key, value)
+        self.ports = {name: int(str(port).partition("+")[0]) for name, port in system.ports.items()}
+        self.node_ports = [name for name, port in system.ports.items() if "+" in str(port)]
+        self.service = Service(**structs.asdict(system.service)) if system.service else None
+        self.required_environment = system.env
+        self.start_timeout = seconds(str(system.start_timeout)) or None
+        self.failover_time = seconds(str(system.failover_time)) or None
+        self.status_is_atomic = system.status is not None and system.status.atomic
+        self.maintenance = tuple(system.maintenance)
+        self.sharded = system.status is not None and (system.status.shards is not None or bool(system.status.shard))
+        self.companions = {
+            name: structs.replace(one, system=str(file.parent / one.system)) if file_of(str(one.system)) else one
+            for name, one in system.companions.items()
+        }
+
+    def _read_files(self, problems: list[str]) -> Iterator[tuple[str, str]]:
+        for name, file in self._system.files.items():
+            try:
+                yield name, file if isinstance(file, str) else text_of((self._here / file["template"]).read_bytes())
+            except (OSError, ValueError) as error:
+                problems.append(f"[files] cannot read the template of {name}: {error}")
+
+    def _unknown_placeholders(self) -> Iterator[str]:
+        """Fill in every text of the file for an imaginary node, and yield the errors."""
+        system, at, later = self._system, Address("127.0.0.1", 1), tuple(self.companions)
+        later += tuple(f"{prefix}_{name}" for name in later for prefix in ("first", "other"))
+        ports = dict.fromkeys(["peer", *self.ports], at)
+        node = Node(id=1, ports=ports, peers={1: at}, reached={port: {1: at} for port in ports})
+        status, health = system.status or StatusQuery(), system.health
+        plain = Placeholders(self._here, self._words.constants, type(system.peers)(), per_link=False)
+        yield from problems_in([system.peers.format, status.leader_format], plain.of_peer(node, 1), later)
+        yield from problems_in(
+            [*([system.image] if system.image else system.command[:1]), *system.version_command], plain.constants
+        )
+        words = dict(plain.of_node(node))
+        texts: list[object] = [*system.command, *system.first_command, *system.join_arguments, *system.join_command]
+        texts += [*system.form_command, status.url, *status.command, *((health.url, *health.command) if health else ())]
+        texts += [*system.environment.values(), *self._files.values(), *system.endpoints.values()]
+        yield from problems_in(map(str, texts), words, later)
+        for action in (*system.maintenance.values(), *structs.astuple(system.operations)):
+            both = words | {f"other_{name}": value for name, value in words.items()}
+            yield from problems_in([action] if isinstance(action, str) else action, both, later)
+
+    def implements(self, method: str) -> bool:
+        system = self._system
+        given = {"status": system.status, "form": system.join_command or system.form_command}
+        if method in Operations.__struct_fields__ or method in given:
+            return bool((structs.asdict(system.operations) | given)[method])
+        return super().implements(method)
+
+    def packages(self) -> Mapping[str, Any]:
+        return self._system.packages
+
+    def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
+        return self._system.documented.get(anomaly)
+
+    def unavailable(self) -> str | None:
+        if self.container or self._system.packages or shutil.which(self.program) is not None:
+            return None
+        if Path(self.program).is_file():
+            return f"{self.program} is not executable: chmod +x {self.program}"
+        return f"there is no program {self.program!r} here: {self._system.install or 'install it, or correct command'}"
+
+    def start(self, node: Node) -> Sequence[object]:
+        system, words = self._system, self._words.of_node(node)
+        is_first = not any(node.directory.iterdir())
+        for name, content in self._files.items() if is_first else ():
+            path = node.directory / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(fill(content, words))
+        command = (is_first and system.first_command) or system.command
+        template = [*command, *(system.join_arguments if node.id > 1 else ())]
+        return self._words.command(template, words) if template else ()
+
+    def environment(self, node: Node) -> Mapping[str, str]:
+        words = self._words.of_node(node)
+        return {name: fill(str(value), words) for name, value in self._system.environment.items()}
+
+    def client_view(self, node: Node) -> Node:
+        words, given, health = self._words.of_node(node), self._system.endpoints, self._system.health
+        endpoints = {name: fill(text, words) for name, text in given.items() if isinstance(text, str)}
+        return replace(
+            node,
+            http=endpoints.get("http"),
+            kafka=endpoints.get("kafka"),
+            endpoints=endpoints,
+            ready=fill(health.url, words) if health and health.url else None,
+            sessions=bool(given.get("sessions")),
+        )
+
+    async def ready(self, node: Node) -> None:
+        if (health := self._system.health) is None:
+            for port in ["peer"] if "peer" in self.ports else self.ports:
+                await accepts(node.address(port))
+        elif health.command:
+            if "peer" in self.ports:  # A node that does not listen yet is not merely waiting for others.
+                await accepts(node.address())
+            try:
+                await self._perform(health.command, node)
+            except NoAnswer as error:
+                raise NotReady(str(error)) from error
+        else:
+            response = await request("GET", url := fill(health.url, self._words.of_node(node)))
+            if not 200 <= response.status_code < 300:
+                raise NotReady(f"HTTP status {response.status_code} from {url}")
+
+    async def form(self, nodes: Sequence[Node]) -> None:
+        for node in nodes[1:] if self._system.join_command else ():
+            if node.id not in self._joined:  # After a failure, this method is called again.
+                await self._perform(self._system.join_command, node)
+                self._joined.add(node.id)
+        if self._system.form_command:
+            await self._perform(self._system.form_command, nodes[0])
+        self._joined.clear()
+
+    async def maintain(self, operation: str, node: Node) -> None:
+        await self._perform(self._system.maintenance[operation], node)
+
+    async def send_invalid_requests(self, node: Node) -> None:
+        await self._perform(self._system.operations.send_invalid_requests, node)
+
+    async def transfer_leadership(self, leader: Node, successor: Node) -> None:
+        await self._perform(self._system.operations.transfer_leadership, leader, successor)
+
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        await self._perform(self._system.operations.remove_member, leader, node)
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        await self._perform(self._system.operations.add_member, leader, node)
+
+    async def _perform(self, action: str | Sequence[str], node: Node, other: Node | None = None) -> str:
+        """POST to a URL or run a command, and return the output."""
+        words = dict(self._words.of_node(node))
+        if other is not None:
+            words |= {f"other_{name}": value for name, value in self._words.of_node(other).items()}
+            words["other_advertised_address"] = str(node.peers[other.id])
+        if isinstance(action, str):
+            return (await fetch("POST", fill(action, words))).text
+        command = self._words.command(action, words)
+        argv = join_command(node.directory, command) if self.container else command
+        return await output_of(argv, self.package_environment)
+
+    async def status_text(self, node: Node) -> str:
+        """Return a node's unparsed answer to the status query."""
+        query = self._system.status
+        assert query is not None
+        if query.command:
+            return await self._perform(query.command, node)
+        return (await fetch("GET", fill(query.url, self._words.of_node(node)))).text.removeprefix("\ufeff")
+
+    async def status(self, node: Node) -> Sequence[Status]:
+        written = (self._system.status or StatusQuery()).leader_format
+        names = {fill(written, self._words.of_peer(node, peer)): peer for peer in node.peers}
+        statuses = self._reader.statuses(await self.status_text(node), node.id, names)
+        self.description_error = None if self.leaderless else self._reader.mismatch
+        return statuses
+
+
+async def output_of(command: Sequence[str], environment: Mapping[str, str]) -> str:
+    """Return a command's output. Raises NoAnswer if it fails."""
+    process = await asyncio.create_subprocess_exec(
+        *command,
+        env={**os.environ, **environment},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        process_group=0,
+    )
+    try:
+        output, errors = await process.communicate()
+    finally:
+        if process.returncode is None:  # The caller stopped waiting. A shell's children must end too.
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.wait()
+    if process.returncode != 0:
+        said = (errors.strip() or output.strip()).decode(errors="replace")[-300:]
+        raise NoAnswer(f"{command[0]} exited with status {process.returncode}: {said}")
+    return output.decode(errors="replace")

@@ -1,0 +1,258 @@
+"""The schema of a system's TOML file. All errors in a file are reported together."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from types import UnionType
+from typing import Annotated, Any, Final, Literal, get_args, get_origin
+
+import msgspec
+from msgspec import Meta
+
+from seatrial.harness.cluster.driver import TOTAL_CRASHES, Companion, Failpoints
+from seatrial.harness.cluster.spec import NODES_MAX
+from seatrial.harness.drivers.packages.installer import Packages
+from seatrial.inputs.durations import seconds
+from seatrial.inputs.files import read_settings, toml_of
+from seatrial.inputs.structs import parse_struct
+from seatrial.inputs.suggestions import nearest, unknown_name_message
+
+IMAGE_KEYS: Final = ("entrypoint", "user", "data", "working_dir", "stop_signal")  # fields of `Container`
+
+# The description of a type completes the sentence "KEY must be ...".
+Text = Annotated[str, Meta(description="text in quotes")]
+Name = Annotated[str, Meta(min_length=1, description="text in quotes")]
+Flag = Annotated[bool, Meta(description="true or false")]
+Names = Annotated[tuple[Name, ...], Meta(description="a list of names")]
+Command = Annotated[tuple[str, ...], Meta(min_length=1, description="a list of strings, program first")]
+Action = Annotated[Name | Command, Meta(description="a URL in quotes or a command as a list of strings")]
+Duration = Annotated[str | float, Meta(description='a duration, such as "30s"')]
+Port = Annotated[
+    Annotated[int, Meta(ge=1024, le=65535)] | Annotated[str, Meta(pattern=r"^[0-9]{4,5}( *\+ *\{node\})?$")],
+    Meta(description='a number between 1024 and 65535, or a text such as "7000 + {node}"'),
+]
+Content = Annotated[
+    str | Annotated[dict[Literal["template"], str], Meta(min_length=1)],
+    Meta(description='text in quotes, or { template = "FILE" }'),
+]
+
+
+class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A table with a fixed set of keys."""
+
+
+class Peers(Table, frozen=True):
+    format: Text = "{node}@{address}"
+    separator: Text = ","
+    include_self: Flag = True
+
+
+class Health(Table, frozen=True):
+    url: Name = ""
+    command: Command = ()
+
+
+class HttpRequest(Table, frozen=True):
+    path: Annotated[str, Meta(pattern=r"^/[!-~]*$", description='a path without spaces, such as "/keys/{key}"')]
+    method: Annotated[str, Meta(pattern=r"^[A-Za-z]*$", description='an HTTP method, such as "PUT"')] = ""
+    json: Any = None
+    body: Annotated[str | None, Meta(description="text in quotes")] = None
+
+
+class ClientTable(Table, frozen=True):
+    command: Command = ()
+    python: Name = ""
+    read: HttpRequest | None = None
+    write: HttpRequest | None = None
+    headers: dict[str, Text] = {}
+    value: Text = ""
+    error: Text = ""
+    missing: Text = ""
+    refused: Text = ""
+    timeout: Duration = 0
+    consistency: Text = ""
+    any_node: Flag = False
+    workloads: Names = ()
+
+
+class StatusQuery(Table, frozen=True):
+    url: Name = ""
+    command: Command = ()
+    leader: Text = ""
+    leader_format: Text = "{node}"
+    role: Text = ""
+    leader_role: Annotated[str | bool | int, Meta(description="text in quotes")] = "leader"
+    shards: Annotated[str | None, Meta(description="text in quotes")] = None
+    shard: Text = ""
+    term: Text = ""
+    commit_index: Text = ""
+    last_index: Text = ""
+    last_applied: Text = ""
+    digest: Text = ""
+    atomic: Flag = False
+
+
+class ServiceTable(Table, frozen=True):
+    port: Name
+    variables: dict[str, Text]
+    protocol: Annotated[Literal["", "postgres", "mysql", "redis"], Meta(description="postgres, mysql or redis")] = ""
+
+
+class Operations(Table, frozen=True):
+    transfer_leadership: Action = ""
+    remove_member: Action = ""
+    add_member: Action = ""
+    send_invalid_requests: Action = ""
+
+
+class SystemFile(Table, frozen=True):
+    """A system's TOML file. `toml_driver` documents the keys."""
+
+    name: Name
+    command: Command = ()
+    image: Name = ""
+    entrypoint: Command = ()
+    user: Name = ""
+    data: Names = ()
+    working_dir: Name = ""
+    stop_signal: Name = ""
+    node_count: Annotated[
+        Annotated[int, Meta(ge=1, le=NODES_MAX)] | None, Meta(description=f"a number from 1 to {NODES_MAX}")
+    ] = None
+    ports: dict[str, Port] = {}
+    first_command: Command = ()
+    join_arguments: Annotated[tuple[str, ...], Meta(description="a list of strings")] = ()
+    join_command: Command = ()
+    form_command: Command = ()
+    env: Annotated[Literal["netns"] | None, Meta(description='"netns"')] = None
+    version_command: Command = ()
+    links: Annotated[Literal["per_link", "per_destination"], Meta(description="per_link or per_destination")] = (
+        "per_link"
+    )
+    install: Text = ""
+    packages: dict[str, Any] = {}
+    start_timeout: Duration = 0
+    failover_time: Duration = 0
+    survives_on_all_nodes: Names = TOTAL_CRASHES
+    client_ports: Names = ()
+    critical_processes: Names = ()
+    unprivileged: Flag = False
+    leaderless: Flag = False
+    serves: Annotated[Literal["all", "leader"] | None, Meta(description='"all" or "leader"')] = None
+    sessions_span_nodes: Flag = False
+    rolls_back: Flag = False
+    allows_downgrade: Flag = False
+    connects_to_itself: Flag = False
+    restart_needs_all_nodes: Flag = False
+    restart_after_disk_errors: Flag = False
+    restart_after_clock_faults: Flag = False
+    default_workloads: Names = ()
+    search_workloads: Names = ()
+    environment: dict[str, Any] = {}
+    peers: Peers = Peers()
+    files: dict[str, Content] = {}
+    health: Health | None = None
+    status: StatusQuery | None = None
+    endpoints: dict[str, Annotated[str | bool, Meta(description="text in quotes")]] = {}
+    client: ClientTable | None = None
+    service: ServiceTable | None = None
+    maintenance: dict[str, Action] = {}
+    operations: Operations = Operations()
+    companions: dict[str, Companion] = {}
+    tunables: dict[str, Any] = {}
+    explore_options: dict[str, Any] = {}
+    log_events: dict[str, Text] = {}
+    excused_assertions: dict[str, Names] = {}
+    documented: dict[str, Name] = {}
+    failpoints: Failpoints | None = None
+
+
+def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
+    """Return the valid part of a system's TOML file, and the errors in the rest.
+
+    Raises ValueError if the file cannot be read as TOML.
+    """
+    try:
+        table = toml_of(read_settings(file))
+    except OSError as error:
+        meant = nearest(file.name, [other.name for other in file.parent.glob("*.toml")])
+        hint = f"; did you mean {file.with_name(meant)}?" if meant else ""
+        raise ValueError(f"cannot read the system's description {file}: {error.strerror}{hint}") from error
+    except ValueError as error:
+        raise ValueError(f"{file}: {error}") from error
+    problems: list[str] = []
+    valid = _valid_part(table, SystemFile, "", problems)
+    # Stand-ins for rejected values keep them from causing further errors.
+    if isinstance(table.get("ports"), dict):
+        valid["ports"] = dict.fromkeys(table["ports"], 1024) | valid["ports"]
+    for holder, key in ((valid, "start_timeout"), (valid, "failover_time"), (valid.get("client", {}), "timeout")):
+        try:
+            seconds(str(holder.get(key, 0)))
+        except ValueError as error:
+            problems.append(f"{key}: {error}")
+            del holder[key]
+    system = parse_struct({"name": "unnamed", **valid}, SystemFile)
+    return system, [*problems, *_mismatched_keys(table, system, needs_peer=needs_peer)]
+
+
+def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[str]) -> dict[str, Any]:
+    """Return the entries of a table that match `kind`, a struct or a dict. Add the others to `problems`."""
+    fields = msgspec.structs.fields(kind) if _is_struct(kind) else ()
+    kinds = {field.name: field.type for field in fields} or dict.fromkeys(table, get_args(kind)[1])
+    where, valid = f"[{path}] " if path else "", {}
+    for key, value in table.items():
+        if key not in kinds:
+            problems.append(where.replace("] ", "]: ") + unknown_name_message("key", key, kinds))
+            continue
+        inner = get_args(kinds[key])[0] if isinstance(kinds[key], UnionType) else kinds[key]  # without None
+        expected = next((one.description for one in reversed(get_args(inner)) if isinstance(one, Meta)), None)
+        is_table = isinstance(value, dict) and (_is_struct(inner) or get_origin(inner) is dict)
+        part = _valid_part(value, inner, f"{path}.{key}".lstrip("."), problems) if is_table else value
+        try:
+            parse_struct(part, inner)
+            valid[key] = part
+        except ValueError as error:
+            if not is_table:
+                said = f"must be {expected or 'a table'}, not {value!r:.100}"
+                problems.append(
+                    f"{where}{key} {said}" if expected or "Expected object" in str(error) else f"{where}{key}: {error}"
+                )
+    problems += [f"{where}{field.name} is missing" for field in fields if field.required and field.name not in table]
+    return valid
+
+
+def _is_struct(kind: object) -> bool:
+    return isinstance(kind, type) and issubclass(kind, msgspec.Struct)
+
+
+def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer: bool) -> Iterator[str]:
+    """Yield the errors that the types cannot express."""
+    if "image" not in table:
+        yield from ["command is missing"] if "command" not in table else ()
+        yield from (f"{key} requires image" for key in IMAGE_KEYS if key in table)
+    yield from (f"data must list absolute paths, not {path!r}" for path in system.data if not path.startswith("/"))
+    if needs_peer and "peer" not in system.ports:
+        yield "[ports] needs `peer`, the port over which the nodes communicate"
+    for name, port in system.ports.items():
+        if not 1024 <= int(str(port).partition("+")[0]) <= 65535 - NODES_MAX * ("+" in str(port)):
+            yield f"[ports] {name} must be between 1024 and 65535, not {port!r}"
+    for name in system.client_ports:
+        if name == "peer" or name not in system.ports:
+            yield f"client_ports: {unknown_name_message('client port', name, sorted(set(system.ports) - {'peer'}))}"
+    if system.service and system.service.port not in system.ports:
+        yield f"[service]: {unknown_name_message('port', system.service.port, system.ports)}"
+    problems: list[str] = []
+    _valid_part(system.packages, Packages, "packages", problems)
+    yield from problems
+    for key in ("health", "status"):
+        if isinstance(query := table.get(key), dict) and ("url" in query) == ("command" in query):
+            yield f"[{key}] needs either url or command"
+    if system.status and system.status.url:
+        tells_leader = system.status.leader or system.status.role
+        if not (tells_leader or system.leaderless):
+            yield "[status] needs leader or role"
+    for key, value in system.endpoints.items():
+        if isinstance(value, bool) != (key == "sessions"):
+            expected = "true or false" if key == "sessions" else "text in quotes"
+            yield f"[endpoints] {key} must be {expected}, not {value!r}"

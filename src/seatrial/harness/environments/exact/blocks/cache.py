@@ -1,0 +1,73 @@
+"""Keeps the tables of blocks in the cache, and writes each when the engine first needs it (`engine/block_tables.c`)."""
+
+from __future__ import annotations
+
+import os
+import socket
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from seatrial.harness.environments.exact.build import short_digest
+from seatrial.sim.shim import cache_directory
+
+ANALYSIS: Final = ("elf.py", "golang.py", "functions.py", "decoding.py", "tables.py")
+PACKET_BYTES: Final = 4096
+KEPT_S: Final = 14 * 24 * 3600
+
+
+def table_directory() -> Path:
+    """Return the directory for the tables of this version of the analysis."""
+    version = short_digest(b"".join(Path(__file__).with_name(name).read_bytes() for name in ANALYSIS))
+    return cache_directory().absolute() / "exact" / "blocks" / version
+
+
+@contextmanager
+def disassembling() -> Iterator[int]:
+    """Yield the value for `Settings.disassembler`, and answer the engine's requests in a thread."""
+    ours, engines = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    # The thread ends when the engine's end is closed. An interrupt does not wait for a long analysis.
+    threading.Thread(target=_serve, args=(ours,), daemon=True).start()
+    with engines:
+        yield engines.fileno()
+
+
+def _serve(channel: socket.socket) -> None:
+    with channel, suppress(ConnectionError):
+        while True:
+            path, descriptors, _, _ = socket.recv_fds(channel, PACKET_BYTES, 1)
+            if not descriptors:
+                return
+            try:
+                _write_table(Path(os.fsdecode(path)), descriptors[0])
+            except Exception as error:  # The engine ends the run with this message.
+                channel.send(f"{type(error).__name__}: {error}".encode(errors="replace"))
+            else:
+                channel.send(b"done")
+            finally:
+                os.close(descriptors[0])
+
+
+def _write_table(path: Path, descriptor: int) -> None:
+    from seatrial.harness.environments.exact.blocks.tables import (
+        table_of,  # The disassembler is installed only on x86-64.
+    )
+
+    table = table_of(os.pread(descriptor, os.fstat(descriptor).st_size, 0))  # The node shares the file's position.
+    path.parent.mkdir(parents=True, exist_ok=True)
+    _remove_old(path.parent.parent)
+    with tempfile.NamedTemporaryFile(dir=path.parent, delete=False) as file:
+        file.write(table)
+    Path(file.name).chmod(0o644)
+    Path(file.name).replace(path)
+
+
+def _remove_old(root: Path) -> None:
+    for table in root.glob("*/" + "[0-9a-f]" * 16):
+        with suppress(FileNotFoundError):  # A concurrent run has removed it.
+            if table.stat().st_atime < time.time() - KEPT_S:
+                table.unlink()

@@ -1,0 +1,99 @@
+"""Turns the reached blocks of a program into the functions and lines of its own source that ran."""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from seatrial.harness.environments.exact.blocks.decoding import decode
+from seatrial.harness.environments.exact.blocks.elf import Function
+from seatrial.harness.environments.exact.blocks.functions import Origin, Program
+from seatrial.harness.environments.exact.blocks.sources import Location, Sources
+from seatrial.harness.environments.exact.blocks.tables import find_blocks
+from seatrial.harness.environments.exact.coverage import ProgramCoverage
+
+WORD: Final = 2**64
+
+
+class SourceFunction(NamedTuple):
+    file: str
+    name: str
+
+
+@dataclass(slots=True)
+class SourceCoverage:
+    """Whether each line of each file ran, and the lines of each function. Other programs' lines can be added."""
+
+    files: dict[str, dict[int, bool]] = field(default_factory=lambda: defaultdict(dict))
+    functions: dict[SourceFunction, set[int]] = field(default_factory=lambda: defaultdict(set))
+
+    def add_program(self, coverage: ProgramCoverage, path: Path) -> None:
+        """Add the lines of the program at `path`. Raises OSError, or ValueError if it is not the build that ran."""
+        sources = Sources(path)
+        program = sources.program
+        if not program.elf.has_debug_information and not program.go.functions:
+            return
+        if hash_of(program.elf.content) != coverage.hash:
+            raise ValueError(f"{path} has changed since the run")
+        reached = set(map(program.elf.address_of, coverage.reached))
+        ran = dict(_instructions(program, reached))
+        for address, location in sources.locate(list(ran)).items():
+            if location.file and not location.is_foreign:
+                self._add_line(location, ran[address])
+
+    def _add_line(self, location: Location, ran: bool) -> None:
+        lines = self.files[location.file]
+        lines[location.line] = ran or lines.get(location.line, False)
+        if location.function:
+            self.functions[SourceFunction(location.file, location.function)].add(location.line)
+
+    def has_run(self, function: SourceFunction) -> bool:
+        return any(self.files[function.file][line] for line in self.functions[function])
+
+    def never_run(self) -> list[SourceFunction]:
+        """Return the functions of which no line ran, the largest first."""
+        unused = [function for function in self.functions if not self.has_run(function)]
+        return sorted(unused, key=lambda function: (-len(self.functions[function]), function))
+
+    def format_lcov(self) -> Iterator[str]:
+        """Yield the lines of a tracefile. Every count is 0 or 1."""
+        by_file = defaultdict(list)
+        for function in sorted(self.functions):
+            by_file[function.file].append(function)
+        for file, lines in sorted(self.files.items()):
+            yield f"SF:{file}"
+            yield from (f"FN:{min(self.functions[one])},{one.name}" for one in by_file[file])
+            yield from (f"FNDA:{self.has_run(one):d},{one.name}" for one in by_file[file])
+            yield from (f"FNF:{len(by_file[file])}", f"FNH:{sum(map(self.has_run, by_file[file]))}")
+            yield from (f"DA:{line},{ran:d}" for line, ran in sorted(lines.items()))
+            yield from (f"LF:{len(lines)}", f"LH:{sum(lines.values())}", "end_of_record")
+
+
+def hash_of(content: bytes) -> str:
+    """Return the hash by which `engine/block_tables.c` identifies a file."""
+    value = 0
+    for (word,) in struct.iter_unpack("<Q", content + bytes(-len(content) % 8)):
+        value = ((value ^ word) * 0x9E3779B97F4A7C15 + 1) % WORD
+        value ^= value >> 29
+    return f"{(value + len(content)) % WORD:016x}"
+
+
+def _instructions(program: Program, reached: set[int]) -> Iterator[tuple[int, bool]]:
+    """Yield each instruction that may be the user's, and whether its block was reached."""
+    blocks = sorted(find_blocks(program))
+    for function in _candidates(program):
+        for address in decode(program.elf.code_of(function), function.start).instructions:
+            index = bisect_right(blocks, address)
+            if index and blocks[index - 1] >= function.start:
+                yield address, blocks[index - 1] in reached
+
+
+def _candidates(program: Program) -> Iterable[Function]:
+    """C++ and Rust inline the user's code into the functions of libraries."""
+    origins = {Origin.OWN} if program.go.functions else {Origin.OWN, Origin.DEPENDENCY}
+    return [function for function in program.functions if program.origin_of(function) in origins]

@@ -1,0 +1,103 @@
+"""Chooses the places of a program's breakpoints, and encodes them as the table that `engine/blocks.h` describes."""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Iterator
+from enum import IntFlag
+from typing import Final
+
+from seatrial.harness.environments.exact.blocks.decoding import Decoded, decode, slot_of_stub
+from seatrial.harness.environments.exact.blocks.elf import MALFORMED, Function
+from seatrial.harness.environments.exact.blocks.functions import Origin, Program
+
+HEADER: Final = struct.Struct("16s")
+ENTRY: Final = struct.Struct("<II8s")
+STUB_BYTES: Final = 16
+WRAPPER_BYTES_MAX: Final = 200  # A function this small that synchronizes counts as a lock operation itself.
+WRAPPER_DEPTH: Final = 3
+SYNCHRONIZING_NAMES: Final = re.compile(
+    r"(?i:mutex|rwlock|condvar|atomic)|lock_guard|(unique|scoped|shared)_lock|condition_variable|4mpsc"
+    r"|^(pthread_(cond|spin)|sem|mtx|cnd)_|^(internal/)?sync\.|^runtime\.(chansend|chanrecv|closechan|select)"
+)
+# The encodings of cpuid, and of rdrand or rdseed.
+HOST_OPCODES: Final = re.compile(rb"\x0f(\xa2|\xc7[\xf0-\xff])")
+SELF_CHECK: Final = b"FIPS integrity test failed"  # BoringSSL and AWS-LC then compare a hash of their code in memory.
+
+
+class Trait(IntFlag):
+    NEAR_SYNC = 1
+    OWN_CODE = 2
+    EMULATED = 4
+
+
+def table_of(content: bytes) -> bytes:
+    """Return the table for a file. It is empty if the file is not understood, so that it runs without breakpoints."""
+    try:
+        program = Program(content)
+        if language := program.interpreted_language:
+            return HEADER.pack(language.encode())
+        entries = []
+        for address, traits in sorted(find_blocks(program).items()):
+            offset = program.elf.offset_of(address)
+            entries.append(ENTRY.pack(offset, traits, content[offset : offset + 8]))
+    except MALFORMED:
+        entries = []
+    return HEADER.pack(b"") + b"".join(entries)
+
+
+def find_blocks(program: Program) -> dict[int, int]:
+    """Return the traits of each address that gets a breakpoint."""
+    if program.elf.has_relocated_code or SELF_CHECK in program.elf.content:
+        return {}
+    blocks: dict[int, int] = {}
+    decoded: dict[Function, Decoded] = {}
+    for function in program.functions:
+        code = program.elf.code_of(function)
+        is_runtime = program.origin_of(function) is Origin.RUNTIME
+        if is_runtime and not HOST_OPCODES.search(code):
+            continue
+        found = decode(code, function.start)
+        blocks |= dict.fromkeys(found.host_instructions, Trait.EMULATED.value)
+        if not is_runtime:
+            found.instructions.clear()  # They would take gigabytes for a large program.
+            decoded[function] = found
+    synchronizing = _synchronizing_targets(program, decoded)
+    for function, found in decoded.items():
+        own = Trait.OWN_CODE.value if program.origin_of(function) is Origin.OWN else 0
+        traits = dict.fromkeys(found.blocks, own)
+        traits |= dict.fromkeys(_near_sync(found, synchronizing), own | Trait.NEAR_SYNC.value)
+        blocks |= {address: value for address, value in traits.items() if address not in found.host_instructions}
+    return blocks
+
+
+def _near_sync(found: Decoded, synchronizing: set[int]) -> Iterator[int]:
+    yield from found.around_atomics
+    for call in found.calls:
+        if call.target not in synchronizing:
+            continue
+        yield call.address
+        if call.next_address in found.blocks:
+            yield call.next_address
+
+
+def _synchronizing_targets(program: Program, decoded: dict[Function, Decoded]) -> set[int]:
+    """Return the addresses of the functions, stubs and slots through which a program locks, unlocks or waits."""
+    elf = program.elf
+    targets = {slot for slot, name in elf.imports().items() if SYNCHRONIZING_NAMES.search(name)}
+    for address in {call.target for found in decoded.values() for call in found.calls}:
+        section = elf.code_section_at(address)
+        if section is None or not section.name.startswith(".plt"):
+            continue
+        if slot_of_stub(elf.code_of(Function(address, address + STUB_BYTES)), address) in targets:
+            targets.add(address)
+    targets |= {function.start for function in program.functions if SYNCHRONIZING_NAMES.search(function.name)}
+    small = {function.start: found for function, found in decoded.items() if _is_small(function)}
+    for _ in range(WRAPPER_DEPTH):
+        targets |= {start for start, found in small.items() if any(_near_sync(found, targets))}
+    return targets
+
+
+def _is_small(function: Function) -> bool:
+    return function.end - function.start <= WRAPPER_BYTES_MAX

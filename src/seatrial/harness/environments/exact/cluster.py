@@ -1,0 +1,114 @@
+"""A cluster of processes for a harness that itself runs under the engine."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+import httpx
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.links import Links
+from seatrial.harness.cluster.node import Address, Node
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.drivers import registry
+from seatrial.harness.environments.exact import preparation
+from seatrial.harness.environments.exact.blocks.cache import table_directory
+from seatrial.harness.environments.exact.control import Request, control
+from seatrial.harness.environments.exact.cues import watching_nodes
+from seatrial.harness.environments.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
+from seatrial.harness.environments.exact.lean_transport import LeanTransport
+from seatrial.harness.environments.exact.links import ExactLinks
+from seatrial.harness.environments.exact.machines import ExactMachines
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.node_tree import spawn_tree
+from seatrial.harness.environments.local.nodes import http_client
+from seatrial.harness.environments.local.process import NodeProcess
+from seatrial.harness.environments.spawn import spawn_cluster
+
+# The errors that a program gets from the engine, but would not get from the host.
+DEPARTURES: Final = {
+    errno.ENOSYS: "a system call that the engine lacks",
+    errno.EAFNOSUPPORT: "a kind of socket that the engine lacks",
+    errno.EROFS: "write access outside its own directories and /tmp, which the engine denies",
+}
+# The seed picks one of these: (one in how many preemptions stalls a thread, the longest stall in milliseconds).
+STALLS: Final = ((0, 0), (100, 5), (30, 20), (10, 50))
+
+
+class ExactCluster(ProcessCluster):
+    """The engine carries the traffic between nodes. Proxies exist only between clients and nodes, if requested."""
+
+    has_engine = True
+    poll_s = 0.1  # Virtual time is cheap, and queries are not.
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._links = self._carried = ExactLinks()
+        self.machines = self._exact = ExactMachines(self.data_directory, self.kill, self.configuration.paths)
+        self.make_place = self._newcomer
+        self.spawn_tree = partial(spawn_tree, stays_forked=True)
+
+    def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
+        return http_client(timeout, self.http_headers, LeanTransport(timeout))
+
+    def attach(self, links: Links) -> None:
+        self._carried.clients = links
+
+    @property
+    def client_proxies(self) -> Links | None:
+        return self._carried.clients
+
+    def watching_nodes(self, silence_s: float) -> AbstractAsyncContextManager[None]:  # type: ignore[override]
+        return watching_nodes(self.cues, silence_s)
+
+    def omits_fault(self, number: int) -> bool:
+        # The scheduler and the digest do not see `access`, so the past stays the recorded one.
+        return os.access(f"{OMITTED_FAULTS}/{number}", os.F_OK)
+
+    def _namespace(self, node: int) -> Sequence[int]:
+        """Called just before a process of the node is started. The engine's counterpart of a namespace is a number."""
+        self._exact.attach_disk(node)
+        control(Request.SET_NEXT_NODE, node)
+        return ()
+
+    async def _newcomer(self, node: int) -> Node:
+        first = self.places[0]
+        ports = {name: Address(f"{at.host.rpartition('.')[0]}.{node}", at.port) for name, at in first.ports.items()}
+        place = Node(id=node, directory=self.run.node(node) / "data", ports=ports)
+        peers = {other.id: other.address() for other in (*self.places, place)}
+        return replace(place, peers=peers, advertised=str(place.address()))
+
+    def _harness_cause(self, node: int, exited: NodeExited, process: NodeProcess) -> str | None:
+        for number, what in DEPARTURES.items():
+            if os.strerror(number).lower() in exited.log_tail.lower() or errno.errorcode[number] in exited.log_tail:
+                return f"{exited.summary}; it may need {what}, so try --env local"
+        return None
+
+
+@asynccontextmanager
+async def spawn_exact(
+    spec: ClusterSpec, *, boot: bool = True, driver: Driver | None = None
+) -> AsyncIterator[ProcessCluster]:
+    """Begin the recorded execution, and start a cluster as `spawn_cluster` does. Threads stall once it is up."""
+    driver = driver or registry.by_name(spec.system, spec.version, spec.options)
+    preparation.restore(driver, (WORK_DIRECTORY / PREPARED).read_text(encoding="utf-8"))
+    (WORK_DIRECTORY / PREPARED).unlink()
+    if driver.required_environment:  # The engine does the work of network namespaces.
+        driver.required_environment = None
+        control(Request.SEPARATE_HOSTS)
+    control(Request.SET_BLOCK_TABLES, 0, os.fsencode(table_directory()))
+    control(Request.BEGIN_RECORDING)
+    spec = replace(spec, links=False, needs=())
+    async with spawn_cluster(spec, boot=boot, driver=driver, kind=ExactCluster) as cluster:
+        one_in, longest_ms = Rng(spec.seed).child("stalls").choice(STALLS)
+        control(Request.SET_STALLS, 0, one_in, longest_ms * 10**6)
+        control(Request.START_PREEMPTION)
+        yield cluster

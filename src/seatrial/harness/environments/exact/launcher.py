@@ -1,0 +1,161 @@
+"""Starts a harness under the engine, as a new execution or exactly as a recorded one was started."""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.environments.exact import packing, preparation, surroundings, trust
+from seatrial.harness.environments.exact.blocks.cache import disassembling
+from seatrial.harness.environments.exact.build import built, require_platform, short_digest
+from seatrial.harness.environments.exact.bundle import ENGINE, OBJECTS, Bundle
+from seatrial.harness.environments.exact.execution import ORDER, PREPARED, Execution, Settings, execute
+from seatrial.harness.environments.exact.recording import Launch, Recording, fingerprint
+from seatrial.harness.environments.exact.sharing import Sharing
+
+
+class Launcher:
+    """Prepares the host for a driver, and runs Python under the engine. Raises CannotRunHere or ValueError.
+
+    Args:
+        order: What the harness inside finds in the file `ORDER`.
+        modules: The modules that it imports. Python compiles any others during each run.
+        texts: The paths and contents of the user's files, which may name variables and entries of /tmp.
+        own_paths: The user's files and directory. A bundle may contain the files of their checkouts.
+        recorded: The execution to compare with. Its launch is repeated if possible.
+    """
+
+    def __init__(
+        self,
+        driver: Driver,
+        order: str,
+        *,
+        modules: Sequence[str],
+        texts: Sequence[str],
+        own_paths: Sequence[Path] = (),
+        recorded: Recording | None,
+    ) -> None:
+        built()
+        prepared = preparation.prepare(driver)
+        modules = [*modules, "httpcore", "anyio._backends._asyncio", "concurrent.futures.thread", "importlib.readers"]
+        modules += ["seatrial.cli.launcher", "seatrial.server.process"] if driver.name == "own" else []
+        if type(driver).__module__.startswith("seatrial.systems."):  # It imports the system's client library.
+            modules.append(type(driver).__module__)
+        self.recorded = recorded
+        self._own_paths = own_paths
+        self._variables = surroundings.mentioned_variables(texts)
+        if recorded is not None and recorded.launch.can_repeat(order):
+            self._launch = recorded.launch
+        else:
+            environment = surroundings.environment(modules)
+            shares = surroundings.shares([order, prepared, *texts, *(environment | self._variables).values()])
+            self._launch = Launch(sys.executable, environment, shares, order, prepared)
+        surroundings.compile_modules(modules, self._launch.environment)
+
+    def execute(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
+        """Run Python with these arguments. An interrupt of the engine raises KeyboardInterrupt."""
+        launch = self._launch
+        with tempfile.TemporaryDirectory(prefix="seatrial-exact-") as scratch:
+            given = Path(scratch)
+            (given / ORDER).write_text(launch.order, encoding="utf-8")
+            (given / PREPARED).write_text(launch.prepared, encoding="utf-8")
+            environment = launch.environment | self._variables | dict(settings.environment)
+            settings = replace(settings, environment=environment, shares=launch.shares, files_in=given)
+            execution = self._start(arguments, settings, output)
+        if execution.ending == "interrupted":
+            raise KeyboardInterrupt
+        return execution
+
+    def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
+        with disassembling() as channel:
+            return execute(self._command(arguments), replace(settings, disassembler=channel), output=output)
+
+    def _command(self, arguments: Sequence[str]) -> list[str]:
+        return [self._launch.python, "-P", *arguments]
+
+    def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
+        """Write the bundle of an execution into a run directory. Raises OSError or ValueError."""
+        bundle = packing.pack(
+            run,
+            execution,
+            command=self._command(arguments),
+            shares=self._launch.shares,
+            variables=[*self._variables],
+            sharing=Sharing(self._own_paths, execution.inputs),
+        )
+        trust.mark_as_own(bundle, self._launch)
+        return bundle
+
+    def file(self, path: str) -> Path | None:
+        """Return the file that programs find at a path."""
+        return Path(path)
+
+    def divergence(self, execution: Execution, before_ns: int | None = None) -> str:
+        """Describe how the execution, or its part before a time, differs from the recorded one, or return ""."""
+        at_ns = None if self.recorded is None else self.recorded.divergence_ns(execution, before_ns)
+        if self.recorded is None or at_ns is None:
+            return ""
+        return self.recorded.describe_divergence(at_ns, self._inputs(execution))
+
+    def record(self, execution: Execution, *, subject: str, origin_ns: int) -> Recording:
+        return Recording(
+            subject=subject,
+            launch=self._launch,
+            origin_ns=origin_ns,
+            elapsed_ns=execution.elapsed_ns,
+            calls=execution.calls,
+            digest=execution.digest,
+            checkpoints=execution.checkpoints,
+            error_exits=execution.error_exits,
+            inputs=self._inputs(execution),
+        )
+
+    def _inputs(self, execution: Execution) -> dict[str, str]:
+        launch = self._launch
+        inherited = {name: value for name, value in launch.environment.items() if name not in surroundings.FIXED}
+        paths = {"the path of Python": launch.python, "the paths of your files": short_digest(launch.order.encode())}
+        sharing = Sharing(self._own_paths, execution.inputs)
+
+        def is_secret(name: str) -> bool:
+            return name[1:] in self._variables if name.startswith("$") else not sharing.allows(name)
+
+        return paths | fingerprint(execution.inputs, inherited | self._variables, is_secret)
+
+
+class BundleLauncher(Launcher):
+    """Repeats a recorded launch with the engine and the files of its bundle. Raises CannotRunHere or ValueError."""
+
+    recorded: Recording
+
+    def __init__(self, driver: Driver, recorded: Recording, bundle: Bundle) -> None:
+        require_platform()
+        bundle.require_matching_cpu()
+        preparation.restore(driver, recorded.launch.prepared)
+        self.recorded = recorded
+        self._launch = recorded.launch
+        self._variables = {name: os.environ[name] for name in bundle.manifest.variables if name in os.environ}
+        self._bundle = bundle
+        self._mounts = bundle.mounts()
+
+    def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
+        settings = replace(settings, mounts=self._mounts)
+        return execute(self._bundle.manifest.command, settings, output=output, engine=self._bundle.file(ENGINE))
+
+    def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
+        return Bundle.write(run, self._bundle.manifest, self._bundle.directory / OBJECTS)
+
+    def file(self, path: str) -> Path | None:
+        return self._bundle.file(path)
+
+    def _inputs(self, execution: Execution) -> dict[str, str]:
+        """Return the recorded inputs, except for those that come from this host."""
+        missing = [f"${name}" for name in self._bundle.manifest.variables]
+        withheld = [entry.path for entry in self._bundle.withheld]
+        of_host = dict.fromkeys(missing, "missing") | fingerprint(withheld, self._variables, lambda _: True)
+        del of_host["the engine"]
+        return self.recorded.inputs | of_host

@@ -1,0 +1,114 @@
+"""Network faults that the engine applies to all TCP and UDP traffic between two nodes.
+
+The faults have the names of the proxy's toxics, which `simulated.links` describes.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from itertools import permutations
+from typing import Final
+
+from seatrial.harness.cluster.connectivity import Cuts, Link
+from seatrial.harness.cluster.links import CLIENTS, SEVERING, SHARE, LinkFault, Links, count
+from seatrial.harness.environments.exact.control import LinkCounter, LinkSetting, Request, control
+
+EVIDENCE: Final = {
+    "hold": (LinkCounter.BYTES_HELD, LinkCounter.PACKETS_LOST),
+    "timeout": (LinkCounter.BYTES_HELD, LinkCounter.PACKETS_LOST, LinkCounter.CONNECTIONS_RESET),
+    "reset_peer": (LinkCounter.CONNECTIONS_RESET, LinkCounter.PACKETS_LOST),
+    "latency": (LinkCounter.BYTES_DELAYED, LinkCounter.PACKETS_DROPPED, LinkCounter.PACKETS_DUPLICATED),
+    "bandwidth": (LinkCounter.BYTES_DELAYED,),
+}
+
+
+class ExactLinks:
+    """The `cluster.LinkControl` of the engine's network. Delays of overlapping faults add up."""
+
+    def __init__(self) -> None:
+        self.clients: Links | None = None  # The proxies between clients and nodes, if there are any.
+        self.cuts = Cuts()
+        self._active: defaultdict[Link, dict[object, Mapping[LinkSetting, int]]] = defaultdict(dict)
+        self._set: dict[tuple[Link, LinkSetting], int] = {}  # the values that the engine has
+
+    @property
+    def has_clients(self) -> bool:
+        return self.clients is not None
+
+    async def clean(self) -> None:
+        if self.clients is not None:
+            await self.clients.clean()
+        for link, faults in self._active.items():
+            faults.clear()
+            self._update(link)
+
+    def applied(
+        self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
+    ) -> AbstractAsyncContextManager[LinkFault]:
+        of_clients = {CLIENTS in link for link in links}
+        if True not in of_clients:
+            return self._applied(kind, attributes, links)
+        if self.clients is None or False in of_clients:
+            raise ValueError("a fault on links of clients needs their proxies, and cannot include links between nodes")
+        return self.clients.applied(kind, attributes, links)
+
+    @asynccontextmanager
+    async def _applied(
+        self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
+    ) -> AsyncIterator[LinkFault]:
+        if kind not in EVIDENCE:
+            raise ValueError(f"the engine's network does not support {kind!r}; it supports: {', '.join(EVIDENCE)}")
+        fault, key = LinkFault(kind, tuple(links)), object()
+        before = {link: _counters(kind, link) for link in links}
+        if kind in SEVERING:
+            self.cuts.add(links)
+        for link in links:
+            self._active[link][key] = _settings(kind, attributes)
+            self._update(link)
+            if kind == "reset_peer":
+                control(Request.RESET_CONNECTIONS, *link)
+        try:
+            yield fault
+        finally:
+            for link in links:
+                if kind == "timeout":  # The reset also discards the bytes that were held.
+                    control(Request.RESET_CONNECTIONS, *link)
+                self._active[link].pop(key, None)
+                self._update(link)
+                count(fault, link, _counters(kind, link) - before[link])
+            if kind in SEVERING:
+                self.cuts.remove(links)
+
+    def _update(self, link: Link) -> None:
+        for setting in LinkSetting:
+            values = [fault[setting] for fault in self._active[link].values() if setting in fault]
+            value = min(values, default=0) if setting is LinkSetting.RATE else sum(values)
+            if value != self._set.get((link, setting), 0):
+                control(Request.SET_LINK, *link, setting, value)
+                self._set[link, setting] = value
+
+
+def unix_bypasses(nodes: Sequence[int]) -> list[str]:
+    """Return a sentence on the first two nodes that were connected by a Unix socket, which no fault reaches."""
+    pairs = [link for link in permutations(nodes, 2) if control(Request.LINK_COUNT, *link, LinkCounter.UNIX_CONTACTS)]
+    return [
+        f"node {a} reaches node {b} through a Unix socket, which network faults do not affect" for a, b in pairs[:1]
+    ]
+
+
+def _settings(kind: str, attributes: Mapping[str, int | float]) -> dict[LinkSetting, int]:
+    if kind == "latency":
+        latency_ms, jitter_ms = attributes["latency"], attributes.get("jitter", 0)
+        if SHARE in attributes:
+            longest_ns = int((latency_ms + jitter_ms) * 1e6)
+            return {LinkSetting.STRAGGLERS: int(attributes[SHARE] * 1e4), LinkSetting.STRAGGLE: longest_ns}
+        return {LinkSetting.LATENCY: int(latency_ms * 1e6), LinkSetting.JITTER: int(jitter_ms * 1e6)}
+    if kind == "bandwidth":
+        return {LinkSetting.RATE: max(1, int(attributes["rate"] * 1000))}
+    return {LinkSetting.RESETS if kind == "reset_peer" else LinkSetting.HELD: 1}
+
+
+def _counters(kind: str, link: Link) -> Counter[str]:
+    return Counter({each.name.lower(): control(Request.LINK_COUNT, *link, each) for each in EVIDENCE[kind]})

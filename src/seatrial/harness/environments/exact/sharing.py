@@ -1,0 +1,130 @@
+"""Decides which of the files that a run has read may leave the host with it.
+
+Invariant: a run directory holds neither the content nor a guessable hash of any other file, or of a user's variable.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+import re
+import secrets
+import site
+import stat
+import sys
+import tempfile
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from seatrial.harness.environments.exact.surroundings import INHERITED, PACKAGE
+from seatrial.sim.shim import cache_directory
+
+INCLUDE: Final = "SEATRIAL_BUNDLE_INCLUDE"
+KEYED: Final = "keyed:"
+SYSTEM_FILES: Final = re.compile(r"/(usr|lib\w*|s?bin|opt|nix|snap|etc|var/lib)/")
+PACKAGE_FILES: Final = re.compile(r"/(site-packages|dist-packages|node_modules)/|\.(py|pyc|js|jar|class|rb|beam)$")
+INSTALLATION: Final = re.compile(r"(.*)/(s?bin|lib\w*)/[^/]+")
+SHARED_BY_APPLICATIONS: Final = (".config", ".local", ".local/share", ".cache")  # These are in the home directory.
+# These are withheld even from a checkout or an installation.
+CREDENTIALS: Final = re.compile(
+    r"""/\.(ssh|gnupg|aws|azure|kube|docker|config/(gcloud|gh)|password-store)/
+    | /(\.(netrc|pgpass|my\.cnf|npmrc|pypirc|git-credentials|vault-token|envrc|env(\.[^/]+)?))$
+    | /credentials(\.json|\.toml)?$
+    | /\.git/config$ | /\.m2/settings[^/]*\.xml$
+    | ^/etc/(g?shadow|ssl/private/|ssh/ssh_host_)""",
+    re.VERBOSE,
+)
+# The header must be followed by key material, because libraries that parse keys contain it too.
+PRIVATE_KEY: Final = re.compile(rb"PRIVATE KEY( BLOCK)?-----(\s|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type: 4,ENCRYPTED\s)")
+KEY_STORES: Final = (".p12", ".pfx", ".jks", ".keytab")
+ELF: Final = b"\x7fELF"
+
+
+class Sharing:
+    """The rule for one run.
+
+    Args:
+        own_paths: The files that describe the trial, and its directory. Their checkouts are shared.
+        opened: The paths that the run has opened. The programs among them show where software is installed.
+    """
+
+    def __init__(self, own_paths: Iterable[Path], opened: Iterable[str]) -> None:
+        self._home = Path.home().resolve()
+        self._included = _paths_in(INCLUDE)
+        self._checkouts = [root for path in own_paths for root in self._checkout_of(path.resolve())]
+        python = (sys.prefix, sys.base_prefix, site.getusersitepackages(), PACKAGE, cache_directory())
+        programs = [os.path.realpath(path) for path in opened if INSTALLATION.fullmatch(path) and _is_program(path)]
+        prefixes = {found[1] for path in programs if (found := INSTALLATION.fullmatch(path))}
+        self._installations = [Path(path).resolve() for path in (*python, *filter(None, prefixes))]
+        self._installations += [path for name in INHERITED for path in _paths_in(name)]
+
+    def _checkout_of(self, path: Path) -> list[Path]:
+        directory = path if path.is_dir() else path.parent
+        repository = next((each for each in (directory, *directory.parents) if os.access(each / ".git", os.F_OK)), None)
+        return [path, directory, repository or directory]
+
+    def _is_in(self, path: Path, roots: Iterable[Path]) -> bool:
+        """A directory that holds all kinds of files, such as the home directory, makes none of them shared."""
+        general = {Path("/"), Path("/tmp"), *(self._home / name for name in SHARED_BY_APPLICATIONS)}
+        if path.is_relative_to(self._home):
+            general |= {self._home, *self._home.parents}
+        return not {path, *path.parents}.isdisjoint(set(roots) - general)
+
+    def allows(self, name: str) -> bool:
+        """Return whether the file at a path may be shared. A link must be allowed under both of its names."""
+        path = Path(os.path.realpath(name))
+        if not {path, *path.parents}.isdisjoint(self._included):
+            return True
+        if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):
+            return False
+        if self._is_in(path, self._checkouts):
+            return True
+        if PACKAGE_FILES.search(str(path)) or _is_program(str(path)):
+            return True
+        return self._is_installed(path) and not _holds_key(path)
+
+    def _is_installed(self, path: Path) -> bool:
+        is_of_system = SYSTEM_FILES.match(str(path)) and not path.is_relative_to(self._home)
+        if is_of_system and _mode_of(path) & stat.S_IROTH:
+            return True
+        return self._is_in(path, self._installations)
+
+
+def keyed_digest(content: bytes) -> str:
+    """Return a digest that only this user, on this host, can compare with a guess."""
+    path = cache_directory() / "exact" / "digest-key"
+    if not path.exists():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.NamedTemporaryFile(dir=path.parent, buffering=0) as file, suppress(FileExistsError):
+            file.write(secrets.token_bytes(32))
+            path.hardlink_to(file.name)  # Of two concurrent runs, the first decides.
+    return KEYED + hmac.new(path.read_bytes(), content, "sha256").hexdigest()[:16]
+
+
+def _paths_in(variable: str) -> list[Path]:
+    return [Path(each).resolve() for each in os.environ.get(variable, "").split(os.pathsep) if each]
+
+
+def _mode_of(path: Path) -> int:
+    try:
+        return path.stat().st_mode
+    except OSError:
+        return 0
+
+
+def _start_of(path: Path, size: int) -> bytes:
+    if not stat.S_ISREG(_mode_of(path)) or not os.access(path, os.R_OK):
+        return b""
+    with path.open("rb") as file:
+        return file.read(size)
+
+
+def _is_program(path: str) -> bool:
+    start = _start_of(Path(path), len(ELF))
+    return start == ELF or (start.startswith(b"#!") and os.access(path, os.X_OK))
+
+
+def _holds_key(path: Path) -> bool:
+    return path.suffix in KEY_STORES or PRIVATE_KEY.search(_start_of(path, 1 << 20)) is not None

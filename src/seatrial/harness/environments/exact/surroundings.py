@@ -1,0 +1,85 @@
+"""The parts of the host that a run can see: environment variables, shared directories and compiled Python modules.
+
+Each of these can change an execution, so it is fixed, or stored for the replay.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import site
+import subprocess
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import seatrial
+from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.drivers.packages import installer
+from seatrial.harness.environments.exact.build import short_digest
+from seatrial.harness.environments.exact.execution import HOME
+from seatrial.sim.shim import cache_directory
+
+# The variables through which programs and libraries are found.
+INHERITED: Final = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "CLASSPATH", "JAVA_HOME", "NODE_PATH", "SEATRIAL_ETCD")
+FIXED: Final = {
+    "HOME": HOME,
+    "USER": "nobody",
+    "TMPDIR": "/tmp",
+    "LANG": "C.UTF-8",
+    "TZ": "UTC",
+    "PYTHONHASHSEED": "0",
+    "PYTHONDONTWRITEBYTECODE": "1",
+}
+PACKAGE: Final = Path(seatrial.__file__).parent
+COMPILE_TIMEOUT_S: Final = 300
+
+
+def environment(modules: Sequence[str]) -> dict[str, str]:
+    """Return the environment for a new run, whose Python processes will import `modules`."""
+    key = short_digest(repr((sys.prefix, sys.version, PACKAGE, modules)).encode())
+    return {
+        **{name: os.environ[name] for name in INHERITED if name in os.environ},
+        **FIXED,
+        "XDG_CACHE_HOME": str(cache_directory().absolute().parent),
+        "PYTHONUSERBASE": site.getuserbase(),
+        "PYTHONPYCACHEPREFIX": str(cache_directory().absolute() / "exact" / f"bytecode-{key}"),
+    }
+
+
+def mentioned_variables(texts: Iterable[str]) -> dict[str, str]:
+    """Return the other variables of this process that the user's files name. They may be secret."""
+    names = {name for text in texts for name in re.findall(r"""["'${]([A-Z][A-Z0-9_]+)\b""", text)}
+    return {name: os.environ[name] for name in sorted(names - {*INHERITED, *FIXED}) if name in os.environ}
+
+
+def shares(texts: Iterable[str]) -> list[str]:
+    """Return the entries of the host's /tmp that these texts mention, or that Python itself needs."""
+    needed = [sys.prefix, sys.base_prefix, os.path.realpath(sys.executable), str(PACKAGE), *texts]
+    found = {path for text in needed for path in re.findall(r"""(?<![\w.-])/tmp/[^/:"'\s\\\0]+""", text)}
+    whole = {"/".join(text.split("/")[:3]) for text in needed if text.startswith("/tmp/")}  # A name may have spaces.
+    return sorted(path for path in found | whole if os.path.isdir(path) or os.path.isfile(path))  # noqa: PTH112, PTH113
+
+
+def compile_modules(modules: Sequence[str], variables: Mapping[str, str]) -> None:
+    """Bring the run's own bytecode cache up to date. Raises CannotRunHere.
+
+    Whether Python finds a module compiled changes the execution. The usual caches fill up as other programs run, so a
+    run reads only this one, which holds exactly `modules` and what they import.
+    """
+    # The client library of a named system may have been fetched into the cache.
+    fetched = [place for place in sys.path if Path(place).is_relative_to(installer.cache_directory())]
+    paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, [*site.getsitepackages(), *fetched]))]
+    installed = str(sum(path.stat().st_mtime_ns for path in paths))  # An edit or an installation changes it.
+    stamp = Path(variables["PYTHONPYCACHEPREFIX"], "stamp")
+    if stamp.exists() and stamp.read_text() == installed:
+        return
+    writing = {name: value for name, value in variables.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    command = [sys.executable, "-P", "-c", f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}"]
+    done = subprocess.run(command, env=writing, capture_output=True, text=True, timeout=COMPILE_TIMEOUT_S)
+    if done.returncode != 0:
+        raise CannotRunHere(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
+    with suppress(OSError):  # Without the stamp, the next run only repeats this.
+        stamp.write_text(installed)

@@ -1,0 +1,1 @@
+"""Runs, stores and replays a trial under the engine."""

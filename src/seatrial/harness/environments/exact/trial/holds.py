@@ -1,0 +1,184 @@
+"""Names the place at which the engine held a thread while the operations behind an anomaly were in flight.
+
+Invariant: the sentence states what the records show, and claims no cause.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from seatrial.harness.environments.exact.blocks.sources import Location, Sources
+from seatrial.harness.environments.exact.coverage import Block, Coverage, Hold, ProgramCoverage
+from seatrial.harness.environments.exact.execution import ErrorExit
+from seatrial.harness.output.report.summary import AnomalySummary, Explanation, load_summary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.history import History, Json
+
+SHARE_MIN: Final = 0.75  # A node's threads are held for at most a third of the time.
+BEFORE_NS: Final = 5_000_000  # A hold that ends this soon before an event counts as active.
+VIOLATIONS_FOR_A_PATTERN: Final = 3
+HOLD_NS_MAX: Final = 50_000_000
+FUNCTIONS_NAMED: Final = 2
+PLACES_NAMED: Final = 2
+OPERATIONS_LISTED: Final = 20
+
+
+class Window(NamedTuple):
+    """The time for which an operation was in flight, or the moment of an anomaly without operations."""
+
+    begin_ns: int
+    end_ns: int
+    node: int | str | None = None
+    op: int | None = None
+
+    def overlaps(self, hold: Hold) -> bool:
+        if self.op is None and self.node not in (None, hold.node):  # An operation may involve every node.
+            return False
+        return hold.time_ns <= self.end_ns and self.begin_ns <= hold.time_ns + hold.duration_ns + BEFORE_NS
+
+
+class Place(NamedTuple):
+    """The function of a block, or else its address, and a description with the line."""
+
+    function: str
+    text: str
+
+
+Places: TypeAlias = Mapping[Block, Place]
+
+
+class Pattern(NamedTuple):
+    """Violations, and the holds that they overlap. It `is_repeated` if that happened at several separate times."""
+
+    violations: list[Sequence[Window]]
+    holds: list[Hold]
+    is_repeated: bool
+
+
+def explanations_of(
+    run: RunDirectory, crash: ErrorExit | None, find_file: Callable[[str], Path | None]
+) -> dict[str, Json]:
+    """Return the field `explanations` of an INVALID run's verdict with the holds, or no field if they say nothing."""
+    summary, coverage = load_summary(run.verdict), Coverage.of_run(run.root)
+    if not coverage.holds:
+        return {}
+    name = summary.anomalies[0][1].name
+    violations = windows_of([one for _, one in summary.anomalies if one.name == name], run.load_history())
+    if not violations and crash:
+        violations = [[Window(crash.time_ns, crash.time_ns, crash.node)]]
+    holds = _holds_during([window for some in violations for window in some], coverage.holds)
+    places = describe_blocks({hold.block for hold in holds}, coverage.programs, find_file)
+    pattern = find_pattern(violations, holds, places)
+    if pattern is None:
+        return {}
+    found = _explain(name, pattern, len(violations), places)
+    # A single violation overlaps a hold by chance too often for that to displace a fault as the explanation.
+    ordered = [found, *summary.explanations] if pattern.is_repeated else [*summary.explanations, found]
+    return {"explanations": msgspec.to_builtins(ordered)}
+
+
+def windows_of(anomalies: Sequence[AnomalySummary], history: History) -> list[list[Window]]:
+    """Return the windows of each violation. A hold in any one of them could be behind that violation."""
+    violations = [events for anomaly in anomalies for events in _events_of(anomaly)]
+    wanted = {index for events in violations for index in events}
+    windows = {}
+    for response, request in history.answered():
+        if request is not None and not wanted.isdisjoint((request.index, response.index)):
+            window = Window(request.time_ns, response.time_ns, response.node, request.index)
+            windows[request.index] = windows[response.index] = window
+    found = [[windows[index] for index in events if index in windows] for events in violations]
+    moments = [Window(one.time_ns, one.time_ns, one.node) for one in anomalies if one.time_ns and not one.ops]
+    return [*filter(None, found), *([moment] for moment in moments)]
+
+
+def _events_of(anomaly: AnomalySummary) -> list[Sequence[int]]:
+    """An anomaly may stand for many lost writes."""
+    listed = anomaly.detail.get("acknowledgements")
+    if isinstance(listed, list | tuple) and listed:
+        return [[index] for index in listed if isinstance(index, int)]
+    return [anomaly.ops]
+
+
+def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], places: Places) -> Pattern | None:
+    """Return the one or two functions in which threads were held during most violations, unless chance explains it."""
+    overlapping = [_holds_during(windows, holds) for windows in violations]
+    functions = Counter(name for some in overlapping for name in dict.fromkeys(_functions(some, places)))
+    named = [name for name, _ in functions.most_common(FUNCTIONS_NAMED)]
+    covered = [windows for windows, some in zip(violations, overlapping, strict=True) if _any_in(named, some, places)]
+    if not covered or len(covered) < SHARE_MIN * len(violations):
+        return None
+    times = _count_separate(covered)
+    if times < VIOLATIONS_FOR_A_PATTERN and len(functions) > FUNCTIONS_NAMED:
+        return None
+    chosen = [hold for some in overlapping for hold in some if places[hold.block].function in named]
+    return Pattern(covered, chosen, is_repeated=times > 1)
+
+
+def _functions(holds: Sequence[Hold], places: Places) -> list[str]:
+    return [places[hold.block].function for hold in holds]
+
+
+def _any_in(functions: Sequence[str], holds: Sequence[Hold], places: Places) -> bool:
+    return not set(functions).isdisjoint(_functions(holds, places))
+
+
+def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
+    """Violations at the same time meet the same holds, so they count once."""
+    spans = [(max(one.end_ns for one in some), min(one.begin_ns for one in some)) for some in violations]
+    count, last_end_ns = 0, -math.inf
+    for end_ns, begin_ns in sorted(spans):
+        if begin_ns > last_end_ns + HOLD_NS_MAX:
+            count, last_end_ns = count + 1, end_ns
+    return count
+
+
+def _explain(anomaly: str, pattern: Pattern, total: int, places: Places) -> Explanation:
+    ranked = [text for text, _ in Counter(places[hold.block].text for hold in pattern.holds).most_common()]
+    where = " or ".join(ranked) if len(ranked) <= PLACES_NAMED else f"{', '.join(ranked[:PLACES_NAMED])} or nearby"
+    when = "the violation" if total == 1 else f"{len(pattern.violations)} of {total} violations"
+    ops = [window.op for some in pattern.violations for window in some if window.op is not None]
+    return Explanation(
+        anomaly=anomaly,
+        sentence=f"during {when}, the engine held a thread in {where}, and the others ran on",
+        nodes=tuple(sorted({hold.node for hold in pattern.holds})),
+        begin_ns=min(hold.time_ns for hold in pattern.holds),
+        end_ns=max(hold.time_ns + hold.duration_ns for hold in pattern.holds),
+        ops=tuple(ops[:OPERATIONS_LISTED]),
+    )
+
+
+def _holds_during(windows: Sequence[Window], holds: Sequence[Hold]) -> list[Hold]:
+    return [hold for hold in holds if any(window.overlaps(hold) for window in windows)]
+
+
+def describe_blocks(
+    blocks: set[Block], programs: Sequence[ProgramCoverage], find_file: Callable[[str], Path | None]
+) -> Places:
+    """Return the function and line of each block, or as much as its program tells."""
+    offsets = defaultdict(list)
+    for block in blocks:
+        offsets[block.program].append(block.offset)
+    described: dict[Block, Place] = {}
+    for program in (one for one in programs if one.hash in offsets):
+        name, file = Path(program.path).name, find_file(program.path)
+        if file is None or not file.is_file():
+            for offset in offsets[program.hash]:
+                described[Block(program.hash, offset)] = _describe(Location(), f"{name} at the offset {offset:#x}")
+            continue
+        sources = Sources(file)
+        addresses = {offset: sources.program.elf.address_of(offset) for offset in offsets[program.hash]}
+        locations = sources.locate(list(addresses.values()))
+        for offset, address in addresses.items():
+            described[Block(program.hash, offset)] = _describe(locations[address], f"{name} at {address:#x}")
+    return described
+
+
+def _describe(location: Location, address: str) -> Place:
+    place = f"{Path(location.file).name}:{location.line}" if location.file else address
+    return Place(location.function, f"{location.function} ({place})") if location.function else Place(place, place)

@@ -1,0 +1,107 @@
+"""The part of `--env exact` that runs under the engine: the cluster, the clients and the faults, but no checker.
+
+It reads order.json in the run directory and writes outcome.json there. Each line of progress on its standard output
+starts with `MARK`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from dataclasses import replace
+from typing import Final, Literal, TypeAlias
+
+import msgspec
+
+from seatrial.exit_status import explain
+from seatrial.harness.environments.exact.cluster import spawn_exact
+from seatrial.harness.environments.exact.control import Request, control
+from seatrial.harness.environments.exact.event_loop import new_event_loop
+from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY
+from seatrial.harness.environments.exact.links import unix_bypasses
+from seatrial.harness.output.report.console import Console, Progress
+from seatrial.harness.output.rundir import RunDirectory, client_log_of
+from seatrial.harness.trial.crash_watch import store_crashes
+from seatrial.harness.trial.earned import Claims
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.phases import CouldNotRun
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.run import on_processes
+from seatrial.history import Assertion
+from seatrial.inputs import cancellation
+
+MARK: Final = b"\x1e"
+OUTCOME: Final = "outcome.json"
+Message: TypeAlias = tuple[Literal["phase", "progress", "notice"], str | Progress]  # A call of the console.
+
+
+class Order(msgspec.Struct, frozen=True, kw_only=True):
+    """A trial, with the directory that its relative paths refer to."""
+
+    trial: Trial
+    directory: str
+
+
+class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The results that the checkers need besides the record files. `problem` is set if the trial could not run."""
+
+    problem: str = ""
+    nodes: tuple[int, ...] = ()
+    events: int = 0
+    origin_ns: int = 0
+    faults_ns: int = 0
+    unfinished: list[str] = []
+    observed: Claims | None = None
+    assertions: list[Assertion] = []
+
+
+class _Relay(Console):
+    """Sends the progress to the console outside. The execution is then the same on a terminal and in a pipe."""
+
+    def phase(self, name: str) -> None:
+        _send("phase", name)
+
+    def progress(self, progress: Progress) -> None:
+        _send("progress", progress)
+
+    def notice(self, text: str) -> None:
+        _send("notice", text)
+
+
+def _send(*message: object) -> None:
+    os.write(1, MARK + msgspec.json.encode(message) + b"\n")
+
+
+def _carry_out(order: Order, run: RunDirectory) -> Outcome:
+    os.chdir(order.directory)
+    prepared = Prepared.of(order.trial)
+    relay = _Relay(sys.stderr, quiet=True)
+    with client_log_of(run):
+        collected, cluster = cancellation.run(on_processes(prepared, run, relay, True, spawn_exact), new_event_loop)
+    if collected.crashes:
+        store_crashes(run, collected.crashes)
+    observed = collected.observed
+    if observed is not None and any("links" in fault.needs for fault in prepared.plan.faults):
+        observed = replace(observed, bypasses=unix_bypasses(cluster.nodes))
+    return Outcome(
+        nodes=tuple(cluster.nodes),
+        events=collected.recorder.events,
+        origin_ns=control(Request.ELAPSED) - collected.recorder.now_ns(),
+        faults_ns=collected.faults_ns,
+        unfinished=collected.unfinished,
+        observed=observed,
+        assertions=list(cluster.assertions()),
+    )
+
+
+def main() -> None:
+    try:
+        order = msgspec.json.decode((WORK_DIRECTORY / ORDER).read_bytes(), type=Order)
+        (WORK_DIRECTORY / ORDER).unlink()
+        outcome = _carry_out(order, RunDirectory(WORK_DIRECTORY))
+    except (CouldNotRun, KeyboardInterrupt) as error:  # `loop_watchdog.Blocked` carries the reason
+        outcome = Outcome(problem=str(error))
+    except Exception as error:  # A failure of the harness is reported outside, as UNKNOWN.
+        outcome = Outcome(problem=explain(error))
+    (WORK_DIRECTORY / OUTCOME).write_bytes(msgspec.json.encode(outcome))
+    os._exit(0)  # A client's threads must not keep the run alive.

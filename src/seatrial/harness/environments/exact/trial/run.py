@@ -1,0 +1,277 @@
+"""`seatrial run --env exact`: runs a trial's processes under the engine, and checks the records outside it.
+
+Invariant: a stored trial is repeated with the stored launch, and the two executions are compared. If they differ, the
+verdict says so and is never VALID.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, Final
+
+import msgspec
+
+from seatrial.checkers.base import Validity, Verdict
+from seatrial.env import RealClock
+from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.exact import messages
+from seatrial.harness.environments.exact.bundle import Bundle, can_trap_cpuid
+from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
+from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
+from seatrial.harness.environments.exact.recording import Recording
+from seatrial.harness.environments.exact.trial import inside as exact_inside
+from seatrial.harness.environments.exact.trial.holds import explanations_of
+from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, Message, Order, Outcome
+from seatrial.harness.environments.exact.trial.stored import has_bundled_system, has_recorded_settings, identity_of
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.report.html import render
+from seatrial.harness.output.report.summary import load_summary
+from seatrial.harness.output.rundir import RunDirectory, writing
+from seatrial.harness.trial.crash_watch import load_crashes
+from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
+from seatrial.harness.trial.phases import Collected, CouldNotRun
+from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.run import begin, conclude
+from seatrial.harness.trial.run_record import Environment
+from seatrial.harness.trial.verdict import amended, write_with_report
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.history import Json
+from seatrial.inputs.plugins import file_of, local_imports
+
+# The virtual time for start-up, late faults, recovery and final reads. Each also has a shorter limit of its own.
+SPARE_S: Final = 1800
+SPARE_DURATIONS: Final = 5
+OUTPUT_LINES_KEPT: Final = 10
+ARGUMENTS: Final = ("-c", f"import {exact_inside.__name__} as inside; inside.main()")
+
+
+class ExactRun:
+    """One execution of a trial in a new run directory. `recorded` is the execution that it should repeat, if any."""
+
+    def __init__(self, prepared: Prepared, run: RunDirectory, console: Console, *, must_replay: bool = False) -> None:
+        trial = prepared.trial
+        source = None if trial.recording is None else Path(trial.recording)
+        self.trial = msgspec.structs.replace(trial, recording=None)
+        self.run = run
+        self.recorded: Recording | None = None
+        self.bundle: Bundle | None = None
+        self._console = console
+        self._prepared = replace(prepared, trial=self.trial)
+        self._driver = prepared.driver
+        self._output: list[str] = []
+        try:
+            recorded = source and Recording.load(source)
+            self._started = begin(self._prepared, run)
+            if source and recorded and has_recorded_settings(run.trial, source.with_name(run.trial.name), recorded):
+                self.recorded = recorded
+                self.bundle = self._usable_bundle(source.parent, recorded)
+            elif must_replay:
+                raise BadTrial("the settings differ from the recorded ones, so the run cannot be replayed")
+            elif recorded:
+                console.notice("the settings differ from the recorded ones, so this is a new run and not a replay")
+            self.launcher = self._create_launcher()
+        except CannotRunHere as error:
+            raise CouldNotRun(f"--env exact: {error}") from error
+        except ValueError as error:
+            raise BadTrial(str(error)) from error
+
+    def _usable_bundle(self, directory: Path, recorded: Recording) -> Bundle | None:
+        bundle = None if self.trial.bundle is False else Bundle.of_run(directory)
+        if bundle and not has_bundled_system(self.trial.system, bundle, recorded):
+            self._console.notice(f"{self.trial.system} has changed, so the bundle is not used")
+            return None
+        return bundle
+
+    def _create_launcher(self) -> Launcher:
+        if self.recorded and self.bundle:
+            return BundleLauncher(self._driver, self.recorded, self.bundle)
+        order = self._choose_order()
+        return Launcher(
+            self._driver,
+            msgspec.json.encode(order).decode(),
+            modules=[exact_inside.__name__],
+            texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
+            own_paths=[Path(order.directory), *_users_files(order.trial)],
+            recorded=self.recorded,
+        )
+
+    def _choose_order(self) -> Order:
+        """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
+        trial = msgspec.structs.replace(self.trial, bundle=None).renamed(_absolute)
+        if self.recorded is not None:
+            stored = msgspec.json.decode(self.recorded.launch.order, type=Order)
+            is_there = stored.directory == str(WORK_DIRECTORY) or Path(stored.directory).is_dir()
+            if is_there and _users_texts(stored.trial) == _users_texts(trial):
+                return stored
+        has_relative_paths = trial.system not in systems.BUILT_IN or trial.client or trial.options
+        return Order(trial=trial, directory=str(Path.cwd() if has_relative_paths else WORK_DIRECTORY))
+
+    def execute(self, **changes: Any) -> Execution:
+        """Run the trial, with these changes to the engine's settings."""
+        until_ns = int((SPARE_S + SPARE_DURATIONS * self.trial.duration_s) * 1e9)
+        settings = Settings(seed=self.trial.seed, files_out=self.run.root, until_ns=until_ns)
+        return self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
+
+    def _show(self, line: bytes) -> None:
+        printed, _, encoded = line.partition(MARK)
+        if text := printed.decode(errors="replace").rstrip():
+            self._output = [*self._output[1 - OUTPUT_LINES_KEPT :], text]
+            self._console.notice(text)
+        with suppress(msgspec.DecodeError):  # The line has no message, or a user's code has printed the mark.
+            method, argument = msgspec.json.decode(encoded, type=Message)
+            getattr(self._console, method)(argument)
+
+    def _outcome(self, execution: Execution) -> Outcome:
+        path = self.run.root / OUTCOME
+        if execution.ending == "failed":
+            raise CouldNotRun(f"--env exact: {execution.failure}")
+        if execution.ending == "until":
+            raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
+        if not path.exists():
+            raise CouldNotRun("\n".join([f"the harness ended with status {execution.status}", *self._output]))
+        outcome = msgspec.json.decode(path.read_bytes(), type=Outcome)
+        path.unlink()
+        if outcome.problem:
+            causes = [outcome.problem, self.launcher.divergence(execution), execution.departures.describe()]
+            raise CouldNotRun("; ".join(filter(None, causes)))
+        return outcome
+
+    def conclude(self, execution: Execution) -> dict[str, Json]:
+        """Store the recording, check the run, and return the JSON object of verdict.json."""
+        outcome = self._outcome(execution)
+        recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=outcome.origin_ns)
+        with writing(self.run.root / RECORDING):
+            recording.save(self.run.root / RECORDING)
+            execution.coverage.since(outcome.origin_ns).save(self.run.root)
+        more = []
+        if self.recorded is not None:
+            reason = self.launcher.divergence(execution)
+            self._console.notice(
+                reason or f"replayed exactly: {execution.calls:,} system calls, digest {execution.digest}"
+            )
+            validity = Validity.UNKNOWN if reason else Validity.VALID
+            more.append(Verdict(checker="replay", validity=validity, reason=reason))
+        if languages := " and ".join(execution.coverage.interpreters):
+            self._console.notice(f"in {languages}, threads switch only at system calls, and coverage is not recorded")
+        self._console.phase("checking")
+        recorder = Recorder(RealClock(), keep=False)
+        recorder.events = outcome.events
+        collected = Collected(
+            recorder=recorder,
+            faults=self.run.load_faults(),
+            unfinished=outcome.unfinished,
+            crashes=load_crashes(self.run),
+            observed=outcome.observed,
+            in_files=True,
+            faults_ns=outcome.faults_ns,
+        )
+        tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
+        environment = Environment(verdicts=more, departures=execution.departures)
+        return conclude(self._prepared, self.run, collected, tested, self._started, environment)
+
+    def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
+        """Add the place at which a thread was held at the first anomaly to the verdict and the report."""
+        if verdict["validity"] != "INVALID":
+            return verdict
+        crash = first_crash(self.run)
+        explained = amended(verdict, "the held threads", lambda: explanations_of(self.run, crash, self.launcher.file))
+        if explained == verdict:
+            return verdict
+        with writing(self.run.root):
+            return write_with_report(self.run, explained)
+
+    def store_early_end(self, execution: Execution) -> None:
+        """Store the recording and the bundle of a run that has no verdict, so that it can be debugged."""
+        if not execution.has_begun or (self.run.root / RECORDING).exists():
+            return
+        origin_ns, _ = execution.checkpoints[0]
+        recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=origin_ns)
+        with writing(self.run.root / RECORDING):
+            msgspec.structs.replace(recording, ended_early=True).save(self.run.root / RECORDING)
+        self.pack(execution)
+
+    def pack(self, execution: Execution) -> None:
+        """Store the bundle. If that fails, the verdict stands."""
+        if self.trial.bundle is False:
+            return
+        try:
+            bundle = self.launcher.pack(ARGUMENTS, execution, self.run.root)
+        except (OSError, ValueError) as error:
+            self._console.notice(f"no bundle was stored, so this run replays only on this host: {error}")
+            return
+        if self.bundle is None:
+            self._console.notice(bundle.summary())
+        if execution.coverage.interpreters and not can_trap_cpuid():
+            languages = " and ".join(execution.coverage.interpreters)
+            self._console.notice(f"if native code under {languages} uses rdrand, this run will not replay exactly")
+
+
+def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[str, Json]:
+    """Run or replay the trial, and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
+    exact = ExactRun(prepared, run, console)
+    if exact.bundle is not None:
+        console.notice("replaying the programs in the bundle; --no-bundle runs this host's instead")
+    with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as capture:
+        execution = exact.execute(capture=Path(capture.name), capture_bytes=messages.EXCERPT_BYTES)
+        try:
+            verdict = exact.conclude(execution)
+        except CouldNotRun:
+            exact.store_early_end(execution)
+            raise
+        verdict = exact.explain_holds(verdict)
+        verdict = amended(verdict, "the network excerpt", lambda: _report_messages(run, Path(capture.name)))
+    if verdict["validity"] != "VALID":
+        exact.pack(execution)
+    return verdict
+
+
+def first_crash(run: RunDirectory) -> ErrorExit | None:
+    """Return the first crash of a node that the run has reported, with times of the history."""
+    crashes = {(crash.who, crash.exit_status) for crash in load_crashes(run)}
+    if not crashes:
+        return None
+    recorded = Recording.load(run.root / RECORDING)
+    for node, status, started_ns, time_ns in recorded.error_exits:
+        if (f"node {node}", status) in crashes:
+            return ErrorExit(node, status, started_ns - recorded.origin_ns, time_ns - recorded.origin_ns)
+    return None
+
+
+def _report_messages(run: RunDirectory, capture: Path) -> None:
+    """Add the messages around the first anomaly to the report."""
+    time_ns = next((anomaly.time_ns for _, anomaly in load_summary(run.verdict).anomalies), None)
+    if time_ns is None and (crash := first_crash(run)):
+        time_ns = crash.time_ns
+    if time_ns is None:
+        return
+    captured = messages.read_capture(capture, Recording.load(run.root / RECORDING).origin_ns)
+    with writing(run.network_excerpt):
+        messages.write_text(messages.around(captured, time_ns), run.network_excerpt)
+        render(run)
+
+
+def _absolute(name: str) -> str:
+    file = file_of(name)
+    return name.replace(str(file), os.path.abspath(file), 1) if file else name  # noqa: PTH100
+
+
+def _users_files(trial: Trial) -> list[Path]:
+    files: list[Path] = []
+
+    def note(name: str) -> str:
+        if (file := file_of(name)) is not None and file.is_file():
+            files.extend([file, *(local_imports(file) if file.suffix == ".py" else ())])
+        return name
+
+    msgspec.structs.replace(trial, generated=None).renamed(note)
+    return files
+
+
+def _users_texts(trial: Trial) -> list[str]:
+    return [file.read_text(errors="replace") for file in _users_files(trial)]

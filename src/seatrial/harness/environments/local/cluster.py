@@ -1,0 +1,246 @@
+"""A cluster of local processes, with proxies between them or each in its own network namespace.
+
+`spawn` sets up the processes and proxies. The invariants of `nodes` and `cluster.cluster` apply.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from operator import methodcaller
+from pathlib import Path
+from typing import Any
+
+import httpx
+
+from seatrial.harness.cluster.cluster import Cluster, LinkControl
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver_calls import ask, statuses_of
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.links import Links, Message
+from seatrial.harness.cluster.message_filters import FilterFault, NodeFilters, filtered
+from seatrial.harness.cluster.node import Node
+from seatrial.harness.cluster.node_group import ExitReport
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.environments.local.bypass import has_foreign_listener
+from seatrial.harness.environments.local.linux import disk_faults
+from seatrial.harness.environments.local.netns.client import Network
+from seatrial.harness.environments.local.nodes import ANSWER_S, SIGNAL_TIMEOUT_S, Nodes, http_client
+from seatrial.harness.environments.local.process_tree import family
+from seatrial.harness.output import assertion_files
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.history import Assertion
+from seatrial.inputs import cancellation
+
+LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
+
+
+class ProcessCluster(Nodes, Cluster):
+    """A cluster of processes, with the proxies between them."""
+
+    def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, Node]) -> None:
+        Nodes.__init__(self, spec, driver, run, places)
+        Cluster.__init__(self)
+        self.machines = self._local
+        self.record_files = self._local.record_files
+        self.disk_calls = self._local.disk_calls
+        # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
+        self.make_place: Callable[[int], Awaitable[Node]] | None = None
+        self.proxies: Links | None = None  # The proxies between the nodes.
+        self.network: Network | None = None
+        self._filters: list[NodeFilters] = []  # filters of the active faults
+        # For each node, the task that tells the proxies of its last exit.
+        self._refusing: dict[int, asyncio.Task[None]] = {}
+        # (node, incarnation) -> the time until which an exit is excused, and the fault that excuses it.
+        self._grace: dict[tuple[int, int], tuple[float, str]] = {}
+        self._restarts: dict[int, asyncio.Task[None]] = {}
+        self._closing = False
+
+    async def close(self) -> None:
+        self._closing = True
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(cancellation.cancel_or_abandon, self._refusing.values())
+            if self.network is not None:
+                stack.callback(self.network.close)
+            stack.callback(self._local.close)
+            stack.push_async_callback(super().close)
+            await cancellation.cancel_or_abandon(self._restarts.values())
+            await self._reclaim_files()
+            if self._local.images is not None:  # before directories are removed
+                await self.processes.kill_all()
+                await self._local.images.close()
+
+    async def _reclaim_files(self) -> None:
+        """Stop the containers, and make the files of their users removable."""
+        if self.network is None or not self.driver.container:
+            return
+        with suppress(ClusterError):  # The exit of the network's process has been reported.
+            for node in self._nodes:
+                if self._pid(node):
+                    await Nodes._end(self, node, signal.SIGKILL, SIGNAL_TIMEOUT_S)
+            for name in ("nodes", "volumes", "companions"):
+                await self.network.reclaim(self.run.root / name)
+
+    async def wipe(self, node: int) -> None:
+        if self.network is not None and self.driver.container and not self._pid(node):
+            await self.network.reclaim(self.data_directory(node))
+        await super().wipe(node)
+
+    def crashes(self) -> list[NodeExited]:
+        """Return the crashes. If the seccomp supervisor crashed, omit the later ones, which its absence caused."""
+        found = super().crashes()
+        return found[: 1 + next((n for n, exited in enumerate(found) if exited.who == disk_faults.NAME), len(found))]
+
+    def assertions(self) -> Sequence[Assertion]:
+        beside = [one for companion in self.companions.values() for one in companion.assertions()]
+        return [*assertion_files.read(self.assertion_files), *beside]
+
+    def attach(self, links: Links) -> None:
+        """Attach the running proxies, which enables network faults."""
+        self._links = self.proxies = links
+
+    def attach_router(self, router: LinkControl) -> None:
+        """Attach the router of a `RoutedDriver`, which then applies the network faults."""
+        self._links = router
+
+    def attach_network(self, network: Network) -> None:
+        """Attach the network namespaces. Nodes then start in them, and network faults act on packets."""
+        self._links = self.network = network
+        self.has_packets = True
+
+    def filtered(
+        self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
+    ) -> AbstractAsyncContextManager[FilterFault]:
+        """Return a context manager that makes these nodes of the built-in server drop, delay or alter messages.
+
+        `requests` describe the filters to install. Each is the body of a request to the server's `--test-hooks` API.
+        """
+        urls = {node: self.addresses(node).http or "" for node in nodes}
+        return filtered(NodeFilters(self._http, urls, requests), self._filters)
+
+    def open_http(self) -> httpx.AsyncClient:
+        return http_client(ANSWER_S, self.http_headers)
+
+    async def start(self, node: int, timeout: float | None = None) -> None:
+        restart = self._restarts.get(node)
+        if restart is not None and not restart.done():
+            await asyncio.shield(restart)
+            if self.node_state(node).state != "down":
+                return
+        await self._start(node, timeout)
+
+    async def _start(self, node: int, timeout: float | None) -> None:
+        await self._proxies_updated(node)
+        was_refusing = node in self._refusing
+        # The proxy notices by itself that the node is back, but only some milliseconds later.
+        if was_refusing and self.driver.connects_to_itself:
+            await self._set_down(node, down=False)
+        await super().start(node, timeout)
+        if was_refusing and self.node_state(node).state != "down":
+            await self._set_down(node, down=False)
+        for filters in list(self._filters):
+            await filters.started(node)
+
+    async def _end(self, node: int, number: signal.Signals, timeout: float) -> ExitReport:
+        if self.node_state(node).state == "running":
+            for filters in list(self._filters):
+                await filters.ending(node)
+        report = await super()._end(node, number, timeout)
+        await self._proxies_updated(node)
+        return report
+
+    def _went_down(self, node: int) -> None:
+        if not self._closing:
+            self._refusing[node] = asyncio.ensure_future(self._set_down(node, down=True))
+
+    @property
+    def client_proxies(self) -> Links | None:
+        return self.proxies if self.network is None else self.network.clients
+
+    async def _set_down(self, node: int, *, down: bool) -> None:
+        if (links := self.client_proxies) is not None:
+            await links.set_down(node, down)
+
+    async def _proxies_updated(self, node: int) -> None:
+        """Wait until the proxies have been notified that the node went down. Raises ClusterError if that failed."""
+        if node in self._refusing:
+            await asyncio.shield(self._refusing[node])
+
+    def still_serving(self, node: int) -> bool:
+        state = self.node_state(node)
+        # A stopped node has no process through which its namespace could be inspected.
+        if self.network is not None and state.state == "down":
+            return False
+        pids = family(self._pid(node))
+        listen, foreign = self._node(node).place.ports, self.driver.companion_ports
+        return has_foreign_listener([address for port, address in listen.items() if port not in foreign], pids)
+
+    def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:
+        if pattern:
+            return sorted(path for path in self.data_directory(node).glob(pattern) if path.is_file())
+        return [self.run.node(node) / name for name in ("stdout.log", "stderr.log")]
+
+    async def maintain(self, operation: str, node: int) -> None:
+        async with self.open_http() as http:
+            await ask(http, self.driver.maintain, operation, self._node(node).place)
+
+    async def operate(self, operation: str, *nodes: int) -> None:
+        async with self.open_http() as http:
+            await ask(http, methodcaller(operation, *(self._node(node).place for node in nodes)), self.driver)
+
+    async def form(self) -> None:
+        """Make one attempt to join the started nodes into a cluster. Raises NoAnswer."""
+        await ask(self._http, self.driver.form, self.places)
+
+    async def sent_messages(self) -> list[Message]:
+        return [] if self.proxies is None else await self.proxies.sent_messages()
+
+    async def add_node(self, node: int) -> str:
+        """Add a stopped node with an empty directory that will wait to be made a member, and return its peer address.
+
+        Raises ClusterError if the number was used before or the cluster has no links.
+        """
+        if node in self.nodes:
+            raise ClusterError(f"node {node} already exists; the cluster has {list(self.nodes)}")
+        if self.make_place is None:
+            raise ClusterError("adding a node requires a cluster with links: start it with ClusterSpec(links=True)")
+        place = await self.make_place(node)
+        self._add_place(place)
+        return place.advertised
+
+    async def _ask(self, node: int, *, digest: bool) -> tuple[NodeStatus, ...]:
+        return await statuses_of(self._http, self.driver, self._node(node).place, self.nodes, digest=digest)
+
+    def _can_serve(self, node: int) -> bool:
+        if self.driver.restart_needs_all_nodes and len(self.running()) < len(self.nodes):
+            return False
+        return node in (self.connected_majority() or ())
+
+    def _namespace(self, node: int) -> Sequence[int]:
+        return () if self.network is None else self.network.namespace(node)
+
+    async def _spawned(self, node: int, pids: Sequence[int]) -> None:
+        if self.proxies is not None:
+            await self.proxies.set_caller(node, pids)
+
+    def allow_late_exit(self, node: int, fault: str) -> None:
+        until = asyncio.get_running_loop().time() + LATE_EXIT_S
+        self._grace[node, self.node_state(node).incarnation] = until, fault
+
+    def _exited(self, node: int, exited: NodeExited) -> None:
+        until, fault = self._grace.pop((node, exited.incarnation), (0.0, ""))
+        if asyncio.get_running_loop().time() < until and not self.may_exit[node] and not self._closing:
+            exited.fault = fault
+            self.excuse_exit(exited)
+            self._restarts[node] = asyncio.ensure_future(self._restart_after_exit(node))
+
+    async def _restart_after_exit(self, node: int) -> None:
+        try:
+            # These errors are reported through `crashes` and `overdue_nodes`.
+            with suppress(NodeExited, DeadlineExceeded):
+                await self._start(node, None)
+        except ClusterError as error:
+            self._node(node).overdue = f"node {node} could not be restarted: {error}"

@@ -1,0 +1,190 @@
+"""Keeps a node of an exploration from changing files outside the exploration, and reports each attempt.
+
+    A file that is opened for writing   The node gets a private copy instead.
+    A new name in /tmp or /dev/shm      It is allowed, and removed when the node's run ends.
+    Any other change                    It fails with EROFS.
+
+This protects against accidents. It is no security boundary, since a path can change after it has been examined.
+"""
+
+# pathlib is too slow here, because a node waits for every call.
+# ruff: noqa: PTH103, PTH112, PTH114, PTH115, PTH116, PTH118, PTH120
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import re
+import shutil
+import stat
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from seatrial.harness.environments.local.linux.seccomp_calls import Change, Intent
+from seatrial.harness.environments.local.persistence import HOME, is_modelled
+
+SHARED_MEMORY: Final = "/dev/shm/"
+NOT_FILES: Final = ("/dev/", "/proc/", "/sys/")
+# Runtimes keep these for themselves, and work without them.
+RUNTIME_CACHE: Final = re.compile(r"/(__pycache__|hsperfdata_[^/]*)(/|$)")
+COPY_BYTES_MAX: Final = 64 << 20
+PATHS_MAX: Final = 12  # For each kind of observation. All of them must fit into one message to the harness.
+PATH_CHARACTERS: Final = 250
+
+
+class Seen(StrEnum):
+    """A kind of action that an exploration cannot test like an operation in the data directory."""
+
+    REFUSED = "refused-interface"
+    STALLED = "stall"  # The harness observes this one, and names the fault.
+    TEMPORARY = "shared-temporary-file"
+    APPENDED = "appended-outside"
+    CREATED = "created-outside"
+    CHANGED = "changed-outside"
+
+
+OUTSIDE: Final = (Seen.APPENDED, Seen.CREATED, Seen.CHANGED)  # The changes that are diverted or refused.
+
+
+class Observation(NamedTuple):
+    """Such an action, with the name of the interface or the absolute path."""
+
+    kind: Seen
+    name: str
+
+
+class Ruling(NamedTuple):
+    """The treatment of a call. By default, the kernel executes it."""
+
+    error: int = 0
+    copy: int | None = None  # A descriptor to return in place of the file that the call opens.
+
+
+def is_view(path: str, user_home: str) -> bool:
+    """Return whether a name in a private home directory is a link to the user's own file."""
+    if not os.path.islink(path):
+        return False
+    target = os.readlink(path)
+    name = target.removeprefix(user_home.rstrip("/"))
+    return target == user_home.rstrip("/") + name and path.endswith(HOME.removeprefix("..") + name)
+
+
+class Confinement:
+    """The limits of one run of a node. `own` is the exploration's directory, and `directory` is the node's data.
+
+    If `only_home` is true, the process is a command of the user's, and only the configuration in `user_home` is
+    protected from it.
+    """
+
+    def __init__(self, own: str, directory: str, user_home: str, *, only_home: bool) -> None:
+        self.user_home = user_home
+        self.observed: list[Observation] = []
+        self.on_unexamined = Ruling() if only_home else Ruling(errno.EROFS)  # For a call whose path cannot be read.
+        self._own = own + "/"
+        self._home = os.path.normpath(os.path.join(directory, HOME)) + "/"
+        self._copies_directory = os.path.join(os.path.dirname(directory), "copies")
+        self._only_home = only_home
+        self._created: dict[str, None] = {}  # The names in shared temporary directories, in order.
+        self._copies: dict[str, str] = {}
+
+    def observe(self, kind: Seen, name: str) -> None:
+        observation = Observation(kind, name[:PATH_CHARACTERS])
+        if observation not in self.observed and sum(one.kind == kind for one in self.observed) < PATHS_MAX:
+            self.observed.append(observation)
+
+    def is_temporary(self, path: str) -> bool:
+        """Return whether the node was allowed to create this file in a shared directory such as /tmp."""
+        return path in self._created and not path.startswith(SHARED_MEMORY)
+
+    def release(self) -> None:
+        """Remove the copies, and the names that the node created in shared directories."""
+        shutil.rmtree(self._copies_directory, ignore_errors=True)
+        for path in reversed(self._created):
+            with contextlib.suppress(OSError):  # The node has removed it, or another program uses the directory.
+                (os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink)(path)
+
+    def rule(self, changes: Sequence[Change]) -> Ruling:
+        """Decide about a call that makes these changes. Raises OSError."""
+        rulings = [self._rule(change) for change in changes if self._is_foreign(change)]
+        return next((ruling for ruling in rulings if ruling != Ruling()), Ruling())
+
+    def _is_foreign(self, change: Change) -> bool:
+        path = change.path
+        if (path + "/").startswith(self._own):
+            return path.startswith(self._home) and is_view(path, self.user_home)
+        if path.startswith(NOT_FILES) and not path.startswith(SHARED_MEMORY):
+            return False
+        if self._only_home:
+            return change.named.startswith(self._home) or path.startswith(self.user_home + "/.")
+        return path not in self._created
+
+    def _rule(self, change: Change) -> Ruling:
+        try:
+            status = os.lstat(change.path)
+        except (FileNotFoundError, NotADirectoryError):
+            return self._rule_on_new(change)
+        if not is_modelled(status) or change.intent is Intent.CREATE:
+            return Ruling()
+        if change.intent is Intent.LINK:  # Writes to the new name would reach the user's file.
+            return Ruling(errno.EXDEV)
+        if change.intent is not Intent.OPEN:
+            return self._refuse(Seen.CHANGED, change)
+        is_exclusive = change.flags & os.O_CREAT and change.flags & os.O_EXCL
+        is_read_only = not change.flags & (os.O_ACCMODE | os.O_TRUNC)
+        if is_exclusive or is_read_only or not stat.S_ISREG(status.st_mode):
+            return Ruling()
+        if not os.access(change.path, os.W_OK):
+            return Ruling(errno.EACCES)
+        # An empty file, such as a lock, can only grow.
+        return self._divert(Seen.CHANGED if status.st_size else Seen.APPENDED, change, status.st_size)
+
+    def _rule_on_new(self, change: Change) -> Ruling:
+        parent = os.path.dirname(change.path)
+        creates = change.intent in (Intent.CREATE, Intent.REPLACE) or change.flags & os.O_CREAT
+        if not creates or not os.path.isdir(parent):
+            return Ruling()
+        if RUNTIME_CACHE.search(change.path):
+            return Ruling(errno.EROFS)
+        if parent in self._created or _is_shared(parent):
+            self._created[change.path] = None
+            if self.is_temporary(change.path):
+                self.observe(Seen.TEMPORARY, change.path)
+            return Ruling()
+        if not os.access(parent, os.W_OK):
+            return Ruling(errno.EACCES)
+        if change.intent is Intent.OPEN:
+            return self._divert(Seen.CREATED, change, 0)
+        return self._refuse(Seen.CREATED, change)
+
+    def _refuse(self, kind: Seen, change: Change) -> Ruling:
+        if not RUNTIME_CACHE.search(change.path):
+            self.observe(kind, self._users_path(change))
+        return Ruling(errno.EROFS)
+
+    def _divert(self, kind: Seen, change: Change, size: int) -> Ruling:
+        appends = change.flags & (os.O_APPEND | os.O_TRUNC | os.O_ACCMODE) == os.O_APPEND | os.O_WRONLY
+        needs_content = size and not appends and not change.flags & os.O_TRUNC
+        if needs_content and size > COPY_BYTES_MAX:
+            return self._refuse(kind, change)
+        self.observe(Seen.APPENDED if appends else kind, self._users_path(change))
+        if change.path not in self._copies:
+            os.makedirs(self._copies_directory, exist_ok=True)
+            self._copies[change.path] = os.path.join(self._copies_directory, str(len(self._copies)))
+            if needs_content:
+                shutil.copyfile(change.path, self._copies[change.path])
+        return Ruling(copy=os.open(self._copies[change.path], change.flags | os.O_CREAT, 0o600))
+
+    def _users_path(self, change: Change) -> str:
+        """Return the path that the node would have used outside an exploration."""
+        for path in (change.named, change.path):
+            if path.startswith(self._home):
+                return os.path.join(self.user_home, path.removeprefix(self._home))
+        return change.path
+
+
+def _is_shared(directory: str) -> bool:
+    """Return whether all users keep temporary files in this directory."""
+    mode = stat.S_ISVTX | stat.S_IWOTH
+    return os.stat(directory).st_mode & mode == mode

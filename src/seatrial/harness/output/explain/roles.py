@@ -1,0 +1,80 @@
+"""Finds the role that the nodes behind a group of operations had in common."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from seatrial.harness.cluster.status import UP
+from seatrial.harness.output.explain.affected import Affected
+from seatrial.history import StatusSample
+
+LEADER: Final = "leader"
+DEPOSED: Final = "a deposed leader"
+# An unchanged status is recorded again only after 2 s.
+STATUS_AGE_NS_MAX: Final = 2_500_000_000
+
+
+class Roles:
+    """The roles that the nodes reported over time."""
+
+    def __init__(self, statuses: Iterable[StatusSample]) -> None:
+        self._samples: dict[str, dict[int | None, list[StatusSample]]] = defaultdict(lambda: defaultdict(list))
+        for sample in statuses:
+            if sample.role is not None:
+                self._samples[sample.group][sample.node].append(sample)
+
+    def common_to(self, operations: Sequence[Affected]) -> str | None:
+        """Return the role that each operation's node had in all its groups, if it is always the same."""
+        roles = {role for operation in operations for role in self._roles_during(operation) or [None]}
+        if roles == {LEADER, DEPOSED}:
+            return LEADER
+        return roles.pop() if len(roles) == 1 and UP not in roles else None
+
+    def _roles_during(self, operation: Affected) -> list[str | None]:
+        roles = (self._role_in(group, operation) for group in self._samples)
+        return [role for role in roles if role is not None]
+
+    def _role_in(self, group: str, operation: Affected) -> str | None:
+        samples = self._samples[group].get(operation.node, [])
+        begin_ns, end_ns = operation.request.time_ns, operation.response.time_ns
+        first, last = max(0, _count_until(samples, begin_ns) - 1), _count_until(samples, end_ns)
+        during = samples[first:last]
+        leading = [sample for sample in during if sample.role == LEADER]
+        if leading and self._has_successor(leading[-1], end_ns):
+            return DEPOSED
+        if not during or during[-1].time_ns < end_ns - STATUS_AGE_NS_MAX:
+            return None
+        # A status is older than the response. If the next one differs, either may have been the node's role.
+        following = samples[last : last + 1]
+        if during[-1].role != LEADER and any(sample.role == LEADER for sample in following):
+            return None
+        return during[-1].role
+
+    def _has_successor(self, leader: StatusSample, until_ns: int) -> bool:
+        """Return whether another node had claimed to lead a later term by that time."""
+        for node, samples in self._samples[leader.group].items():
+            count = _count_until(samples, until_ns)
+            if node != leader.node and count and self._is_later_leader(samples[count - 1], leader):
+                return True
+        return False
+
+    def _is_later_leader(self, other: StatusSample, leader: StatusSample) -> bool:
+        if other.role != LEADER:
+            return False
+        if other.term is not None and leader.term is not None:
+            return other.term > leader.term
+        return self._leading_since_ns(other) > self._leading_since_ns(leader)
+
+    def _leading_since_ns(self, leader: StatusSample) -> int:
+        samples = self._samples[leader.group][leader.node]
+        place = _count_until(samples, leader.time_ns) - 1
+        while place > 0 and samples[place - 1].role == LEADER:
+            place -= 1
+        return samples[place].time_ns
+
+
+def _count_until(samples: Sequence[StatusSample], time_ns: int) -> int:
+    return bisect_right(samples, time_ns, key=lambda sample: sample.time_ns)

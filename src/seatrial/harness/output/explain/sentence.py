@@ -1,0 +1,193 @@
+"""Words what the operations behind an anomaly have in common: the node, its role, the interval and the fault.
+
+Invariant: a sentence states only what the records show, and claims no cause. Without a pattern, there is none.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.output.explain.affected import LOST, Affected, Group, Symptom, affected_groups
+from seatrial.harness.output.explain.patterns import ENCLOSED_SHARE, pattern_of
+from seatrial.harness.output.explain.roles import DEPOSED, Roles
+from seatrial.harness.output.explain.stale_reads import common_node
+from seatrial.harness.output.explain.timing import RECORDING_NS, Link, Span, spans_of
+from seatrial.harness.output.report.summary import Explanation
+from seatrial.history import StatusSample
+from seatrial.inputs.wording import plural
+
+OPERATIONS_LISTED: Final = 20
+ENDING_NS: Final = 500_000_000  # A response this soon after a heal came as the fault ended.
+NONLINEARIZABLE: Final = "nonlinearizable"
+VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
+
+
+def explanations(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Explanation]:
+    """Return at most one explanation for each checker and name of anomaly, the earliest first."""
+    spans = spans_of(evidence.faults)
+    found = [one for verdict in verdicts for one in _of_checker(verdict, evidence, spans)]
+    return sorted(found, key=lambda one: one.begin_ns)
+
+
+def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Iterator[Explanation]:
+    patterns = [(group, pattern_of(group, spans)) for group in affected_groups(verdict, evidence.history)]
+    unlinked = [group for group, linked in patterns if not linked]
+    patterns = [(group, linked) for group, linked in patterns if linked]
+    patterns.sort(key=lambda pattern: _strength(pattern[1]))
+    strongest = {group.anomaly: (group, linked) for group, linked in patterns}
+    if LOST.isdisjoint(strongest) and (of_node := _of_common_node(verdict, evidence, spans)):
+        strongest.pop(of_node.anomaly, None)
+        yield of_node
+    for group, linked in strongest.values():
+        yield _explain(group, linked, evidence.statuses)
+    for group in unlinked:
+        is_unexplained = group.symptom is Symptom.LOST and group.anomaly not in strongest
+        if is_unexplained and Roles(evidence.statuses).common_to(group.operations) == DEPOSED:
+            yield _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
+    divergences = [one for one in verdict.anomalies if one.name == "replica-divergence"]
+    if divergences:
+        yield from _of_divergence(min(divergences, key=lambda one: one.time_ns or 0), evidence.statuses, spans)
+
+
+def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Explanation | None:
+    """Name the node behind most stale reads of registers, even if they have no fault in common."""
+    anomalies = [one for one in verdict.anomalies if one.name == NONLINEARIZABLE]
+    group = common_node(NONLINEARIZABLE, {one.key for one in anomalies}, evidence.history) if anomalies else None
+    if group is None:
+        return None
+    linked = pattern_of(group, spans)
+    if len(linked) >= ENCLOSED_SHARE * len(group.operations):
+        return _explain(group, linked, evidence.statuses)
+    return _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
+
+
+def _between(operations: Sequence[Affected]) -> str:
+    return f"between {operations[0].request.time_ns / 1e9:.1f} s and {operations[-1].response.time_ns / 1e9:.1f} s"
+
+
+def _strength(linked: Sequence[tuple[Affected, Link]]) -> tuple[int, int]:
+    _, link = linked[0]
+    return len(linked), ("after", "before", "during").index(link.relation)
+
+
+def _explain(group: Group, linked: Sequence[tuple[Affected, Link]], statuses: Sequence[StatusSample]) -> Explanation:
+    operations = [one for one, _ in linked]
+    faults = list({link.fault.injected.id: link.fault for _, link in linked}.values())
+    return _explanation(group, operations, _when(linked, faults, _nodes_of(operations)), faults, statuses)
+
+
+def _nodes_of(operations: Sequence[Affected]) -> tuple[int, ...]:
+    """Return the nodes of the operations, or none if the client hides any."""
+    nodes = [one.node for one in operations if one.node is not None]
+    return tuple(sorted(set(nodes))) if len(nodes) == len(operations) else ()
+
+
+def _explanation(
+    group: Group, operations: Sequence[Affected], when: str, faults: Sequence[Span], statuses: Sequence[StatusSample]
+) -> Explanation:
+    nodes = _nodes_of(operations)
+    subject = node_names(nodes) if nodes else "the cluster"
+    if role := Roles(statuses).common_to(operations):
+        subject += f", each as {role}," if len(nodes) > 1 else f", as {role},"
+    verb = VERBS.get(group.symptom, "acknowledged")
+    clauses = [f"{subject} {verb} {_share(len(operations), group)} {when}"]
+    if missing_on := frozenset.intersection(*(one.missing_on for one in operations)):
+        clauses.append(f"{'it is' if len(operations) == 1 else 'they are'} missing on {node_names(sorted(missing_on))}")
+    discarded = sum(fault.observed("writes_lost") or 0 for fault in faults)
+    if discarded:
+        clauses.append(f"this discarded {plural(discarded, 'file write')} that had not been synced")
+    return Explanation(
+        anomaly=group.anomaly,
+        sentence="; ".join(clauses),
+        nodes=nodes,
+        faults=tuple(fault.injected.id for fault in faults),
+        begin_ns=operations[0].request.time_ns,
+        end_ns=operations[-1].response.time_ns,
+        ops=tuple(one.request.index for one in operations[:OPERATIONS_LISTED]),
+    )
+
+
+def _share(count: int, group: Group) -> str:
+    if group.total == 1:
+        return f"the {group.symptom.value}"
+    if count == group.total == 2:
+        return f"both {group.symptom.value}s"
+    everything = plural(group.total, group.symptom.value)
+    if count == group.total:
+        return f"all {everything}"
+    is_partial = len(group.operations) < group.total and not group.is_counted
+    return f"{'at least ' if is_partial else ''}{count:,} of {everything}"
+
+
+def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes: tuple[int, ...]) -> str:
+    relation = linked[0][1].relation
+    if relation == "during" and all(_is_at_the_end(one, link.fault) for one, link in linked):
+        return f"as {_name(faults)} ended"
+    if relation == "during":
+        return f"during {_name(faults)}"
+    farthest_ns = max(abs(link.fault.begin_ns - one.response.time_ns) for one, link in linked)
+    interval = f"in the {max(1, math.ceil(farthest_ns / 1e8)) / 10:g} s {relation}"
+    first = faults[0]
+    if len(faults) > 1 or not first.is_power_failure:
+        return f"{interval} {_name(faults)}"
+    victims = node_names(first.injected.targets)
+    if first.injected.targets == nodes:
+        victims = "it" if len(nodes) == 1 else "they"
+    return f"{interval} {victims} lost power at {first.begin_ns / 1e9:.1f} s"
+
+
+def _is_at_the_end(operation: Affected, fault: Span) -> bool:
+    """Return whether the request was pending until the fault was healed."""
+    response_ns = operation.response.time_ns
+    return operation.request.time_ns < fault.end_ns - RECORDING_NS < response_ns < fault.end_ns + ENDING_NS
+
+
+def _name(faults: Sequence[Span]) -> str:
+    first = f'"{faults[0].injected.description}" at {faults[0].begin_ns / 1e9:.1f} s'
+    if len(faults) == 1:
+        return first
+    return f"{first} or {plural(len(faults) - 1, f'other {faults[0].kind} fault')}"
+
+
+def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[Span]) -> Iterator[Explanation]:
+    """Name the replicas whose state no other has, and the faults on them since they last agreed with the others."""
+    by_index: dict[int | None, dict[int, StatusSample]] = defaultdict(dict)
+    for sample in statuses:
+        if sample.group == anomaly.key and sample.digest is not None:
+            by_index[sample.last_applied][sample.node] = sample
+    compared = by_index[anomaly.detail.get("last_applied")].values()
+    votes = Counter(sample.digest for sample in compared)
+    alone = [sample for sample in compared if votes[sample.digest] == 1]
+    if not alone or len(votes) < 2:
+        return
+    nodes = tuple(sorted(sample.node for sample in alone))
+    differed_ns = anomaly.time_ns or alone[0].time_ns
+    agreed_ns = min(_last_agreement_ns(node, by_index.values(), differed_ns) for node in nodes)
+    faults = [span for span in spans if any(map(span.hits, nodes)) and span.overlaps(agreed_ns, differed_ns)]
+    kinds = {span.kind for span in faults}
+    if len(kinds) != 1 and len(faults) != 2:
+        return
+    after = _name(faults) if len(kinds) == 1 else " and ".join(_name([span]) for span in faults)
+    difference = "alone differs from the others" if len(nodes) == 1 else "differ from each other"
+    yield Explanation(
+        anomaly=anomaly.name,
+        sentence=f"{node_names(nodes)} {difference}, at {differed_ns / 1e9:.1f} s, after {after}",
+        nodes=nodes,
+        faults=tuple(span.injected.id for span in faults),
+        begin_ns=agreed_ns,
+        end_ns=differed_ns,
+    )
+
+
+def _last_agreement_ns(node: int, comparisons: Iterable[Mapping[int, StatusSample]], before_ns: int) -> int:
+    agreed_ns = 0
+    for by_node in comparisons:
+        is_compared = node in by_node and len(by_node) > 1 and by_node[node].time_ns < before_ns
+        if is_compared and len({sample.digest for sample in by_node.values()}) == 1:
+            agreed_ns = max(agreed_ns, by_node[node].time_ns)
+    return agreed_ns

@@ -1,0 +1,186 @@
+"""Words the summary of a run: what was tested, what went wrong with one example, and what the faults reached.
+
+Invariant: the reasons for UNKNOWN and the replay command are complete, even if the summary then exceeds the screen.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from seatrial.checkers import verdict_text
+from seatrial.harness.output.report.summary import (
+    NOT_CHECKED,
+    AnomalySummary,
+    CheckerSummary,
+    RunSummary,
+    headline,
+    one_sentence,
+    ordered_checkers,
+    plural,
+)
+from seatrial.history import Json
+from seatrial.inputs.screen import COLUMNS, LABEL_COLUMNS, Paragraph, without_middle
+
+STYLES: Final = {"VALID": "green", "INVALID": "red", "UNKNOWN": "yellow", "UNFINISHED": "blue", NOT_CHECKED: "dim"}
+GLYPHS: Final = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…", NOT_CHECKED: "-"}
+REPLAY_COLUMNS_MAX: Final = 3 * COLUMNS - LABEL_COLUMNS
+_STOPPED_EARLY: Final = re.compile(r"ended after (\S+ s) with a violation")
+_GAP: Final = Paragraph("", "", keep=0, rank=4)
+
+
+def synopsis(summary: RunSummary, *, report: str | None = None, verbose: bool = False) -> list[Paragraph]:
+    """Return the paragraphs of the summary. With `verbose`, they include every checker and listed anomaly."""
+    title = f"{GLYPHS.get(summary.validity, '?')} {summary.validity}  {_subject(summary)}"
+    parts = [Paragraph("", title, f"bold {STYLES.get(summary.validity, 'yellow')}", keep=2)]
+    parts += [*_findings(summary, verbose), _GAP]
+    parts += [Paragraph("program", summary.program, keep=1, rank=6)] if summary.program else []
+    parts += _each_checker(summary) if verbose else _checkers(summary)
+    parts += [*_faults(summary, verbose), *_client_errors(summary, verbose)]
+    parts += [Paragraph("note", text, "yellow", keep=2) for text in summary.report_errors]
+    if summary.replay:
+        parts.append(Paragraph("replay", summary.replay if verbose else replay_command(summary), verbatim=True))
+    return parts + ([] if report is None else [Paragraph("report", report, verbatim=True)])
+
+
+def bare_synopsis(verdict: Mapping[str, Json], error: Exception) -> list[Paragraph]:
+    """Return the validity and the first anomaly of each checker, for a verdict on which `synopsis` has failed."""
+    firsts = [checker["anomalies"][0] for checker in verdict["checkers"] if checker["anomalies"]]
+    return [
+        Paragraph("", f"{GLYPHS[verdict['validity']]} {verdict['validity']}", "bold"),
+        *(Paragraph("", f"{anomaly['name']}: {anomaly['message']}", "red") for anomaly in firsts),
+        Paragraph("note", f"the summary could not be produced: {type(error).__name__}: {error}"),
+    ]
+
+
+def _subject(summary: RunSummary) -> str:
+    parts = [Path(summary.tested).name if Path(summary.tested).is_absolute() else summary.tested]
+    parts += [plural(summary.nodes, "node")] if summary.nodes else []
+    parts += ["simulated"] if summary.environment == "sim" else []
+    parts += [f"workload {','.join(Path(name).name for name in summary.workloads)}"] if summary.workloads else []
+    return ", ".join(filter(None, parts))
+
+
+def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
+    found = summary.anomalies if summary.validity == "INVALID" else ()
+    parts = [part for pair in (found if verbose else found[:1]) for part in _example(*pair)]
+    undecided = [one for one in summary.checkers if one.validity == "UNKNOWN" and one.reason]
+    if summary.validity == "UNKNOWN" and undecided:
+        undecided.sort(key=lambda one: one.checker != "assumptions")  # An incomplete run explains the other reasons.
+        reasons = dict.fromkeys(one.brief_reason for one in undecided)
+        return [*(Paragraph("", reason) for reason in reasons), Paragraph("", "This is not a pass.")]
+    if not found:
+        return [Paragraph("", one_sentence(summary))]
+    if summary.anomaly_count > 1:
+        counts = ", ".join(f"{count:,} {name}" for name, count in _anomaly_counts(summary).most_common())
+        parts.append(Paragraph("", f"In all: {counts}." + ("" if verbose else " --verbose shows more."), keep=2))
+    explanations = sorted(summary.explanations, key=lambda one: one.anomaly != found[0][1].name)
+    parts += [Paragraph("why", one.sentence, "bold") for one in (explanations if verbose else explanations[:1])]
+    for statement in summary.documented:
+        names = [name for name in statement.anomalies if any(one.name == name for _, one in found)]
+        text = f"Documented behavior ({', '.join(names or statement.anomalies)}): {statement.statement}"
+        parts.append(Paragraph("", text, keep=2, rank=2))
+    for one in undecided:
+        if stopped := _STOPPED_EARLY.search(one.reason):
+            parts.append(Paragraph("", f"The run stopped early, after {stopped[1]}. Use --keep-going to continue."))
+        else:
+            parts.append(Paragraph("", f"Undecided ({one.checker}): {one.brief_reason}", "yellow"))
+    return parts
+
+
+def _example(checker: CheckerSummary, anomaly: AnomalySummary) -> list[Paragraph]:
+    is_cycle = "because" in anomaly.detail
+    title = "" if is_cycle else f"{verdict_text.title(anomaly.name, anomaly.detail)}: "
+    parts = [Paragraph("", title + headline(checker, anomaly), "red", keep=4, rank=1)]
+    if lines := verdict_text.argument(anomaly.detail):
+        parts.append(Paragraph("", "\n".join("  " + line.replace("\n", "\\n") for line in lines), keep=3, rank=3))
+    return parts
+
+
+def _anomaly_counts(summary: RunSummary) -> Counter[str]:
+    """Count the anomalies by name. If a checker gives only a total for several names, they share that total."""
+    counts: Counter[str] = Counter()
+    for checker in (one for one in summary.checkers if one.anomalies):
+        listed = Counter(anomaly.name for anomaly in checker.defects)
+        total = verdict_text.anomaly_count(checker.stats, len(checker.anomalies))
+        stated = checker.stats.get("anomalies")
+        by_name = {name: stated.get(name, 0) for name in listed} if isinstance(stated, dict) else listed
+        counts.update(by_name if sum(by_name.values()) == total else {" or ".join(listed): total})
+    return counts
+
+
+def _checkers(summary: RunSummary) -> list[Paragraph]:
+    """Name the checkers by result, followed by their remarks, such as the isolation level that was checked."""
+    parts = []
+    listed = [one for one in summary.checkers if not _STOPPED_EARLY.search(one.reason)]  # The headline says that.
+    for label, state in (("failed", "INVALID"), ("unknown", "UNKNOWN"), ("passed", "VALID"), ("skipped", NOT_CHECKED)):
+        if names := [one.checker for one in listed if one.state == state]:
+            parts.append(Paragraph(label, ", ".join(dict.fromkeys(names)), keep=1, rank=7))
+    for one in ordered_checkers(summary):
+        notes = [line.removeprefix("Note: ").rstrip(".") for line in verdict_text.remarks(one.stats)]
+        notes += [one.brief_reason] if one.state == "VALID" and one.reason else []
+        notes += [f"{one.checker}: {one.coverage}"] if one.unknown_operations else []
+        parts += [Paragraph("note", "; ".join(notes), keep=1, rank=5)] if notes else []
+    return parts
+
+
+def _each_checker(summary: RunSummary) -> list[Paragraph]:
+    parts = []
+    for one in ordered_checkers(summary):
+        count = verdict_text.anomaly_count(one.stats, len(one.anomalies)) if one.anomalies else 0
+        found = plural(count, "anomaly", "anomalies") + " found" if count else ""
+        remark = "; ".join(filter(None, dict.fromkeys((found, one.not_checked, one.reason.strip(), one.coverage))))
+        first = f"{GLYPHS.get(one.state, '?')} {one.state}  {one.checker}" + (f": {remark}" if remark else "")
+        parts.append(Paragraph("", first, STYLES.get(one.state, "yellow")))
+        parts += [Paragraph("", f"  {line}") for line in verdict_text.remarks(one.stats)]
+    versions = ", ".join(f"{name} {version}" for name, version in summary.versions.items())
+    return [*parts, _GAP, *([Paragraph("versions", versions)] if versions else [])]
+
+
+def _faults(summary: RunSummary, verbose: bool) -> list[Paragraph]:
+    parts = []
+    if summary.faults.injected:
+        counts = (f"{kind} {summary.faults.bit.get(kind, 0)}/{n}" for kind, n in summary.faults.injected.items())
+        parts.append(Paragraph("faults", f"took effect: {', '.join(counts)}", keep=2, rank=8))
+    elif summary.validity == "VALID" and summary.workloads:
+        parts.append(Paragraph("faults", "none; add --faults kill,partition or --faults all"))
+    if summary.reached.reactions:
+        reactions = f"caused an election or client errors: {summary.reached.describe_reactions()}"
+        parts.append(Paragraph(" ", reactions, keep=1, rank=9))
+        parts.append(Paragraph("reached", summary.reached.describe(), keep=2))
+    if services := summary.reached.services_without_faults:
+        parts.append(Paragraph("services", f"no fault reached {', '.join(services)}"))
+    if (messages := summary.reached.messages_per_operation) is not None:
+        parts.append(Paragraph("traffic", f"{messages:g} messages per operation"))
+    if summary.reached.leniency:
+        parts.append(Paragraph("lenient", summary.reached.leniency))
+    if summary.tunables:
+        tunables = ", ".join(f"{name}={value}" for name, value in summary.tunables.items())
+        parts.append(Paragraph("tunables", tunables, keep=1, rank=10))
+    return parts
+
+
+def _client_errors(summary: RunSummary, verbose: bool) -> list[Paragraph]:
+    total = summary.stats.get("operations")
+    shares = [
+        f"{one.count:,}" + (f" ({one.count / total:.1%})" if isinstance(total, int) and total else "")
+        for one in summary.client_errors
+    ]
+    width = max(map(len, shares), default=0)
+    parts: list[Paragraph] = []
+    for share, one in zip(shares, summary.client_errors, strict=True):
+        text = one.error if verbose else without_middle(one.brief or one.error, COLUMNS - LABEL_COLUMNS - width - 1)
+        keep = 0 if parts else 1
+        parts.append(Paragraph(" " if parts else "errors", f"{share.ljust(width)} {text}", keep=keep, rank=11))
+    return parts
+
+
+def replay_command(summary: RunSummary) -> str:
+    """Return the replay command. A long one is replaced by the equivalent command that names the stored trial."""
+    if len(summary.replay) <= REPLAY_COLUMNS_MAX or not (summary.run_directory and summary.workloads):
+        return summary.replay
+    return shlex.join(["seatrial", "run", str(Path(summary.run_directory) / "trial.toml")])

@@ -1,0 +1,148 @@
+"""Records the faults of a scenario test, in the same format as the nemesis of `seatrial run`.
+
+A node that is down counts as a fault until it is started again.
+
+Invariant: each `inject` event is followed by a `heal` event, which says whether the fault took effect. All events are
+timed by one clock.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
+from typing import Any
+
+from seatrial.harness.cluster.cluster import LinkControl
+from seatrial.harness.cluster.connectivity import Cuts, Link
+from seatrial.harness.cluster.links import LinkFault
+from seatrial.harness.faults.base import Injection
+from seatrial.harness.scripted.run_records import Records
+from seatrial.history import FaultEvent
+from seatrial.inputs.fault_traits import Trait
+
+Reader = Callable[[], Awaitable[bool | None]]
+# The names that plans and reports use for the proxies' toxics.
+NAMES: Mapping[str, str] = {
+    "hold": "partition",
+    "reset_peer": "reset",
+    "loss": "packet-loss",
+    "duplicate": "packet-duplication",
+}
+
+
+class FaultLog:
+    """Records when each fault of one cluster is injected and healed.
+
+    `majority` is a function that returns the ids of a majority of nodes that are running and can all reach each other.
+    It returns None if there is no such majority.
+    """
+
+    def __init__(self, records: Records, majority: Callable[[], tuple[int, ...] | None]) -> None:
+        self._records = records
+        self._majority = majority
+        self._numbers = 0
+        self._open: dict[tuple[str, int], FaultEvent] = {}  # by fault and node
+        self._readers: dict[int, tuple[FaultEvent, Reader | None]] = {}  # of the active faults' evidence, by id
+
+    def inject(
+        self, fault: str, description: str, targets: tuple[int, ...], traits: Collection[Trait] | None = None
+    ) -> FaultEvent:
+        """Record the injection of a fault, and return the event for `heal`. A built-in fault needs no `traits`."""
+        self._numbers += 1
+        event = FaultEvent(time_ns=0, type="inject", id=self._numbers, fault=fault, description=description)
+        if traits is not None:
+            event = replace(event, traits=tuple(sorted(traits)))
+        return self._note(event, targets=targets)
+
+    def heal(self, began: FaultEvent, **changes: Any) -> None:
+        """Record that a fault was healed. `changes` holds at least `bit`, which says whether the fault took effect."""
+        self._readers.pop(began.id, None)
+        self._note(began, type="heal", **changes)
+
+    def read_with(self, began: FaultEvent, reader: Reader | None) -> None:
+        """Set the function that reads an active fault's evidence."""
+        if not (began.has(Trait.STOPS_PROCESS) or began.has(Trait.FREEZES_PROCESS)):  # Their effect is certain.
+            self._readers[began.id] = began, reader
+
+    async def as_if_healed(self) -> list[FaultEvent]:
+        """Return, without recording it, a `heal` event for each active fault, with its effect so far."""
+        return [
+            replace(began, type="heal", time_ns=self._records.now_ns(), bit=await reader() if reader else None)
+            for began, reader in [*self._readers.values()]
+        ]
+
+    def heal_as(self, began: FaultEvent, end: Injection | FaultEvent) -> None:
+        """Record that a fault was healed, with the description, targets and evidence that it has at its end."""
+        self.heal(began, description=end.description, targets=end.targets, bit=end.bit, evidence=end.evidence)
+
+    def begin(self, fault: str, node: int) -> None:
+        """Record that `fault` began on the node, unless it is already active there. Call `end` when it is over."""
+        if (fault, node) not in self._open:
+            self._open[fault, node] = self.inject(fault, f"{fault} node {node}", (node,))
+
+    def end(self, faults: Sequence[str], node: int) -> None:
+        """Record that each of `faults` was healed on the node. Faults that are not active there are skipped."""
+        for fault in faults:
+            if began := self._open.pop((fault, node), None):
+                self.heal(began, bit=True)
+
+    def _note(self, event: FaultEvent, **changes: Any) -> FaultEvent:
+        event = replace(event, time_ns=self._records.now_ns(), majority=self._majority(), **changes)
+        self._records.faults.append(event)
+        if event.type == "heal":
+            for react in self._records.on_heal:
+                react()
+        return event
+
+    @contextlib.asynccontextmanager
+    async def recorded(
+        self, fault: str, context: AbstractAsyncContextManager[Injection], traits: Collection[Trait] | None = None
+    ) -> AsyncIterator[Injection]:
+        """Wrap `context`, a context manager that keeps a fault active, and record when the fault begins and ends."""
+        began = None
+        try:
+            async with context as injection:
+                began = self.inject(fault, injection.description, injection.targets, traits)
+                self.read_with(began, injection._bit_so_far)
+                yield injection
+        finally:
+            if began:
+                self.heal_as(began, injection)
+
+
+class RecordedLinks:
+    """A `cluster.LinkControl` that wraps another one and records its faults."""
+
+    def __init__(self, links: LinkControl, log: FaultLog) -> None:
+        self.cuts: Cuts = links.cuts
+        self._links = links
+        self._log = log
+
+    @property
+    def has_clients(self) -> bool:
+        return self._links.has_clients
+
+    async def clean(self) -> None:
+        await self._links.clean()
+
+    @contextlib.asynccontextmanager
+    async def applied(
+        self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
+    ) -> AsyncIterator[LinkFault]:
+        name = NAMES.get(kind, kind)
+        targets = tuple(sorted({node for link in links for node in link}))
+        with_what = "".join(
+            f" {value:g}" if word == name else f" {word} {value:g}" for word, value in attributes.items() if value
+        )
+        description = f"{name}{with_what} of {', '.join(f'{a}>{b}' for a, b in links)}"
+        began = None
+        try:
+            async with self._links.applied(kind, attributes, links) as fault:
+                began = self._log.inject(name, description, targets)
+                self._log.read_with(began, fault.has_taken_effect)
+                yield fault
+        finally:
+            if began:
+                self._log.heal(began, bit=fault.bit, evidence={**fault.evidence, "links": fault.by_link})

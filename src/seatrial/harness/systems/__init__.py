@@ -1,1 +1,0 @@
-"""The drivers that start and query each system under test."""

@@ -1,0 +1,56 @@
+"""`seatrial doctor` on this host, and on imitations of hosts that lack something."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from seatrial.cli import launcher
+from seatrial.cli.doctor.host import host_command
+from seatrial.harness.environments.local.linux import disk_faults
+from seatrial.harness.environments.local.netns.unshare import ALLOW, remedy
+
+# WSL2 with mirrored networking runs every process below a seccomp filter that has a listener.
+LIKE_WSL = """
+import subprocess, sys
+from seatrial.harness.environments.local.linux import seccomp_exec
+seccomp_exec.instructions = lambda scope: (bytes.fromhex("060000000000ff7f"), 1)
+seccomp_exec.lay()
+sys.exit(subprocess.run([sys.executable, "-m", "seatrial", "doctor", "--json"]).returncode)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_seccomp_listener_is_reported_with_its_usual_cause():
+    if reason := disk_faults.unavailable():
+        pytest.skip(reason)
+    done = subprocess.run([sys.executable, "-c", LIKE_WSL], capture_output=True, text=True, timeout=120)
+    report = json.loads(done.stdout)
+    assert (done.returncode, report["faults"]["kill"]) == (0, None)
+    assert "networkingMode=NAT" in report["faults"]["power-failure"]
+    assert report["commands"]["explore"] == report["faults"]["power-failure"]
+
+
+def test_the_setting_that_forbids_user_namespaces_is_named(tmp_path):
+    (tmp_path / "kernel").mkdir()
+    (setting := tmp_path / "kernel/apparmor_restrict_unprivileged_userns").write_text("1\n")
+    assert remedy(tmp_path).endswith("`sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0`")
+    setting.write_text("0\n")
+    assert remedy(tmp_path) == ALLOW
+
+
+def test_on_macos_no_environment_works(monkeypatch, capsys):
+    monkeypatch.setattr(sys, "platform", "darwin")
+    assert host_command(json=True) == 2
+    assert all("requires Linux" in problem for problem in json.loads(capsys.readouterr().out)["environments"].values())
+
+
+@pytest.mark.parametrize("arguments", ["run --env sim", "sim", "up", "explore", "zoo etcd-13766"])
+def test_on_macos_a_command_that_starts_nodes_refuses_in_one_line(arguments, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(sys, "argv", ["seatrial", *arguments.split()])
+    assert launcher._run() == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "requires Linux, and this is darwin" in line

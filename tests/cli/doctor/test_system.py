@@ -1,0 +1,153 @@
+"""`seatrial doctor --system`, and the diagnosis of a cluster that does not start."""
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+
+STORE = """
+import http.server, os, socket, sys, threading, time
+flaw, node, data, host, first = sys.argv[1:]
+first_direct = host.rpartition(".")[0] + ".1:7000"
+values, held = {}, []
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def reply(self, status, body=b""):
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_GET(self):
+        path = self.path.partition("?")[0]
+        body = b'{"leader": 1}' if path == "/status" else values.get(path)
+        if path == "/empty":
+            return self.reply(204)
+        if node != "1" and path != "/status":
+            return self.reply(503)
+        self.reply(404 if body is None else 200, body or b"")
+
+    def do_PUT(self):
+        values[self.path.partition("?")[0]] = self.rfile.read(int(self.headers["Content-Length"]))
+        self.reply(200 if node == "1" else 400)
+
+    def log_message(self, *arguments):
+        pass
+
+def connect(address):
+    while not held:
+        try:
+            held.append(socket.create_connection(address.split(":")))
+        except OSError:
+            time.sleep(0.05)
+
+files = [open("state.db" if flaw == "untidy" else f"{data}/state.db", "w"), open("store.log", "w")]
+ports = [socket.create_server((host, port)) for port in (7000, *([7999] if flaw == "untidy" else []))]
+if flaw == "fixed-port":
+    ports.append(socket.create_server(("127.0.0.1", 27998)))
+if flaw == "socket":
+    name = os.path.dirname(os.path.abspath(__file__)) + "/store-7000.sock"
+    ports.append(socket.socket(socket.AF_UNIX))
+    while True:
+        try:
+            ports[-1].bind(name)
+            break
+        except OSError:
+            os.unlink(name)
+if node != "1":
+    threading.Thread(target=connect, args=[first_direct if flaw == "untidy" else first]).start()
+http.server.ThreadingHTTPServer((host, 8001 if flaw == "port" else 8000), Handler).serve_forever()
+"""
+
+
+def describe(directory, flaw="", more="", health="http://{http_address}/status", leader="{node}"):
+    (directory / "store.py").write_text(STORE)
+    command = [sys.executable, "-I", "-S", "store.py", flaw, "{node}", "{data_dir}", "{peer_host}", "{first_address}"]
+    (file := directory / "store.toml").write_text(f"""
+        name = "store"
+        command = {json.dumps(command)}
+        ports = {{ peer = 7000, http = 8000 }}
+        files = {{ "store.conf" = "id = {{node}}" }}
+        health.url = "{health}"
+        status = {{ url = "http://{{http_address}}/status", leader = "leader", leader_format = "{leader}" }}
+        endpoints.http = "http://{{http_address}}"
+        {more}
+    """)
+    return str(file)
+
+
+def doctor(file, capsys):
+    status = run_arguments(["doctor", "--system", file, "--nodes", "2", "--workload", "set", "--json"])
+    return status, json.loads(capsys.readouterr().out)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_sound_description_is_ready(tmp_path, capsys):
+    status, report = doctor(describe(tmp_path), capsys)
+    assert (status, report["problem"], report.get("note")) == (0, [], None)
+    assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
+    assert 'follower, leader 1\n  answer: {"leader": 1}' in report["status"][1]
+    assert report["write"] and report["read"] and "is VALID" in report["trial"][0]
+    assert report["add"][0].splitlines()[1:] == ['serves = "leader"', "survives_on_all_nodes = []"]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_direct_traffic_stray_files_and_undeclared_ports_are_found(tmp_path, capsys):
+    status, report = doctor(describe(tmp_path, "untidy"), capsys)
+    bypass, stray = report["problem"]
+    assert status == 2 and "node 2 connects directly to the port peer" in bypass
+    assert "state.db outside its data directory" in stray and "store.log" not in stray
+    assert ":7999 (tcp), which is not declared" in report["note"][1]
+
+
+@pytest.mark.slow
+def test_a_wrong_name_for_the_leader_ends_a_run_without_a_timeout(tmp_path, capsys):
+    file = describe(tmp_path, leader="node-{node}")
+    assert run_arguments(["run", "--system", file, "--nodes", "1", "--out", str(tmp_path / "run")]) == 2
+    assert "reports the leader '1', which matches none of node-1" in " ".join("".join(capsys.readouterr()).split())
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_run_that_does_not_start_names_the_ports(tmp_path, capsys):
+    file = describe(tmp_path, "port", 'start_timeout = "8s"')
+    assert run_arguments(["run", "--system", file, "--nodes", "1", "--out", str(tmp_path / "run")]) == 2
+    said = " ".join("".join(capsys.readouterr()).split())
+    assert ":8001 (tcp), which is not declared" in said and "does not listen on its port http" in said
+
+
+@pytest.mark.slow
+def test_a_system_gets_the_namespaces_that_it_requires_and_must_declare_its_health_port(tmp_path, capsys):
+    if reason := without_namespaces():
+        pytest.skip(reason)
+    file = describe(tmp_path, "port", 'env = "netns"', health="http://{http_host}:8001/status")
+    status, report = doctor(file, capsys)
+    assert status == 2 and "uses port 8001, which is not declared" in report["problem"][0]
+    assert run_arguments(["run", "--system", file, "--env", "local"]) == 64
+    assert "requires --env netns" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_shared_socket_is_named_and_the_logs_are_kept(tmp_path, capsys):
+    status, report = doctor(describe(tmp_path, "socket", health="http://{http_address}/empty"), capsys)
+    (problem,) = report["problem"]
+    assert status == 2
+    assert f"nodes 1, 2 share the socket {tmp_path}/store-7000.sock" in problem
+    assert any(Path(report["logs"][0]).glob("1/*.log"))
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_namespaces_are_advised_if_the_cluster_forms_in_them(tmp_path, capsys):
+    if reason := without_namespaces():
+        pytest.skip(reason)
+    status, report = doctor(describe(tmp_path, "fixed-port"), capsys)
+    assert status == 2
+    assert report["problem"] == ['the cluster forms only if each node has its own network namespace; set env = "netns"']

@@ -1,0 +1,46 @@
+"""A statement from a system's manual covers only certain anomalies under certain faults."""
+
+import pytest
+
+from seatrial.harness.drivers.registry import by_name
+from seatrial.harness.faults.registry import names
+from seatrial.systems.documented import FAILOVERS
+
+
+def test_the_groups_name_existing_faults():
+    assert set(names()) >= FAILOVERS
+
+
+@pytest.mark.parametrize(
+    ("system", "library", "options", "anomaly", "fault", "is_covered"),
+    [
+        ("nats", "nats", {}, "lost-write", "power-failure", True),
+        ("nats", "nats", {}, "process-crashed", "power-failure", False),
+        ("nats", "nats", {}, "nonlinearizable", "partition", False),
+        ("redis", "redis", {}, "lost-write", "partition", True),
+        ("redis", "redis", {}, "phantom", "partition", False),
+        ("postgres", "psycopg", {"fsync": "off"}, "lost-write", "power-failure", True),
+        ("postgres", "psycopg", {"fsync": "off"}, "lost-write", "kill", False),
+        ("postgres", "psycopg", {"synchronous_commit": "off"}, "lost-write", "latency", False),
+        ("patroni", "psycopg", {}, "lost-write", "kill", False),
+        ("mongodb", "pymongo", {"w": "1"}, "lost-write", "kill", True),
+        ("mongodb", "pymongo", {"w": "2"}, "lost-write", "kill", False),
+    ],
+)
+def test_a_statement_covers_only_its_anomalies_and_faults(system, library, options, anomaly, fault, is_covered):
+    pytest.importorskip(library)
+    assert bool(by_name(system, None, options).documented(anomaly, {fault})) == is_covered
+
+
+@pytest.mark.parametrize(
+    ("system", "library", "anomaly", "faults", "is_covered"),
+    [
+        ("nats", "nats", "nonlinearizable", {"power-failure", "kill"}, True),
+        ("nats", "nats", "nonlinearizable", {"power-failure", "timeout"}, False),
+        ("nats", "nats", "lost-write", {"power-failure", "timeout"}, True),
+        ("redis", "redis", "nonlinearizable", {"power-failure", "timeout"}, True),
+    ],
+)
+def test_a_loss_does_not_excuse_a_read_that_a_former_leader_can_explain(system, library, anomaly, faults, is_covered):
+    pytest.importorskip(library)
+    assert bool(by_name(system, None, {}).documented(anomaly, faults)) == is_covered

@@ -1,0 +1,80 @@
+"""A file leaves the host with a run because of where it lies, and a secret leaves no hash that could be guessed."""
+
+import hashlib
+
+import pytest
+
+from seatrial.harness.environments.exact.recording import fingerprint
+from seatrial.harness.environments.exact.sharing import INCLUDE, Sharing
+
+KEY = "-----BEGIN PRIVATE KEY-----\n" + "A" * 64 + "\n"
+CONTENTS = {"program": "\x7fELF", "key": KEY}
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / ".cache"))
+    (tmp_path / "project/.git").mkdir(parents=True)
+    return tmp_path
+
+
+def create(path):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(CONTENTS.get(path.name, "text"))
+    return str(path)
+
+
+@pytest.mark.parametrize(
+    ("name", "is_shared"),
+    [
+        ("project/data/seed", True),
+        ("project/certificates/key", True),
+        ("project/.env", False),
+        ("project/.git/config", False),
+        ("tools/store/share/schema", True),
+        ("tools/store/conf/key", False),
+        ("tools/notes", False),
+        ("anywhere/program", True),
+        ("anywhere/site-packages/library/table", True),
+        (".config/service/token", False),
+        (".local/share/service/token", False),
+        ("other-project/settings", False),
+        ("token", False),
+    ],
+)
+def test_the_checkout_and_installed_software_are_shared_and_nothing_else(name, is_shared, home):
+    programs = [create(home / prefix / "bin/program") for prefix in ("tools/store", ".local", ".")]
+    create(home / "project/tests/system.toml")
+    sharing = Sharing([home / "project/tests/system.toml"], programs)
+    assert sharing.allows(create(home / name)) is is_shared
+
+
+def test_the_home_directory_is_not_a_checkout(home):
+    (home / ".git").mkdir()
+    system = create(home / "system.toml")
+    sharing = Sharing([home, home / "system.toml"], [])
+    assert (sharing.allows(system), sharing.allows(create(home / ".config/service/token"))) == (True, False)
+
+
+def test_a_link_from_the_checkout_does_not_share_its_target(home):
+    (home / "project/link").symlink_to(create(home / ".config/token"))
+    assert not Sharing([home / "project"], []).allows(str(home / "project/link"))
+
+
+def test_a_path_can_be_included(home, monkeypatch):
+    monkeypatch.setenv(INCLUDE, f"{home}/.config/service:{home}/project/.env")
+    names = (".config/service/token", "project/.env", ".config/other")
+    assert [Sharing([], []).allows(create(home / name)) for name in names] == [True, True, False]
+
+
+def test_the_digest_of_a_secret_shows_a_change_but_only_under_the_hosts_key(home, monkeypatch):
+    def digests(value):
+        found = fingerprint([create(home / "token")], {"TOKEN": value}, lambda _: True)
+        return found[str(home / "token")], found["$TOKEN"]
+
+    first = digests("text")
+    assert first == digests("text") != digests("other")
+    assert hashlib.sha256(b"text").hexdigest()[:16] not in "".join(first)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(home / "elsewhere"))
+    assert set(first).isdisjoint(digests("text"))

@@ -1,0 +1,211 @@
+"""`seatrial run --env exact`: faults take effect, a replay is verified, and a divergence is explained."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from seatrial.harness.environments.exact.recording import Recording
+from seatrial.harness.environments.exact.trial.run import identity_of
+from seatrial.harness.output.report.html import render
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.model import Trial
+
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("engine")]
+
+PLANTED = Path(__file__).parents[2] / "planted"
+JOURNAL = Path(__file__).with_name("programs") / "journal.py"
+
+
+def seatrial(directory, *arguments, **environment):
+    command = [sys.executable, "-m", "seatrial", "run", *map(str, arguments)]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=580, env=environment or None)
+    assert "Traceback" not in done.stderr, done.stderr
+    return done
+
+
+def verdict_of(directory, *arguments, **environment):
+    return json.loads(seatrial(directory, *arguments, "--json", **environment).stdout)
+
+
+def new_run(directory, system, *arguments):
+    return verdict_of(
+        directory, "--env", "exact", "--system", system, "--seed", 1, "--rate", 20, "--out", "first", *arguments
+    )
+
+
+def checker(verdict, name):
+    return next(one for one in verdict["checkers"] if one["checker"] == name)
+
+
+def evidence_of(run):
+    events = map(json.loads, (run / "faults.jsonl").read_text().splitlines())
+    return {event["fault"]: event for event in events if event["type"] == "heal"}
+
+
+def plan(directory, *kinds, target="one"):
+    faults = [
+        {"at_us": 1_000_000 + n * 700_000, "duration_us": 500_000, "kind": kind, "target": target}
+        for n, kind in enumerate(kinds)
+    ]
+    (directory / "plan.json").write_text(json.dumps(faults))
+    return "--plan", "plan.json", "--duration", f"{2 + 0.7 * len(kinds):.1f}s"
+
+
+@pytest.fixture(scope="module")
+def failed(tmp_path_factory):
+    """A run in which a store that never syncs has lost writes."""
+    directory = tmp_path_factory.mktemp("failed")
+    shutil.copy(JOURNAL, directory)
+    options = ("--nodes", 1, "--workload", "set", "--option", "sync=no")
+    return directory, new_run(directory, "journal.py:Journal", *options, *plan(directory, "power-failure"))
+
+
+def test_a_failure_replays_from_another_directory_and_environment(failed, tmp_path):
+    directory, first = failed
+    assert first["validity"] == "INVALID", first
+    assert first["replay"] == "seatrial run first/trial.toml"
+    shutil.copytree(directory / "first", tmp_path / "moved")
+    again = verdict_of(tmp_path, "moved/trial.toml", "--out", "again", PATH="/usr/bin:/bin", OTHER="variable")
+    assert (again["validity"], checker(again, "replay")["validity"]) == ("INVALID", "VALID")
+    for name in ("history.jsonl", "faults.jsonl", "nodes/1/data/journal"):
+        assert (tmp_path / "again" / name).read_bytes() == (directory / "first" / name).read_bytes()
+
+
+def test_a_changed_input_is_named_and_the_run_is_not_called_a_replay(tmp_path):
+    shutil.copy(JOURNAL, tmp_path)
+    (tmp_path / "greeting").write_text("hello")
+    options = ("--nodes", 1, "--workload", "set", "--option", f"greeting={tmp_path}/greeting")
+    first = new_run(
+        tmp_path, "journal.py:Journal", *options, *plan(tmp_path, "power-failure", "slow-disk", "disk-full")
+    )
+    assert first["validity"] == "VALID", first
+    assert all(event["bit"] for event in evidence_of(tmp_path / "first").values())
+    (tmp_path / "greeting").write_text("howdy")
+    again = verdict_of(tmp_path, "first/trial.toml", "--out", "again")
+    assert again["validity"] == "UNKNOWN"
+    assert checker(again, "replay")["reason"] == (
+        "this run is not a replay: it left the recorded execution during start-up; "
+        f"these inputs differ: {tmp_path}/greeting"
+    )
+
+
+def test_until_keeps_the_files_and_calls_of_that_moment(failed):
+    directory, _ = failed
+    done = seatrial(directory, "first/trial.toml", "--until", "0.9s", "--out", "early")
+    assert done.returncode == 0, done.stderr
+    assert (directory / "early/nodes/1/data/journal").stat().st_size > 0
+    calls = (directory / "early/calls.log").read_text().splitlines()
+    assert 0.7 < float(calls[-1].split()[0]) <= 0.901
+    assert any(" node 1 " in call and " write(" in call for call in calls)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (("first/trial.toml", "--until", "1s", "--seed", 2, "--out", "other"), "the settings differ"),
+        (("--until", "1s"), "--until needs the trial.toml of a finished run"),
+        (("--env", "exact", "--faults", "memory"), "cannot inject a limit on memory"),
+    ],
+)
+def test_what_cannot_be_done_is_refused_with_the_reason(failed, arguments, message):
+    done = seatrial(failed[0], *arguments)
+    assert done.returncode == 64
+    assert message in done.stderr
+
+
+def test_the_timeline_shows_when_the_failure_became_inevitable(failed, tmp_path):
+    run, verdict = RunDirectory(failed[0] / "first"), failed[1] | {"inevitable_ns": [500_000_000, 580_000_000]}
+    page = render(run, verdict, to=tmp_path / "page.html").read_text()
+    assert "the failure became inevitable between 0.500 s and 0.580 s" in page
+    assert "the failure became inevitable" not in run.report.read_text()
+
+
+def test_an_image_is_refused_before_it_is_fetched(tmp_path):
+    (tmp_path / "store.toml").write_text('name = "store"\nimage = "no-such-image"\nports = { peer = 7000 }\n')
+    done = seatrial(tmp_path, "--env", "exact", "--system", "store.toml", "--workload", "kv", "--client", "exec:true")
+    assert done.returncode == 64
+    assert "cannot run images or Compose projects" in done.stderr
+
+
+@pytest.mark.nightly
+def test_a_follower_that_never_reconnects_is_invalid(tmp_path):
+    """If the leader is cut off instead, no leader is elected again, and that is UNKNOWN in every environment."""
+    faults = [{"at_us": 1_000_000, "duration_us": 2_000_000, "kind": "isolate", "target": "follower"}]
+    (tmp_path / "plan.json").write_text(json.dumps(faults))
+    options = ("--plan", "plan.json", "--duration", "4s", "--option", "bug=never-reconnects")
+    verdict = new_run(tmp_path, f"{PLANTED}/driver.py:Store", *options)
+    assert [one["name"] for one in checker(verdict, "catch-up")["anomalies"]] == ["replica-stuck"], verdict
+
+
+def test_process_network_and_clock_faults_take_effect_on_a_sound_store(tmp_path):
+    kinds = ("kill", "pause", "partition", "latency", "bandwidth", "reset", "clock-skew")
+    verdict = new_run(tmp_path, f"{PLANTED}/driver.py:Store", *plan(tmp_path, *kinds, target="leader"))
+    assert verdict["validity"] == "VALID", verdict
+    assert {kind: event["bit"] for kind, event in evidence_of(tmp_path / "first").items()} == dict.fromkeys(kinds, True)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("bug", "validity"), [("udp", "VALID"), ("unix-socket", "UNKNOWN")])
+def test_partitions_reach_udp_but_not_unix_sockets(bug, validity, tmp_path):
+    options = ("--faults", "partition", "--duration", "15s", "--option", f"bug={bug}")
+    assert new_run(tmp_path, f"{PLANTED}/driver.py:Store", *options)["validity"] == validity
+
+
+@pytest.mark.external
+@pytest.mark.parametrize(
+    ("system", "program"),
+    [
+        ("etcd", "etcd"),
+        ("redis", "redis-server"),
+        pytest.param("pysyncobj", sys.executable, id="pysyncobj"),
+        pytest.param("nats", "go", marks=pytest.mark.nightly),
+        pytest.param("zookeeper", "mvn", marks=pytest.mark.nightly),
+    ],
+)
+def test_a_named_system_replays(system, program, tmp_path):
+    if not shutil.which(program):
+        pytest.skip(f"{program} is not installed")
+    first = new_run(tmp_path, system, "--workload", "kv", *plan(tmp_path, "kill", "partition"))
+    assert "checkers" in first, first
+    again = verdict_of(tmp_path, "first/trial.toml", "--out", "again")
+    assert checker(again, "replay")["validity"] == "VALID", again
+    assert Recording.load(tmp_path / "again/exact.json").digest == Recording.load(tmp_path / "first/exact.json").digest
+    assert (tmp_path / "again/history.jsonl").read_bytes() == (tmp_path / "first/history.jsonl").read_bytes()
+
+
+FAILING_TEST = """
+import os
+import pytest
+
+@pytest.mark.cluster(system="journal.py:Journal", nodes=1)
+async def test_chance(cluster):
+    await cluster.kill(1)
+    await cluster.start(1)
+    assert "" == f"drew {os.urandom(8).hex()}"
+"""
+
+
+def test_a_failed_test_replays_in_pytest(tmp_path):
+    shutil.copy(JOURNAL, tmp_path)
+    (tmp_path / "test_it.py").write_text(FAILING_TEST)
+    (tmp_path / "pytest.ini").touch()
+    command = [sys.executable, "-m", "pytest", "--cluster-env=exact", "--cluster-seed=3"]
+    first, again = (subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout for _ in range(2))
+    assert "1 failed" in first, first
+    assert "replayed exactly" not in first
+    assert "replayed exactly" in again, again
+    assert re.search("drew [0-9a-f]{16}", first)[0] in again
+
+
+def test_a_stored_trial_keeps_its_identity_until_a_setting_changes(tmp_path):
+    trial = Trial(fault_duration_s=(0.2, 9), duration_s=4, seed=1)
+    trial.save(tmp_path / "first.toml")
+    Trial.load(tmp_path / "first.toml").save(tmp_path / "again.toml")
+    Trial(fault_duration_s=(0.2, 9.5), duration_s=4, seed=1).save(tmp_path / "other.toml")
+    first, again, other = (identity_of(tmp_path / f"{name}.toml") for name in ("first", "again", "other"))
+    assert first == again != other
