@@ -7,6 +7,7 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.linear.user_model import linearizable
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Companion, Container, Driver, Failpoints, NotReady, Service, Status
+from seatrial.harness.cluster.driver_calls import request as http_request
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.faults.base import Effect, Fault
 from seatrial.harness.faults.targets import Target
@@ -38,5 +39,6 @@ __all__ = [
     "Validity",
     "Verdict",
     "Workload",
+    "http_request",
     "linearizable",
 ]

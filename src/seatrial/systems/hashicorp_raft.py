@@ -7,9 +7,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
-import httpx
-
-from seatrial.api import Driver, Node, Service, Status
+from seatrial.api import Driver, Node, Service, Status, http_request
 from seatrial.systems.documented import POWER, lost_in
 
 SOURCE = Path(__file__).with_name("hashicorp-raft")
@@ -79,8 +77,7 @@ class HashicorpRaft(Driver):
 
 
 async def request(method: str, node: Node, path: str) -> Any:
-    async with httpx.AsyncClient(trust_env=False, verify=False) as http:  # Plain HTTP requires no certificates.
-        response = await http.request(method, f"http://{node.address('http')}/{path}")
+    response = await http_request(method, f"http://{node.address('http')}/{path}")
     if response.is_error:
         raise ConnectionError(response.text)
     return response.json()

@@ -9,13 +9,14 @@ import re
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any
+from urllib.parse import urlencode
 
 import httpx
 from nats import connect
 from nats.js.api import StorageType
 from nats.js.errors import BadRequestError, NotFoundError
 
-from seatrial.api import Client, Driver, Node, NotReady, Service, Status
+from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
@@ -29,11 +30,15 @@ async def connected(node: Node) -> Any:
     return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1)
 
 
-async def term_of(monitor: httpx.AsyncClient, group: str | None) -> int | None:
+async def monitored(node: Node, page: str, **parameters: str) -> httpx.Response:
+    return await http_request("GET", f"http://{node.address('monitor')}/{page}?{urlencode(parameters)}")
+
+
+async def term_of(node: Node, group: str | None) -> int | None:
     """Return the term of a Raft group, or None if the server does not report it."""
     if not group:
         return None
-    response = await monitor.get("/raftz", params={"acc": "$G", "group": group})
+    response = await monitored(node, "raftz", acc="$G", group=group)
     if not response.is_success:
         return None
     replica = response.json().get("$G", {}).get(group, {})
@@ -118,13 +123,7 @@ class Nats(Driver):
 
     async def status(self, node: Node) -> Status:
         """Return the status of this node's replica of the workload's stream, or else of the key-value bucket."""
-        url = f"http://{node.address('monitor')}"
-        # Plain HTTP requires no certificates.
-        async with httpx.AsyncClient(base_url=url, trust_env=False, verify=False) as monitor:
-            return await self._status_from(monitor, node)
-
-    async def _status_from(self, monitor: httpx.AsyncClient, node: Node) -> Status:
-        response = await monitor.get("/jsz", params={"streams": "true", "raft": "true"})
+        response = await monitored(node, "jsz", streams="true", raft="true")
         accounts = response.raise_for_status().json().get("account_details", ())
         streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
         if not streams:  # A server that has deleted its replica is as far behind as it can be.
@@ -137,7 +136,7 @@ class Nats(Driver):
         if stream["name"] != "KV_registers":
             return Status(leader=leader, applied=state["last_seq"])
         digest = f"{state['messages']} messages of {state['bytes']} bytes"
-        term = await term_of(monitor, stream.get("stream_raft_group"))
+        term = await term_of(node, stream.get("stream_raft_group"))
         return Status(leader=leader, term=term, applied=state["last_seq"], digest=digest)
 
     async def ready(self, node: Node) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 
-from seatrial.api import Client, Driver, Failed, Node, Service, Status
+from seatrial.api import Client, Driver, Failed, Node, Service, Status, http_request
 
 SOURCE = Path(__file__).with_name("openraft")
 NOT_LEADER = 421
@@ -87,6 +87,5 @@ class Openraft(Driver):
 
 
 async def request(method: str, node: Node, path: str) -> Any:
-    async with httpx.AsyncClient(trust_env=False, verify=False) as http:  # Plain HTTP requires no certificates.
-        response = await http.request(method, f"http://{node.address('http')}/{path}")
+    response = await http_request(method, f"http://{node.address('http')}/{path}")
     return response.raise_for_status().json()

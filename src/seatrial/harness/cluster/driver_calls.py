@@ -37,7 +37,11 @@ async def ask(http: httpx.AsyncClient, method: Callable[..., Any], *arguments: A
 
 
 async def request(method: str, url: str, body: object = None) -> httpx.Response:
-    """Send a request with an optional JSON body, from within `ask`. Raises NoAnswer if there is no response."""
+    """Send a request with an optional JSON body, and return httpx's response. Raises an error if there is none.
+
+    Call this in a method of a `Driver`. It reuses the cluster's connections, so a status poll costs a fraction of what
+    it would with a new HTTP client.
+    """
     try:
         return await _http.get().request(method, url, json=body)
     except httpx.HTTPError as error:

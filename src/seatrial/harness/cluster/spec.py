@@ -29,6 +29,7 @@ class ClusterSpec:
         links: Whether "local" nodes communicate through proxies, which network faults need.
         needs: The capabilities from `machine_faults.NEEDS` that faults will use. Some must be set up at startup.
         clients: Whether clients also reach the nodes through proxies.
+        forwards_clients: Whether the exact engine takes the place of those proxies. It can only cut and delay.
         well_known: Whether those proxies listen on 127.0.0.1 at the system's usual ports. If these are taken, multiples
             of 10,000 are added. A reused directory gets the same ports as before.
         directory: The run directory. None creates a temporary one, which is removed at the end.
@@ -42,6 +43,7 @@ class ClusterSpec:
     links: bool = True
     needs: Collection[str] = ()
     clients: bool = False
+    forwards_clients: bool = False
     well_known: bool = False
     seed: int = 0
     directory: Path | None = None

@@ -132,7 +132,7 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
         return
     if spec.environment == "netns":
         await _network(cluster, lease)
-    elif spec.clients or (spec.links and spec.nodes > 1):
+    elif (spec.clients and not spec.forwards_clients) or (spec.links and spec.nodes > 1):
         cluster.attach(await _links(cluster, lease))
     if spec.links or spec.environment == "netns":
         cluster.make_place = partial(_newcomer, cluster, lease)

@@ -24,7 +24,9 @@ from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import with_diagnosis
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.spawn import spawn_cluster
-from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.clients import CutClients, SlowClients
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
@@ -139,10 +141,17 @@ def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
         environment="local" if trial.environment == "exact" else trial.environment,
         options=options_of(trial, plan),
         clients="clients" in needs or ("messages" in needs and trial.system != "own"),
+        forwards_clients=trial.environment == "exact" and not any(map(_reads_requests, plan.faults)),
         needs=() if trial.environment == "exact" else needed_at_start(needs) | tracked,
         seed=trial.seed,
         directory=run.root,
     )
+
+
+def _reads_requests(fault: PlannedFault) -> bool:
+    """Return whether the fault may do more to the clients' connections than cut or delay them."""
+    kinds = {by_name(kind) for kind in fault.kinds} - {CutClients, SlowClients}
+    return any(kind.needs in ("clients", "messages") for kind in kinds)
 
 
 class Tested(Protocol):

@@ -137,6 +137,32 @@ def test_cpuid_hides_the_core_and_the_random_numbers_in_every_process(engine, tm
     assert output == "core 0, rdrand 0, rdseed 0, sse2 1\n" * 2
 
 
+def test_only_a_thread_that_does_nothing_but_nap_wakes_later(engine, tmp_path):
+    source = """
+        #include <stdio.h>
+        #include <sys/syscall.h>
+        #include <time.h>
+        #include <unistd.h>
+        static void sleep_often(long ns, int times) {
+            struct timespec before, after;
+            while (times--) {
+                clock_gettime(CLOCK_MONOTONIC, &before);
+                syscall(SYS_nanosleep, &(struct timespec){0, ns}, NULL);
+                clock_gettime(CLOCK_MONOTONIC, &after);
+            }
+            printf("%ld ", ((after.tv_sec - before.tv_sec) * 1000000000 + after.tv_nsec - before.tv_nsec) / 1000000);
+        }
+        int main(void) {
+            sleep_often(20000, 50);
+            sleep_often(2000000, 50);
+            fflush(stdout);
+            sleep_often(20000, 1);
+        }
+    """
+    subprocess.run(["cc", "-x", "c", "-o", tmp_path / "program", "-"], input=source, text=True, check=True)
+    assert run([str(tmp_path / "program")], engine, shares=[str(tmp_path)])[1] == "10 2 1 "
+
+
 @pytest.mark.parametrize(("separate", "printed"), [(True, "1 2\n"), (False, "Address already in use")])
 def test_nodes_can_listen_on_all_addresses_only_if_they_are_separate_hosts(separate, printed, engine):
     script = f"""

@@ -149,6 +149,29 @@ def test_process_network_and_clock_faults_take_effect_on_a_sound_store(tmp_path)
     assert {kind: event["bit"] for kind, event in evidence_of(tmp_path / "first").items()} == dict.fromkeys(kinds, True)
 
 
+def test_the_engine_cuts_and_delays_clients_but_not_status_polls(tmp_path):
+    faults = [
+        {"at_us": 1_000_000, "duration_us": 1_200_000, "kind": "cut-clients", "target": "leader"},
+        {"at_us": 4_000_000, "duration_us": 1_000_000, "kind": "slow-clients", "target": "all"},
+    ]
+    (tmp_path / "plan.json").write_text(json.dumps(faults))
+    verdict = new_run(tmp_path, f"{PLANTED}/driver.py:Store", "--plan", "plan.json", "--duration", "5s")
+    run = RunDirectory(tmp_path / "first")
+    assert verdict["validity"] == "VALID", verdict
+    assert not (run.root / "proxy").exists()
+    assert {kind: event["bit"] for kind, event in evidence_of(run.root).items()} == {
+        one["kind"]: True for one in faults
+    }
+    began, ended = (event for event in run.load_faults() if event.fault == "cut-clients")
+    (target,) = began.targets
+    answers = [op for op in map(json.loads, run.history.read_text().splitlines()) if op["type"] == "ok"]
+    times_ns = [op["time_ns"] for op in answers if op.get("node") == target]
+    assert min(times_ns) < began.time_ns < ended.time_ns < max(times_ns)
+    assert not [time_ns for time_ns in times_ns if began.time_ns + 10**7 < time_ns < ended.time_ns]
+    samples = [sample for sample in map(json.loads, run.status.read_text().splitlines()) if sample["node"] == target]
+    assert {sample.get("role") for sample in samples if began.time_ns < sample["time_ns"] < ended.time_ns} == {"leader"}
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize(("bug", "validity"), [("udp", "VALID"), ("unix-socket", "UNKNOWN")])
 def test_partitions_reach_udp_but_not_unix_sockets(bug, validity, tmp_path):

@@ -44,7 +44,7 @@ STALLS: Final = ((0, 0), (100, 5), (30, 20), (10, 50))
 
 
 class ExactCluster(ProcessCluster):
-    """The engine carries the traffic between nodes. Proxies exist only between clients and nodes, if requested."""
+    """The engine carries all traffic. Proxies exist only between clients and nodes, for faults that read requests."""
 
     has_engine = True
     poll_s = 0.1  # Virtual time is cheap, and queries are not.
@@ -52,6 +52,8 @@ class ExactCluster(ProcessCluster):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._links = self._carried = ExactLinks()
+        if self.spec.forwards_clients:
+            self._carried.forward_clients(self.places)
         self.machines = self._exact = ExactMachines(self.data_directory, self.kill, self.configuration.paths)
         self.make_place = self._newcomer
         self.spawn_tree = partial(spawn_tree, stays_forked=True)

@@ -8,13 +8,16 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from ipaddress import IPv4Address
 from itertools import permutations
 from typing import Final
 
 from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.links import CLIENTS, SEVERING, SHARE, LinkFault, Links, count
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.environments.exact.control import LinkCounter, LinkSetting, Request, control
 
+CLIENTS_END: Final = 255  # the engine's number for the clients' end of a link
 EVIDENCE: Final = {
     "hold": (LinkCounter.BYTES_HELD, LinkCounter.PACKETS_LOST),
     "timeout": (LinkCounter.BYTES_HELD, LinkCounter.PACKETS_LOST, LinkCounter.CONNECTIONS_RESET),
@@ -29,13 +32,21 @@ class ExactLinks:
 
     def __init__(self) -> None:
         self.clients: Links | None = None  # The proxies between clients and nodes, if there are any.
+        self._forwards_clients = False
         self.cuts = Cuts()
         self._active: defaultdict[Link, dict[object, Mapping[LinkSetting, int]]] = defaultdict(dict)
         self._set: dict[tuple[Link, LinkSetting], int] = {}  # the values that the engine has
 
     @property
     def has_clients(self) -> bool:
-        return self.clients is not None
+        return self._forwards_clients or self.clients is not None
+
+    def forward_clients(self, places: Sequence[Node]) -> None:
+        """Let the engine carry the connections to the nodes' addresses for clients, which then need no proxies."""
+        for place in places:
+            for port, address in place.clients.items():
+                control(Request.FORWARD, 0, _packed(Address.of(address)), _packed(place.address(port)))
+                self._forwards_clients = True
 
     async def clean(self) -> None:
         if self.clients is not None:
@@ -48,7 +59,7 @@ class ExactLinks:
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AbstractAsyncContextManager[LinkFault]:
         of_clients = {CLIENTS in link for link in links}
-        if True not in of_clients:
+        if True not in of_clients or self._forwards_clients:
             return self._applied(kind, attributes, links)
         if self.clients is None or False in of_clients:
             raise ValueError("a fault on links of clients needs their proxies, and cannot include links between nodes")
@@ -62,31 +73,30 @@ class ExactLinks:
             raise ValueError(f"the engine's network does not support {kind!r}; it supports: {', '.join(EVIDENCE)}")
         fault, key = LinkFault(kind, tuple(links)), object()
         before = {link: _counters(kind, link) for link in links}
-        if kind in SEVERING:
-            self.cuts.add(links)
+        cut = [link for link in links if kind in SEVERING and CLIENTS not in link]
+        self.cuts.add(cut)
         for link in links:
             self._active[link][key] = _settings(kind, attributes)
             self._update(link)
             if kind == "reset_peer":
-                control(Request.RESET_CONNECTIONS, *link)
+                control(Request.RESET_CONNECTIONS, *_ends(link))
         try:
             yield fault
         finally:
             for link in links:
                 if kind == "timeout":  # The reset also discards the bytes that were held.
-                    control(Request.RESET_CONNECTIONS, *link)
+                    control(Request.RESET_CONNECTIONS, *_ends(link))
                 self._active[link].pop(key, None)
                 self._update(link)
                 count(fault, link, _counters(kind, link) - before[link])
-            if kind in SEVERING:
-                self.cuts.remove(links)
+            self.cuts.remove(cut)
 
     def _update(self, link: Link) -> None:
         for setting in LinkSetting:
             values = [fault[setting] for fault in self._active[link].values() if setting in fault]
             value = min(values, default=0) if setting is LinkSetting.RATE else sum(values)
             if value != self._set.get((link, setting), 0):
-                control(Request.SET_LINK, *link, setting, value)
+                control(Request.SET_LINK, *_ends(link), setting, value)
                 self._set[link, setting] = value
 
 
@@ -96,6 +106,14 @@ def unix_bypasses(nodes: Sequence[int]) -> list[str]:
     return [
         f"node {a} reaches node {b} through a Unix socket, which network faults do not affect" for a, b in pairs[:1]
     ]
+
+
+def _ends(link: Link) -> list[int]:
+    return [CLIENTS_END if end == CLIENTS else end for end in link]
+
+
+def _packed(address: Address) -> int:
+    return int(IPv4Address(address.host)) << 16 | address.port
 
 
 def _settings(kind: str, attributes: Mapping[str, int | float]) -> dict[LinkSetting, int]:
@@ -111,4 +129,5 @@ def _settings(kind: str, attributes: Mapping[str, int | float]) -> dict[LinkSett
 
 
 def _counters(kind: str, link: Link) -> Counter[str]:
-    return Counter({each.name.lower(): control(Request.LINK_COUNT, *link, each) for each in EVIDENCE[kind]})
+    ends = _ends(link)
+    return Counter({each.name.lower(): control(Request.LINK_COUNT, *ends, each) for each in EVIDENCE[kind]})

@@ -9,6 +9,7 @@
 /* With this set, each node is a host of its own, as in a network namespace. Its address ends in its number. */
 bool separate_hosts;
 static Socket *bound; /* Newest first. The engine learns only by asking the kernel that one has been closed. */
+static Map forwardings; /* By IP address and port: the node's address to which an address for clients leads. */
 
 static Address from_ipv6(const struct sockaddr_in6 *in) {
     const struct in6_addr *ip = &in->sin6_addr;
@@ -94,6 +95,18 @@ long route(const Thread *t, const Socket *socket, Address *target) {
     if (target->is_ipv6 && !socket->own.is_ipv6) return -EAFNOSUPPORT;
     if (!target->ip) target->ip = socket->own.ip ? socket->own.ip : INADDR_LOOPBACK;
     return 0;
+}
+
+/* Like a rule for DNAT, this leads the TCP connections to one address to another. */
+void add_forwarding(Address from, Address to) {
+    Address *stored = allocate(sizeof *stored);
+    *stored = to;
+    map_put(&forwardings, from.port, from.ip, stored);
+}
+
+Address forwarded(Address target) {
+    const Address *to = map_get(&forwardings, target.port, target.ip);
+    return to ? *to : target;
 }
 
 /* Return the address from which a socket reaches a target. */

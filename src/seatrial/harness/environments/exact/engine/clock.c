@@ -4,8 +4,10 @@
 #include <sys/timex.h>
 
 #define TIMER_SLACK_NS (50 * MICROSECOND)
-#define NANOSLEEP_NS_MIN MILLISECOND /* Go's monitor thread sleeps for 20 us, and would make a third of all calls. */
-#define SECONDS_MAX (1ul << 33)      /* A later time never comes. */
+#define NANOSLEEP_NS_MIN MILLISECOND
+#define NAP_NS (100 * MICROSECOND) /* A shorter sleep does not measure time: it lets other threads run. */
+#define LATE_NAP_NS_MAX (10 * MILLISECOND)
+#define SECONDS_MAX (1ul << 33) /* A later time never comes. */
 #define PER_THREAD_CLOCK 4
 
 static Clock clocks[NODES];
@@ -135,11 +137,21 @@ long call_adjtimex(Thread *t) {
     return TIME_OK;
 }
 
+/* A thread that only naps is watching others, and wakes ever later. Go's monitor thread, which sleeps for 20 us, would
+ * otherwise cause most of an idle node's calls. */
+static u64 shortest_sleep(Thread *t, u64 duration) {
+    if (duration >= NAP_NS) return NANOSLEEP_NS_MIN;
+    t->naps++;
+    return MIN(t->naps * NANOSLEEP_NS_MIN, LATE_NAP_NS_MAX);
+}
+
 long call_nanosleep(Thread *t) {
     u64 duration;
+    if (t->call.retrying) return t->call.deadline <= NOW ? 0 : BLOCK;
     TRY(peek_time(t, t->call.args[0], 1, &duration));
     t->call.remainder_address = t->call.args[1];
-    return timed_out(t, MAX(duration, NANOSLEEP_NS_MIN)) ? 0 : BLOCK;
+    u64 shortest = shortest_sleep(t, duration);
+    return timed_out(t, MAX(duration, shortest)) ? 0 : BLOCK;
 }
 
 long call_clock_nanosleep(Thread *t) {

@@ -28,6 +28,7 @@ enum {
     SET_BLOCK_TABLES,
     START_PREEMPTION,
     WATCH_CUES,
+    FORWARD,
 };
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -38,6 +39,10 @@ static long control_link(u64 request, int from, const u64 *args) {
         return args[1] < LINK_COUNTERS ? (long)link_between(from, to)->counters[args[1]] : -EINVAL;
     reset_connections(from, to);
     return 0;
+}
+
+static Address unpack_address(u64 packed) {
+    return (Address){.ip = packed >> 16, .port = packed & UINT16_MAX};
 }
 
 /* The arguments are the request, a node, and the request's own arguments. */
@@ -71,6 +76,7 @@ long call_control(Thread *t) {
     case SET_BLOCK_TABLES: return set_table_directory(t, args[0]);
     case START_PREEMPTION: start_preemption(); return 0;
     case WATCH_CUES: return watch_cues(t, args[0]);
+    case FORWARD: add_forwarding(unpack_address(args[0]), unpack_address(args[1])); return 0;
     case SET_LINK:
     case LINK_COUNT:
     case RESET_CONNECTIONS: return control_link(request, node, args);

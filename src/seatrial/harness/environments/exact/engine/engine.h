@@ -127,6 +127,7 @@ typedef struct Thread {
     bool retired;   /* A main thread that has called exit, and waits for the other threads. */
     u64 stalled_until, clear_tid, yields, cpu_time;
     u64 empty_polls;    /* The number of its latest calls that polled and found nothing. */
+    u64 naps;           /* The number of its very short sleeps since it last did anything but wait. */
     u64 last_file_call; /* A hash of its latest file operation. */
     struct Block *held_at;  /* The block at which its latest turn has ended, if any. */
     struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */

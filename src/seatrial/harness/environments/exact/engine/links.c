@@ -10,6 +10,10 @@ Link *link_between(int from, int to) {
     return &links[from][to];
 }
 
+int link_end(const Socket *socket) {
+    return socket->is_forwarded ? CLIENTS : socket->node;
+}
+
 bool straggles(const Link *link) {
     return link->settings[LINK_STRAGGLERS] && draw(NETWORK, MILLION) < link->settings[LINK_STRAGGLERS];
 }

@@ -18,6 +18,7 @@ typedef struct Socket {
     int family, type, node;
     int error; /* Reported once, by the next call. */
     Address own, peer;
+    bool is_forwarded; /* It has connected to an address for clients. */
     bool bound, listening, connected;
     bool chose_ip;   /* It was bound to a particular address. */
     bool connecting; /* A connect that did not block has yet to report its result. */
@@ -61,6 +62,8 @@ typedef struct {
 } Link;
 
 /* links.c */
+#define CLIENTS (NODES - 1) /* The end of a link at which the forwarded connections begin. */
+int link_end(const Socket *socket);
 Link *link_between(int from, int to);
 bool straggles(const Link *link);
 u64 arrival_time(Link *link, size_t size);
@@ -73,6 +76,8 @@ long give_address(const Thread *t, const Socket *socket, u64 address, u64 size_a
 bool is_same_address(Address first, Address second);
 bool is_local(Address address);
 long route(const Thread *t, const Socket *socket, Address *target);
+void add_forwarding(Address from, Address to);
+Address forwarded(Address target);
 struct sockaddr_un name_of(const Socket *socket);
 Address source_address(const Socket *socket, Address target);
 Address with_fresh_port(const Socket *socket, Address address);
@@ -118,7 +123,7 @@ int run_tcp_timers(const Socket *socket, TcpTimers *timers, u64 *next);
 
 /* tcp.c */
 extern u64 next_segment;
-long open_connection(Socket *client, int fd, Address target);
+long open_connection(Socket *client, int fd, Address dialed);
 int tcp_state(const Socket *socket);
 void describe_connection(const Socket *socket, struct tcp_info *info);
 size_t unacknowledged_bytes(const Socket *socket);

@@ -53,6 +53,11 @@ static void slow_down_polling(Thread *t, long result) {
         t->stalled_until = NOW + MIN(t->empty_polls * t->empty_polls * MICROSECOND, YIELD_NS_MAX);
 }
 
+static bool is_work(long number) {
+    bool waits = number == SYS_nanosleep || number == SYS_futex || number == SYS_sched_yield || is_poll(number);
+    return !waits && number != SYS_tgkill;
+}
+
 /* Attempt the thread's call, and return whether the thread can run on. */
 static bool finish_call(Thread *t) {
     unwatch(t);
@@ -66,6 +71,7 @@ static bool finish_call(Thread *t) {
     NOW += CALL_NS;
     record_call(t, &t->call, result);
     if (t->call.number != SYS_sched_yield) t->yields = 0;
+    if (is_work(t->call.number)) t->naps = 0;
     slow_down_polling(t, result);
     t->in_call = false;
     t->call.futex = 0;

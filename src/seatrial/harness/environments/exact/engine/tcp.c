@@ -47,7 +47,7 @@ static int senders = -1; /* An epoll instance with the ends that the engine read
 static size_t connection_count;
 
 static Link *link_from(const End *end) {
-    return link_between(end->socket->node, end->other->socket->node);
+    return link_between(link_end(end->socket), link_end(end->other->socket));
 }
 
 static bool can_send(const End *end) {
@@ -168,7 +168,7 @@ static void reset(Connection *connection, Link *link) {
 
 void reset_connections(int from, int to) {
     for (Connection *each = connections; each; each = each->next) {
-        int a = each->ends[0].socket->node, b = each->ends[1].socket->node;
+        int a = link_end(each->ends[0].socket), b = link_end(each->ends[1].socket);
         bool is_open = each->ends[0].fd >= 0 || each->ends[1].fd >= 0;
         if (is_open && ((a == from && b == to) || (a == to && b == from))) reset(each, link_between(from, to));
     }
@@ -184,7 +184,8 @@ static int connect_to_listener(const Socket *listener) {
     return -1;
 }
 
-long open_connection(Socket *client, int fd, Address target) {
+long open_connection(Socket *client, int fd, Address dialed) {
+    Address target = forwarded(dialed);
     Address source = source_address(client, target);
     if (!source.port) source = with_fresh_port(client, source);
     Socket *listener = find_receiver(client, source, target);
@@ -193,7 +194,9 @@ long open_connection(Socket *client, int fd, Address target) {
     client->own = source;
     Socket *server = new_socket(listener->family, SOCK_STREAM, listener->node), *last = listener;
     inherit_options(server, listener);
-    server->own = client->peer = target;
+    server->own = target;
+    client->peer = dialed;
+    client->is_forwarded = !is_same_address(dialed, target);
     server->peer = client->own;
     server->connected = client->connected = true;
     while (last->next_pending) last = last->next_pending;
