@@ -54,6 +54,13 @@ runs:
         path: ~/.cache/seatrial/zoo
         key: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-${{ github.run_id }}
         restore-keys: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-
+    - id: learned
+      name: Restore what earlier searches have learned
+      uses: actions/cache/restore@v4
+      with:
+        path: ${{ runner.temp }}/seatrial-learned-${{ inputs.artifact }}.json
+        key: seatrial-learned-${{ inputs.artifact }}-${{ inputs.system }}-${{ hashFiles(inputs.system) }}-${{ github.run_id }}-${{ github.run_attempt }}
+        restore-keys: seatrial-learned-${{ inputs.artifact }}-${{ inputs.system }}-${{ hashFiles(inputs.system) }}-
     - id: test
       name: Repeat the findings, and search
       shell: bash
@@ -62,11 +69,13 @@ runs:
         FINDINGS: ${{ inputs.findings }}
         BUDGET: ${{ inputs.budget }}
         OPTIONS: ${{ inputs.options }}
+        ARTIFACT: ${{ inputs.artifact }}
       run: |
         results="$RUNNER_TEMP/seatrial-results"
         rm -rf "$results"
         read -rd '' -a options <<< "$OPTIONS" || true
         if [ -e "$FINDINGS" ] || [ "$FINDINGS" != findings.toml ]; then options+=(--findings "$FINDINGS"); fi
+        options+=(--resume "$RUNNER_TEMP/seatrial-learned-$ARTIFACT.json")
         status=0
         seatrial search --system "$SYSTEM" --budget "$BUDGET" --out "$results" --junit "$results.xml" "${options[@]}" \
           2>&1 > "$results.txt" | tee "$results.log" || status=$?
@@ -76,6 +85,12 @@ runs:
         cat "$results.txt"
         sed 's/^/    /' "$results.txt" >> "$GITHUB_STEP_SUMMARY"
         exit "$status"
+    - name: Save what the search has learned, even if it has a finding
+      if: always() && steps.learned.outputs.cache-primary-key
+      uses: actions/cache/save@v4
+      with:
+        path: ${{ runner.temp }}/seatrial-learned-${{ inputs.artifact }}.json
+        key: ${{ steps.learned.outputs.cache-primary-key }}
     - name: Upload the reports and bundles
       if: always()
       uses: actions/upload-artifact@v4

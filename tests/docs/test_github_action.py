@@ -87,6 +87,7 @@ def test_a_finding_fails_the_job_with_its_replay_command_in_the_summary(tmp_path
     assert "seatrial run" in (tmp_path / "GITHUB_STEP_SUMMARY").read_text()
     results = tmp_path / "seatrial-results"
     assert {"junit.xml", "report.html", "findings.toml"} <= {path.name for path in results.iterdir()}
+    assert json.loads((tmp_path / "seatrial-learned-seatrial.json").read_text())["drawn"] == 1
 
 
 @pytest.mark.slow

@@ -24,13 +24,15 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.rundir import write_whole
-from seatrial.harness.search.campaign import Campaign, Finding
+from seatrial.harness.search.campaign import Campaign, Finding, examination_of
 from seatrial.harness.search.findings import examine, is_worth_keeping
+from seatrial.harness.search.memory import MEMORY, Memory, load_memory
 from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.schedule import Schedule
 from seatrial.harness.search.shrinking import candidates, has_storm, is_short, without_storm
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
-from seatrial.harness.search.trials import LARGE_VALUES, Space, with_plan
+from seatrial.harness.search.trials import Space, with_plan
 from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import Trial
@@ -38,14 +40,19 @@ from seatrial.harness.trial.output_directory import new_output
 from seatrial.harness.trial.repeat import TRIES, Job, Repeats, Verdict, run_jobs
 from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.inputs.terminal import printable
+from seatrial.inputs.wording import plural
 
 RESULT: Final = "search.json"
 OVERVIEW: Final = "report.html"
 FINDINGS: Final = "findings.toml"
 UNFINISHED: Final = "the search has not finished"
 SHRINK_RUNS_MIN: Final = 4  # for each finding
-SHRINK_RUNS_MAX: Final = 12
-SHRINK_SHARE: Final = 0.25  # A finding gets more than the fewest runs only while shrinking has used less of the budget.
+SHRINK_RUNS_MAX: Final = 16
+# The time for shrinking comes on top of the budget. Once it exceeds the first share of the budget, each finding gets
+# only the fewest runs. After the second, it gets none.
+SHRINK_SHARE: Final = 0.25
+SHRINK_SHARE_MAX: Final = 0.5
+SHRINK_BUDGET_S_MIN: Final = 240.0  # A shorter budget counts as this one.
 
 
 def search_command(
@@ -57,13 +64,19 @@ def search_command(
     findings_file: Path | None = None,
     junit_file: Path | None = None,
     lcov: Path | None = None,
+    resume: Path | None = None,
 ) -> int:
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
     require_place_for_junit(junit_file)
     require_coverage(lcov, space.base.environment)
     stored = [] if findings_file is None else load_findings(findings_file, space.base)
+    memory_file = resume / MEMORY if resume is not None and resume.is_dir() else resume
+    memory = Memory(system=space.driver.name) if memory_file is None else load_memory(memory_file, space)
+    if memory_file is not None:
+        _note(f"resuming {memory_file} after {plural(memory.trials, 'trial')}")
     with new_output(out, fresh_directory(space.base)) as root:
-        result = _search_in(root, space, repeats, stored)
+        memory_files = [root / MEMORY, *([memory_file] if memory_file else [])]
+        result = _Search(space, repeats, root, stored, memory, memory_files).complete()
     write_lcov(root, lcov)
     if junit_file is not None:
         junit_file.write_bytes(format_junit(result))
@@ -75,36 +88,48 @@ def _name_of(space: Space) -> str:
     return f"{space.driver.name} {space.base.version or ''}".strip()
 
 
-def _search_in(root: Path, space: Space, repeats: Repeats, stored: Sequence[StoredFinding]) -> dict[str, Any]:
-    search = _Search(space, repeats, root, stored)
-    try:
-        if repeats.on is None:  # A download or a build must not use up the budget.
-            systems.prepare(space.driver)
-        _note(f"searching with --env {space.base.environment} --seed {space.base.seed}, in {root}")
-        if space.why_not_exact:
-            _note(f"not with --env exact: {space.why_not_exact}")
-        problem = search.run()
-    except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
-        problem = str(error) or INTERRUPTED
-    return (error_object(problem) if problem else {}) | search.save(problem)
-
-
 class _Search:
-    def __init__(self, space: Space, repeats: Repeats, root: Path, stored: Sequence[StoredFinding]) -> None:
+    def __init__(
+        self,
+        space: Space,
+        repeats: Repeats,
+        root: Path,
+        stored: Sequence[StoredFinding],
+        memory: Memory,
+        memory_files: Sequence[Path],
+    ) -> None:
         self._space = space
         self._repeats = repeats
         self._root = root
         required = space.kinds if "faults" in space.fixed else ()
         self._campaign = Campaign(kinds=space.kinds, required=required, stored=stored)
+        self._memory = memory
+        self._memory_files = memory_files
+        self._schedule = Schedule(space, self._campaign, memory)
         self._clock = RealClock()
         self._shrinking_s = 0.0
         self._retries = count(1)
+
+    def complete(self) -> dict[str, Any]:
+        """Run the search, and return the content of search.json."""
+        space = self._space
+        try:
+            if self._repeats.on is None:  # A download or a build must not use up the budget.
+                systems.prepare(space.driver)
+            _note(f"searching with --env {space.base.environment} --seed {space.base.seed}, in {self._root}")
+            if space.why_not_exact:
+                _note(f"not with --env exact: {space.why_not_exact}")
+            problem = self.run()
+        except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
+            problem = str(error) or INTERRUPTED
+        return (error_object(problem) if problem else {}) | self.save(problem)
 
     def save(self, problem: str) -> dict[str, Any]:
         base = self._space.base
         result = self._campaign.to_data(problem)
         result |= {"system": base.system, "environment": base.environment, "seed": base.seed}
         result |= {"why_not_exact": self._space.why_not_exact, "report": str(self._root / OVERVIEW)}
+        result |= {"varied_trials": self._schedule.varied, "kept_rounds": len(self._memory.rounds)}
         result["findings_file"] = ""
         if entries := self._campaign.to_store(base):
             write_whole(self._root / FINDINGS, encode_findings(entries))
@@ -115,26 +140,24 @@ class _Search:
 
     def run(self) -> str:
         """Run trials until the budget is spent, and shrink each finding at once. Return why it ended earlier, or ""."""
-        seeds = self._seeds(self._clock.now_us())
         for stored in self._campaign.stored:
             self._try_again(stored)
+        trials = self._trials(self._clock.now_us())
         while True:
             for finding in self._unshrunk():
                 self._shrink(finding)
-            if problem := self._find(seeds):
+            if problem := self._find(trials):
                 return problem
             if not self._unshrunk():
                 return ""
 
-    def _seeds(self, began_us: int) -> Iterator[int]:
-        """Yield the seeds of new trials until the budget is spent. Shrinking extends it by up to its share."""
-        first = self._space.base.seed
-        budget_s = self._repeats.budget_s or math.inf
-        for seed in islice(count(first), self._repeats.runs):
-            spent_s = (self._clock.now_us() - began_us) / 1e6 - min(self._shrinking_s, SHRINK_SHARE * budget_s)
-            if seed != first and spent_s >= budget_s:
+    def _trials(self, began_us: int) -> Iterator[Trial]:
+        """Yield new trials until the budget is spent. The time for shrinking does not count."""
+        for number in islice(count(), self._repeats.runs):
+            spent_s = (self._clock.now_us() - began_us) / 1e6 - self._shrinking_s
+            if number and spent_s >= (self._repeats.budget_s or math.inf):
                 return
-            yield seed
+            yield self._schedule.next_trial()
 
     def _unshrunk(self) -> list[Finding]:
         return [finding for finding in self._campaign.findings if finding.needs_shrinking]
@@ -146,22 +169,21 @@ class _Search:
             self._add(trial, self._run_one(trial))
         self._campaign.retried.append(stored)
 
-    def _find(self, seeds: Iterator[int]) -> str:
+    def _find(self, trials: Iterator[Trial]) -> str:
         """Run trials until one has a finding that may be new. Return why the search cannot continue, or ""."""
         campaign = self._campaign
-        for job, verdict in run_jobs(self._jobs(seeds), self._repeats, self._root):
+        for job, verdict in run_jobs(self._jobs(trials), self._repeats, self._root):
+            self._schedule.learn(job.trial, examination_of(verdict))
+            for file in self._memory_files:
+                self._memory.save(file)
             self._add(job.trial, verdict)
             if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
                 remedy = "; try --env local" if job.trial.environment == "exact" else ""
                 return f"none of the first trials could be completed{remedy}"
         return ""
 
-    def _jobs(self, seeds: Iterator[int]) -> Iterator[Job]:
-        campaign = self._campaign
-        while not self._unshrunk() and (seed := next(seeds, None)) is not None:
-            unusable = [*campaign.unusable, *([LARGE_VALUES] if campaign.large_values_refused else [])]
-            space = self._space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
-            trial = space.trial(seed, unusable=unusable, avoided=campaign.avoided())
+    def _jobs(self, trials: Iterator[Trial]) -> Iterator[Job]:
+        while not self._unshrunk() and (trial := next(trials, None)) is not None:
             yield _job_of(trial)
 
     def _add(self, trial: Trial, verdict: Verdict) -> None:
@@ -198,21 +220,20 @@ class _Search:
                 place.rmdir()
 
     def _next_candidate(self, finding: Finding, tried: Sequence[Trial]) -> Trial | None:
-        """Return a smaller trial that has not run. The candidates of a long plan get a second seed."""
+        """Return a smaller trial that has not run. The candidates of a long plan or a storm get a second seed."""
         trial, rounds = finding.example.trial, finding.failure.rounds
         cause = self._campaign.cause_of(finding)
         line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
         direct = [] if line is None else without_storm(finding.failure, line)
         plans = [plan_of(one) for one in (*direct, *candidates(rounds, may_kill=Kill.name in self._space.kinds))]
-        seeds = [trial.seed] if is_short(rounds) else [trial.seed, trial.seed + 1]
+        seeds = [trial.seed] if is_short(rounds) and not has_storm(rounds) else [trial.seed, trial.seed + 1]
         smaller = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)
         return next((one for one in smaller if one not in tried), None)
 
     def _may_shrink(self, runs: int) -> bool:
-        budget_s = self._repeats.budget_s
-        has_time = budget_s is None or self._shrinking_s < SHRINK_SHARE * budget_s
+        share = self._shrinking_s / max(self._repeats.budget_s or math.inf, SHRINK_BUDGET_S_MIN)
         runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
-        return runs < SHRINK_RUNS_MIN or (has_time and runs < runs_max)
+        return share < SHRINK_SHARE_MAX if runs < SHRINK_RUNS_MIN else share < SHRINK_SHARE and runs < runs_max
 
 
 def _job_of(trial: Trial) -> Job:

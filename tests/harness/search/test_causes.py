@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.html import render_search
@@ -11,7 +12,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.causes import STORY_LINES, STORY_WIDTH, story_of
 from seatrial.harness.search.findings import Examination, Failure, Symptom, failures_of
 from seatrial.harness.search.log_lines import LogLine, programming_errors
-from seatrial.harness.search.shrinking import candidates, size_of, without_storm
+from seatrial.harness.search.shrinking import Size, candidates, size_of, without_storm
 from seatrial.harness.search.stored_findings import encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_summary
 from seatrial.harness.trial.model import BadTrial, Trial
@@ -120,7 +121,7 @@ def test_shrinking_ends_with_the_faults_that_matter():
     rounds = failure(*["pause"] * 9, "cut@a reset", "latency power-failure@b").rounds
     while smaller := next(filter(fails, candidates(rounds, may_kill=True)), None):
         rounds = smaller
-    assert size_of(rounds) == (2, 1, 0)
+    assert size_of(rounds) == Size(faults=2, storms_us=0, triggers=1, power_failures=0, rounds=2)
 
 
 def test_a_frequent_cause_is_avoided_until_it_is_rare():
@@ -224,9 +225,77 @@ def test_a_storm_is_shrunk_by_its_rules_and_told_by_its_faults():
         [symptom(time_ns=15)], FaultPlan.from_data([storm | {"ordered": True, "episode": 0}]), events
     )
     assert story_of(found, (), is_minimal=False) == ["kill, after node 1 was elected", "the <b>message</b>"]
-    assert [size_of(smaller)[0] for smaller in candidates(found.rounds, may_kill=True)] == [10, 20, 20, 20, 20]
+    assert [size_of(smaller).faults for smaller in candidates(found.rounds, may_kill=True)] == [10, 20, 20, 20, 20]
     (((episode,),), none) = (without_storm(found, LogLine(12, node, "", "unusual")) for node in "12")
     assert ([(fault.kind, fault.target) for fault in episode.faults], none) == ([("kill", (1,))], [])
+
+
+def storm_failure(*storms, lines=(), **fields):
+    """Return a failure after storms such as "kill pause". Each rule has injected one fault."""
+    plan, events = [], []
+    for number, kinds in enumerate(storms):
+        rules = [{"on": "election", "kind": kind, "duration_ms": [1, 2]} for kind in kinds.split()]
+        place = {"at_us": number * 10**8, "duration_us": 16 * 10**6, "ordered": True, "episode": number}
+        plan.append({"kind": "storm", "target": "all", "settings": {"reactions": rules}, **place})
+        events.append(FaultEvent(time_ns=len(events), type="inject", id=number, fault="storm", description="storm"))
+        for kind in kinds.split():
+            facts = {"fault": kind, "description": f"{kind} at {len(events)}", "targets": (1,)}
+            events.append(FaultEvent(time_ns=len(events), type="inject", id=len(storms) + len(events), **facts))
+    (found,) = failures_of([symptom(**fields)], FaultPlan.from_data(plan), events)
+    logged = {line: LogLine(0, "2", "", line) for line in lines}
+    return Failure(symptoms=found.symptoms, rounds=found.rounds, events=found.events, lines=logged)
+
+
+def test_a_storm_that_fails_only_in_its_third_execution_is_shrunk_in_rules_and_length():
+    def fails(rounds):
+        (storm,) = rounds[-1].faults
+        return len(rounds) >= 3 and {"cut", "reset"} <= set(storm.kinds) and storm.duration_us >= 4 * 10**6
+
+    rounds = storm_failure("kill", "pause", "cut kill reset pause kill latency").rounds
+    while smaller := next(filter(fails, candidates(rounds, may_kill=True)), None):
+        rounds = smaller
+    assert {(fault.kinds, fault.duration_us) for one in rounds for fault in one.faults} == {(("cut", "reset"), 4000000)}
+
+
+def test_the_story_of_a_storm_has_each_kind_of_fault_and_those_nearest_to_the_lost_write():
+    found = storm_failure("latency " + "cut " * 30, name="lost-write", written_ns=15)
+    faults = ["latency at 1", *(f"cut at {time}" for time in range(13, 18))]
+    assert story_of(found, (), is_minimal=False) == ["(25 other faults)", *faults, "the <b>message</b>"]
+
+
+def after_shrinking(*failures, attempts=0):
+    """Return a campaign in which each failure that needed shrinking recurred in some attempts, and how many did."""
+    campaign, shrunk = Campaign(kinds=["kill"]), 0
+    for seed, one in enumerate(failures):
+        for finding in campaign.add(Trial(seed=seed), verdict_of([one])):
+            shrunk += 1
+            for _ in range(attempts):
+                campaign.add_attempt(finding, BASE, verdict_of([one]))
+            campaign.settle(finding, is_minimal=False)
+    return campaign, shrunk
+
+
+def test_storms_with_the_same_harm_are_one_finding_which_is_not_shrunk_again_and_again():
+    campaign, shrunk = after_shrinking(*map(storm_failure, ["kill", "cut", "pause", "reset"]))
+    assert ([finding.seeds for finding in campaign.findings], shrunk) == ([[0, 1, 2, 3]], 2)
+    assert len(campaign.add(BASE, verdict_of([storm_failure("kill", name="no-recovery")]))) == 1
+
+
+@pytest.mark.parametrize(("attempts", "findings"), [(0, 1), (1, 2)])
+def test_log_lines_set_storms_apart_only_if_they_recur_and_no_passing_run_has_them(attempts, findings):
+    campaign, _ = after_shrinking(storm_failure("kill", lines="a"), storm_failure("cut", lines="b"), attempts=attempts)
+    assert len(campaign.findings) == findings
+    campaign.add(BASE, verdict_of([], routine=["b"]))
+    assert len(campaign.findings) == 1
+
+
+def test_the_value_of_a_tunable_that_a_finding_always_had_is_mostly_avoided():
+    campaign = Campaign(kinds=["kill"])
+    for batch, trailing, fails in [(1, 0, True), (1, 9, False), (2, 9, False), (2, 0, True), (3, 0, True)]:
+        trial = Trial(tunables={"batch": str(batch), "size": "1", "trailing": str(trailing)})
+        campaign.add(trial, verdict_of([failure("kill")] * fails))
+    avoided = [campaign.avoided_tunables(Rng(seed)) for seed in range(100)]
+    assert 60 < avoided.count({("trailing", "0")}) == 100 - avoided.count(set()) < 90
 
 
 def test_the_blocks_of_all_trials_count_as_situations():

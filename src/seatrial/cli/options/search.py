@@ -38,6 +38,10 @@ def search(
         Path | None,
         Option(help="The findings.toml of an earlier search. Its trials run first, and accepted findings do not fail."),
     ] = None,
+    resume: Annotated[
+        Path | None,
+        Option(help="Continue with this learned.json, or that of this directory. It is updated, or created."),
+    ] = None,
     junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
     lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,
     json: Json = False,
@@ -61,4 +65,6 @@ def search(
         budget = "10m"
     repeats = Repeats(runs=repeat, budget_s=None if budget is None else parse_duration(budget), jobs=jobs, on=on)
     space = Space.of(changes, system_binary, upgrade_from)
-    return search_command(space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov)
+    return search_command(
+        space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov, resume=resume
+    )

@@ -15,8 +15,10 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.shapes import STEP_WEIGHTS
+from seatrial.harness.faults.storm import Storm
 from seatrial.harness.search.causes import Cause, story_of
 from seatrial.harness.search.findings import Examination, Failure, Harm, Symptom
 from seatrial.harness.search.log_lines import template_of
@@ -32,6 +34,10 @@ SITUATIONS: Final = {
     "code": "blocks of code",
 }
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
+AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
+RECURRING: Final = 2  # A cause that this many runs have shown is not a matter of chance.
+
+Tunable = tuple[str, str]  # a name and a value
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +52,8 @@ class Example:
 
     @classmethod
     def of(cls, trial: Trial, verdict: Mapping[str, Any]) -> Example:
-        faults = sum(verdict.get("faults", {}).get("injected", {}).values())
+        injected = verdict.get("faults", {}).get("injected", {})
+        faults = sum(count for kind, count in injected.items() if kind != Storm.name)
         return cls(trial, Path(verdict["run_directory"]), verdict["replay"], faults, verdict["validity"] == "INVALID")
 
 
@@ -74,12 +81,17 @@ class Group:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Finding:
-    """The trials that had one cause, and the smallest run with it."""
+    """The trials that had one cause, and the smallest run with it.
+
+    `tunables` are the values that all those trials had, and `runs` also counts the attempts to shrink it that failed.
+    """
 
     first_cpu_s: float
     seeds: list[int]
     failure: Failure
     example: Example
+    tunables: set[Tunable]
+    runs: int = 0
     needs_shrinking: bool = True
     is_minimal: bool = False
 
@@ -90,6 +102,10 @@ class Finding:
             self.failure = failure
             self.example = example
         return is_smaller
+
+
+def tunables_of(trial: Trial) -> set[Tunable]:
+    return set((trial.tunables or {}).items())
 
 
 def examination_of(verdict: Mapping[str, Any]) -> Examination:
@@ -117,6 +133,7 @@ class Campaign:
     routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing rounds
     effective: Counter[str] = field(default_factory=Counter)
     checked: Counter[int] = field(default_factory=Counter)  # the trials that reached the checkers, by number of nodes
+    tunables: Counter[Tunable] = field(default_factory=Counter)  # the number of trials with each value
     unusable: dict[int, str] = field(default_factory=dict)  # the numbers of nodes with which the system did not start
     takes_large_values: bool = False  # whether a trial with large values has passed
     large_values_refused: str = ""  # the reason of a trial in which the system refused them
@@ -132,6 +149,8 @@ class Campaign:
         example = Example.of(trial, verdict)
         self._count(trial, verdict, examination)
         self.documented.update(examination.documented)
+        for finding in reversed(self.findings):  # The log lines that set it apart may have proved routine.
+            self._merge(finding)
         known = len(self.findings)
         for failure in examination.failures:
             self._add_failure(failure, example).seeds.append(trial.seed)
@@ -158,6 +177,7 @@ class Campaign:
         is_shrunk = False
         for failure in examination.failures:
             if not self.cause_of(finding).contradicts(Cause.of(failure, self.routine)):
+                finding.runs += 1
                 is_shrunk |= finding.take(failure, example)
             elif not (other := self._add_failure(failure, example)).seeds:
                 other.seeds.append(trial.seed)
@@ -169,18 +189,29 @@ class Campaign:
         """End the shrinking of a finding, and merge it into an earlier one with the same cause."""
         finding.needs_shrinking = False
         finding.is_minimal = is_minimal
-        cause = self.cause_of(finding)
-        for other in self.findings:
-            if other is finding or other.needs_shrinking or not self.cause_of(other).resembles(cause):
-                continue
-            if self._is_accepted(other) != self._is_accepted(finding):  # A resemblance must not hide a new bug.
-                continue
-            other.seeds = sorted({*other.seeds, *finding.seeds})
-            if other.take(finding.failure, finding.example):
-                other.is_minimal = is_minimal
-            self.findings.remove(finding)
-            self._prune(finding.example.directory)
+        self._merge(finding)
+
+    def _merge(self, finding: Finding) -> None:
+        other = next((other for other in self.findings if self._are_one(other, finding)), None)
+        if other is None or finding.needs_shrinking:
             return
+        other.seeds = sorted({*other.seeds, *finding.seeds})
+        other.tunables &= finding.tunables
+        is_same = not self.cause_of(other).contradicts(self.cause_of(finding))
+        if is_same and other.take(finding.failure, finding.example):
+            other.is_minimal = finding.is_minimal
+        self.findings.remove(finding)
+        self._prune(finding.example.directory)
+
+    def _are_one(self, settled: Finding, finding: Finding) -> bool:
+        if settled is finding or settled.needs_shrinking:
+            return False
+        if self._is_accepted(settled) != self._is_accepted(finding):  # A resemblance must not hide a new bug.
+            return False
+        one, other = self.cause_of(settled), self.cause_of(finding)
+        if one.in_storm and other.in_storm and min(settled.runs, finding.runs) < RECURRING:
+            other = structs.replace(other, log=())  # The unusual lines of a single storm prove nothing.
+        return one.resembles(other)
 
     def cause_of(self, finding: Finding) -> Cause:
         return Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
@@ -208,17 +239,38 @@ class Campaign:
         causes = [self.cause_of(finding) for finding in frequent]
         return {min(cause.faults, key=lambda kind: weights.get(kind, 0)) for cause in causes if cause.faults}
 
-    def _add_failure(self, failure: Failure, example: Example) -> Finding:
-        cause = Cause.of(failure, self.routine)
+    def avoided_tunables(self, rng: Rng) -> set[Tunable]:
+        """Return the values that the next trial should omit: for each finding, the rarest of those that it always had.
+
+        If the finding does not need that value, it recurs without it, and the next value is suspected.
+        """
+        avoided = set()
         for finding in self.findings:
-            if self.cause_of(finding).explains(cause):
-                if not finding.is_minimal:
-                    finding.take(failure, example)
-                return finding
-        finding = Finding(first_cpu_s=self.cpu_s, seeds=[], failure=failure, example=example)
-        finding.needs_shrinking = not self._is_accepted(finding)
-        self.findings.append(finding)
+            trials = len(finding.seeds)
+            if finding.tunables and rng.chance(min(AVOIDANCE_MAX, trials / (trials + 1))):
+                avoided.add(min(sorted(finding.tunables), key=self.tunables.__getitem__))
+        return avoided
+
+    def _add_failure(self, failure: Failure, example: Example) -> Finding:
+        tunables = tunables_of(example.trial)
+        new = Finding(first_cpu_s=self.cpu_s, seeds=[], failure=failure, example=example, tunables=tunables)
+        finding = next((known for known in self.findings if self._is_recurrence(known, new)), new)
+        finding.runs += 1
+        finding.tunables &= tunables
+        if finding is new:
+            new.needs_shrinking = not self._is_accepted(new)
+            self.findings.append(new)
+        elif not finding.is_minimal:
+            finding.take(failure, example)
         return finding
+
+    def _is_recurrence(self, known: Finding, new: Finding) -> bool:
+        """Return whether a failure needs no shrinking. A resemblance suffices once shrinking has confirmed one."""
+        cause, new_cause = self.cause_of(known), self.cause_of(new)
+        if cause.explains(new_cause):
+            return True
+        are_storms = cause.in_storm and new_cause.in_storm and not cause.contradicts(new_cause)
+        return are_storms and len(known.seeds) >= RECURRING and self._are_one(known, new)
 
     def _count(self, trial: Trial, verdict: Mapping[str, Any], examination: Examination) -> None:
         self.trials += 1
@@ -226,6 +278,7 @@ class Campaign:
         self.passed += has_passed
         self.takes_large_values |= has_passed and trial.value_size is not None
         self.rounds += examination.rounds
+        self.tunables.update(tunables_of(trial))
         self.cpu_s += verdict.get("cpu_s", 0.0)
         before = self._reached().total()
         self.situations.update(examination.situations)

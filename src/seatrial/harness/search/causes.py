@@ -11,6 +11,7 @@ import msgspec
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
 from seatrial.harness.search.findings import Failure, Harm
 from seatrial.harness.search.log_lines import LogLine
+from seatrial.harness.search.shrinking import has_storm
 from seatrial.history import FaultEvent
 from seatrial.inputs.wording import plural
 
@@ -29,6 +30,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         held: The patterns of the calls at which threads were held.
         log: The templates of the log lines that passing runs lack.
         is_minimal: Whether the failure was seen to need each fault and each held call.
+        in_storm: Whether a storm showed it. Most of a storm's faults and log lines have nothing to do with a failure.
     """
 
     harm: Harm
@@ -37,6 +39,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     held: tuple[str, ...] = ()
     log: tuple[str, ...] = ()
     is_minimal: bool = False
+    in_storm: bool = False
 
     @classmethod
     def of(cls, failure: Failure, routine: Collection[str], *, is_minimal: bool = False) -> Cause:
@@ -49,6 +52,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             held=tuple(sorted({pattern_of(event.held_call) for event in events if event.held_call})),
             log=tuple(template for template in failure.lines if template not in routine),
             is_minimal=is_minimal,
+            in_storm=has_storm(failure.rounds[-1:]),
         )
 
     @property
@@ -79,6 +83,8 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             return True
         if self.contradicts(other):
             return False
+        if self.in_storm and other.in_storm:
+            return True
         if self.is_minimal and other.is_minimal:
             return (self.faults, self.held) == (other.faults, other.held)
         return set(self.faults) <= set(other.faults) or set(other.faults) <= set(self.faults)
@@ -93,7 +99,8 @@ def suspected_faults(failure: Failure, *, is_minimal: bool) -> list[FaultEvent]:
 def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) -> list[str]:
     """Return at most `STORY_LINES` lines: the faults in order, the unusual log lines, the anomaly and why."""
     ending = [*_wrapped(failure.symptom.message, 2), *_wrapped(failure.explanation, 2)]
-    events = suspected_faults(failure, is_minimal=is_minimal)[-STORY_LINES:]
+    suspected = suspected_faults(failure, is_minimal=is_minimal)
+    events = _most_telling(suspected, failure, STORY_LINES)
     steps = [step for event in events for step in _steps(event)]
     room = STORY_LINES - len(ending)
     logged = _unusual_lines(failure, routine)[: max(1, min(STORY_LOG_LINES, room - len(steps)))]
@@ -101,16 +108,22 @@ def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) ->
     earlier = len(suspected_faults(failure, is_minimal=True)) - len(events)
     while len(steps) + bool(earlier) > room:
         earlier += 1
-        events = _without_least_telling(events)
+        events = _most_telling(suspected, failure, len(events) - 1)
         steps = [step for event in events for step in _steps(event)]
     lines = [f"({plural(earlier, 'other fault')})"] if earlier else []
     lines += [*steps, *(f"node {line.node} logs: {line.text}" for line in logged)]
     return [*map(_shortened, lines), *ending]
 
 
-def _without_least_telling(events: Sequence[FaultEvent]) -> list[FaultEvent]:
-    least = min(events, key=lambda event: bool(event.held_call))
-    return [event for event in events if event is not least]
+def _most_telling(events: Sequence[FaultEvent], failure: Failure, count: int) -> list[FaultEvent]:
+    """Return some faults in order. Held calls are preferred, then one of each kind, then those nearest the damage."""
+    written_ns = [symptom.written_ns for symptom in failure.symptoms if symptom.written_ns is not None]
+    places = list(reversed(range(len(events))))
+    if written_ns:
+        places.sort(key=lambda place: abs(events[place].time_ns - min(written_ns)))
+    nearest_of_kind = {events[place].fault: place for place in reversed(places)}
+    places.sort(key=lambda place: (not events[place].held_call, place not in nearest_of_kind.values()))
+    return [events[place] for place in sorted(places[:count])]
 
 
 def _steps(event: FaultEvent) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
@@ -105,6 +106,16 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         return self.symptoms[0]
 
 
+class Visit(msgspec.Struct, frozen=True):
+    """The blocks of code, kinds of log line and call sites that a run first reached in one round.
+
+    `round` is None for the time before the first fault, and for a round that must not be repeated.
+    """
+
+    round: Episode | None
+    reached: list[str]
+
+
 class Examination(msgspec.Struct, frozen=True, kw_only=True):
     """The results of one run that a search uses.
 
@@ -123,6 +134,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     rounds: int = 0
     situations: list[str] = []
     coverage: Coverage = msgspec.field(default_factory=Coverage)
+    visits: list[Visit] = []
     routine: list[str] = []
     exceptions: list[Symptom] = []
 
@@ -152,6 +164,9 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     suspected = {template for failure in failures for template in failure.lines}
     doubt = _doubt(verdict) if verdict["validity"] == "UNKNOWN" and not failures else ""
     injected = {event.id for event in events if event.type == "inject"}
+    coverage = Coverage.of_run(run.root)
+    by_round = _injections_by_round(plan, events)
+    passed = min((len(failure.rounds) - 1 for failure in failures), default=len(by_round) - bool(doubt or documented))
     return Examination(
         failures=failures,
         documented=documented,
@@ -159,7 +174,8 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
         refuses_writes=bool(outage) or not _has_written(history),
         rounds=len({fault.episode for number, fault in enumerate(plan.faults) if number in injected}),
         situations=sorted({*fault_situations(events), *(f"log {template}" for template in lines)}),
-        coverage=Coverage.of_run(run.root),
+        coverage=coverage,
+        visits=_visits(plan, by_round, passed, _first_times(events, lines, coverage)),
         routine=[] if doubt or documented else [template for template in lines if template not in suspected],
         exceptions=[one for one in exceptions if one.name != THREAD_DIED],
     )
@@ -249,14 +265,41 @@ def _injections_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Sy
     time_ns = symptom.time_ns
     if symptom.written_ns is not None:  # The next fault has probably lost the write, long before the final reads.
         time_ns = min((event.time_ns for event in events if event.time_ns >= symptom.written_ns), default=None)
+    rounds = _injections_by_round(plan, events, symptom.time_ns)
+    return [some for some in rounds if time_ns is None or some[0].time_ns <= time_ns]
+
+
+def _injections_by_round(
+    plan: FaultPlan, events: Sequence[FaultEvent], storms_until_ns: int | None = None
+) -> list[list[FaultEvent]]:
     rounds: dict[int | None, list[FaultEvent]] = {}
     episode = None
     for event in (event for event in events if event.type == "inject"):
         if event.id < len(plan.faults):  # The faults of a storm are not in the plan, and belong to its round.
             episode = plan.faults[event.id].episode
-        if event.id < len(plan.faults) or symptom.time_ns is None or event.time_ns <= symptom.time_ns:
+        if event.id < len(plan.faults) or storms_until_ns is None or event.time_ns <= storms_until_ns:
             rounds.setdefault(episode, []).append(event)
-    return [some for some in rounds.values() if time_ns is None or some[0].time_ns <= time_ns]
+    return list(rounds.values())
+
+
+def _first_times(events: Sequence[FaultEvent], lines: Mapping[str, LogLine], coverage: Coverage) -> dict[str, int]:
+    times = {f"site {event.held_site}": event.time_ns for event in reversed(events) if event.held_site}
+    times |= {f"log {template}": line.time_ns for template, line in lines.items()}
+    return times | {f"{block.program} {block.offset}": time_ns for block, time_ns in coverage.first_visits().items()}
+
+
+def _visits(
+    plan: FaultPlan, by_round: Sequence[Sequence[FaultEvent]], passed: int, times: Mapping[str, int]
+) -> list[Visit]:
+    """Assign everything that was reached to its round. Only the first `passed` rounds may be repeated."""
+    visits = [Visit(None, [])]
+    for number, injections in enumerate(by_round):
+        episode = _round_of(injections, plan)
+        visits.append(Visit(episode if number < passed and not episode.required else None, []))
+    starts_ns = [injections[0].time_ns for injections in by_round]
+    for name, time_ns in times.items():
+        visits[bisect_right(starts_ns, time_ns)].reached.append(name)
+    return visits
 
 
 def _round_of(injections: Sequence[FaultEvent], plan: FaultPlan) -> Episode:

@@ -1,13 +1,17 @@
 """Proposes smaller plans for a failure of a search: fewer rounds, then fewer faults, then plainer ones.
 
 Any change to a plan gives another execution. So a candidate names the nodes and the sites that its run had chosen.
+A storm draws its faults again in each execution, so a candidate repeats it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
+
+from msgspec import structs
 
 from seatrial.harness.faults.episodes import Episode, beyond_budget
 from seatrial.harness.faults.plan import PlannedFault
@@ -19,7 +23,10 @@ from seatrial.harness.search.log_lines import LogLine
 from seatrial.inputs.fault_traits import Trait
 
 REPEATS: Final = 4  # A race may need several attempts.
+STORM_REPEATS: Final = 3
+STORM_FAILOVERS_MIN: Final = 2  # A shorter storm has no time for its reactions.
 FEW_ROUNDS: Final = 3
+FEW_RULES: Final = 4
 FAULTS_PER_RULE: Final = 10
 
 Rounds = Sequence[Episode]
@@ -31,19 +38,46 @@ def reactions_of(fault: PlannedFault) -> Sequence[Mapping[str, Any]]:
     return reactions
 
 
+def at_any_site(fault: PlannedFault) -> PlannedFault:
+    """Return the fault without the id of its site, which changes with the program."""
+    if fault.when is None:
+        return fault
+    return replace(fault, when=structs.replace(fault.when, site=fault.when.site.partition(":")[0]))
+
+
 def has_storm(rounds: Rounds) -> bool:
     return any(reactions_of(fault) for episode in rounds for fault in episode.faults)
 
 
-def size_of(rounds: Rounds) -> tuple[int, int, int]:
-    """Return the numbers of faults, of triggers and of power failures. A smaller tuple is a plainer plan.
+class Size(NamedTuple):
+    """A smaller size is a plainer plan. Each rule of a storm counts as several faults, and a repeated round once."""
 
-    Each rule of a storm counts as several faults.
-    """
-    faults = [fault for episode in rounds for fault in episode.faults]
-    triggers = sum(fault.when is not None for fault in faults)
-    count = sum(FAULTS_PER_RULE * len(reactions_of(fault)) or 1 for fault in faults)
-    return count, triggers, sum(fault.has(Trait.LOSES_UNSYNCED_DATA) for fault in faults)
+    faults: int
+    storms_us: int
+    triggers: int
+    power_failures: int
+    rounds: int
+
+
+def size_of(rounds: Rounds) -> Size:
+    faults = [fault for episode in distinct(rounds) for fault in episode.faults]
+    return Size(
+        faults=sum(FAULTS_PER_RULE * len(reactions_of(fault)) or 1 for fault in faults),
+        storms_us=sum(fault.duration_us for fault in faults if reactions_of(fault)),
+        triggers=sum(fault.when is not None for fault in faults),
+        power_failures=sum(fault.has(Trait.LOSES_UNSYNCED_DATA) for fault in faults),
+        rounds=len(rounds),
+    )
+
+
+def distinct(rounds: Rounds) -> list[Episode]:
+    """Return the rounds without those that only repeat the storm before them."""
+
+    def storms_of(episode: Episode) -> list[tuple[int, Mapping[str, Any]]]:
+        return [(fault.duration_us, fault.settings) for fault in episode.faults if reactions_of(fault)]
+
+    later = [one for before, one in pairwise(rounds) if not storms_of(one) or storms_of(one) != storms_of(before)]
+    return [*rounds[:1], *later]
 
 
 def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
@@ -51,7 +85,10 @@ def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
 
     `may_kill` is whether a kill may replace a power failure.
     """
-    plans = [*_fewer_rounds(rounds), *(_plainer(rounds, may_kill) if is_short(rounds) else ())]
+    if has_storm(rounds[-1:]):
+        plans = list(_smaller_storms(rounds))
+    else:
+        plans = [*_fewer_rounds(rounds), *(_plainer(rounds, may_kill) if is_short(rounds) else ())]
     return [plan for plan in plans if plan and size_of(plan) < size_of(rounds)]
 
 
@@ -78,19 +115,44 @@ def without_storm(failure: Failure, line: LogLine) -> list[Rounds]:
 
 def is_short(rounds: Rounds) -> bool:
     """Return whether the plan has few enough rounds to try it without each of its faults."""
-    return sum(not episode.required for episode in rounds) <= FEW_ROUNDS
+    return sum(not episode.required for episode in distinct(rounds)) <= FEW_ROUNDS
+
+
+def _last(rounds: Rounds, count: int) -> list[Episode]:
+    """Return the last rounds, after the required ones. Those are upgrades, which outlast themselves."""
+    return [*(episode for episode in rounds[:-count] if episode.required), *rounds[-count:]]
+
+
+def _smaller_storms(rounds: Rounds) -> Iterator[Rounds]:
+    """Yield plans with the last round's storm. A run ends at its failure, so only a storm that passes is repeated."""
+    *upgrades, episode = _last(rounds, 1)
+    storm = next(fault for fault in episode.faults if reactions_of(fault))
+
+    def repeated(fault: PlannedFault, times: int) -> Rounds:
+        return [*upgrades, *[replace(episode, faults=[fault])] * times]
+
+    can_halve = storm.duration_us >= 2000 * STORM_FAILOVERS_MIN * storm.settings.get("failover_ms", 1000)
+    halved = [replace(storm, duration_us=storm.duration_us // 2)] if can_halve else []
+    with_fewer_rules = [with_reactions(storm, rules) for rules in _fewer(reactions_of(storm))]
+    yield repeated(storm, STORM_REPEATS)
+    # Fewer kinds of fault name the cause best, but a shorter storm makes all later attempts cheaper.
+    for smaller in (*halved, *with_fewer_rules):
+        yield repeated(smaller, STORM_REPEATS)
+    yield repeated(storm, 1)
+    yield from _fewer_rounds(rounds)  # The storm may need the state that the earlier rounds have left.
+
+
+def with_reactions(storm: PlannedFault, rules: Sequence[Mapping[str, Any]]) -> PlannedFault:
+    return replace(storm, settings={**storm.settings, "reactions": rules})
 
 
 def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
-    """The last round is the likely cause. The required rounds, which are upgrades, outlast themselves."""
-
-    def last(count: int) -> list[Episode]:
-        return [*(episode for episode in rounds[:-count] if episode.required), *rounds[-count:]]
-
-    yield last(1)
-    yield [*last(1), *list(rounds[-1:]) * (REPEATS - 1)]
+    """The last round is the likely cause."""
+    yield _last(rounds, 1)
+    if not has_storm(rounds[-1:]):
+        yield [*_last(rounds, 1), *list(rounds[-1:]) * (REPEATS - 1)]
     for count in (2, 4, 8):
-        yield last(count)
+        yield _last(rounds, count)
     if len(rounds) > 2:  # The last round may only have revealed the damage.
         yield rounds[:-1]
         yield [*rounds[: len(rounds) // 2], rounds[-1]]
@@ -108,7 +170,7 @@ def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
         yield changed(number, fault)
     for number, fault in places:
         for rules in _fewer(reactions_of(fault)):
-            yield changed(number, fault, replace(fault, settings={**fault.settings, "reactions": rules}))
+            yield changed(number, fault, with_reactions(fault, rules))
         if fault.when is not None and fault.target is not Target.TRIGGER:
             yield changed(number, fault, replace(fault, when=None))
         if may_kill and fault.has(Trait.LOSES_UNSYNCED_DATA):
@@ -116,9 +178,14 @@ def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
 
 
 def _fewer(rules: Sequence[Mapping[str, Any]]) -> Iterator[list[Mapping[str, Any]]]:
-    """Yield a storm's rules without those for one kind of fault, and then without each single one."""
-    kinds = dict.fromkeys(rule["kind"] for rule in rules)
+    """Yield a storm's rules without those for one kind of fault, and then without each single one.
+
+    The last rules go first, because the first ones keep a storm going.
+    """
+    kinds = dict.fromkeys(rule["kind"] for rule in reversed(rules))
+    if len(rules) > FEW_RULES:
+        yield list(rules[: len(rules) // 2 + 1])
     for kind in kinds if len(kinds) > 1 else ():
         yield [rule for rule in rules if rule["kind"] != kind]
-    for place in range(len(rules)) if len(rules) > 1 else ():
+    for place in reversed(range(len(rules))) if len(rules) > 1 else ():
         yield [*rules[:place], *rules[place + 1 :]]

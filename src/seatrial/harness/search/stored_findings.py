@@ -6,7 +6,6 @@ Invariant: a search writes every entry that it has read, so its file can replace
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,10 +13,10 @@ import msgspec
 from msgspec import structs
 
 from seatrial.harness.faults.episodes import Episode
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.causes import TELLING_LINES_MAX, Cause
 from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.shrinking import REPEATS, is_short
+from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, is_short
 from seatrial.harness.search.trials import with_plan
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
@@ -51,8 +50,9 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
         yield trial
         plan = FaultPlan.from_data(trial.plan)
-        rounds = [Episode.of([_at_any_site(plan.faults[number]) for number in some]) for some in plan.episodes()]
+        rounds = [Episode.of([at_any_site(plan.faults[number]) for number in some]) for some in plan.episodes()]
         if is_short(rounds):
+            rounds = distinct(rounds)
             rounds += [episode for episode in rounds if not episode.required] * (REPEATS - 1)
         for step in range(1, OTHER_SEEDS + 1):
             other = structs.replace(trial, seed=trial.seed + step)
@@ -62,13 +62,6 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     format: int = FORMAT
     finding: list[StoredFinding] = []
-
-
-def _at_any_site(fault: PlannedFault) -> PlannedFault:
-    """The id of a site changes with the program."""
-    if fault.when is None:
-        return fault
-    return replace(fault, when=structs.replace(fault.when, site=fault.when.site.partition(":")[0]))
 
 
 def load_findings(path: Path, base: Trial) -> list[StoredFinding]:

@@ -94,6 +94,11 @@ def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
         reached = [f"{count:,} {SITUATIONS[kind]}" for kind, count in result["situations"].items() if count]
         reached.append(f"{result['operations']:,} acknowledged operations")
         yield _row("covered", f"{', '.join(reached)}; nodes: {', '.join(map(str, result['nodes']))}")
+    if result.get("varied_trials"):
+        kept = plural(result["kept_rounds"], "round")
+        yield _row(
+            "learned", f"{kept} reached something rare; {plural(result['varied_trials'], 'trial')} varied such rounds"
+        )
     for nodes, why in result["unusable_nodes"].items():
         yield _row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
     if result["large_values_refused"]:

@@ -1,10 +1,11 @@
 """Generates the trials of a search. Each is an ordinary trial with an explicit plan.
 
-Invariant: a trial depends only on the search's options and on its seed, unless a number of nodes has proved unusable.
+Invariant: a trial depends only on the search's options and on its seed, apart from what its caller excludes.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
@@ -12,7 +13,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Generic, Self, TypeVar
 
-from msgspec.structs import replace
+import msgspec
+from msgspec.structs import asdict, replace
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
@@ -68,6 +70,18 @@ class Settings:
     extreme: Extreme
     workloads: tuple[str, ...]
     tunables: dict[str, str]
+
+
+class Setup(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings of a trial on which the effect of its rounds depends."""
+
+    nodes: int
+    workloads: tuple[str, ...]
+    tunables: dict[str, str]
+
+    @classmethod
+    def of(cls, trial: Trial) -> Self:
+        return cls(nodes=trial.nodes, workloads=trial.workloads, tunables=trial.tunables or {})
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -130,11 +144,18 @@ class Space:
         faults = tuple(name for name, choice in choices if not lacks(base, self.driver, by_name(choice.kind).needs))
         return Space(base=replace(base, faults=faults), driver=self.driver, fixed=self.fixed) if faults else self
 
-    def trial(self, seed: int, unusable: Collection[int] = (), avoided: Collection[str] = ()) -> Trial:
-        """Return the trial of a seed, without the `unusable` numbers of nodes, and if possible the `avoided` faults."""
+    def trial(
+        self, seed: int, unusable: Collection[int] = (), avoided: Collection[str] = (), like: Setup | None = None
+    ) -> Trial:
+        """Return the trial of a seed, without the `unusable` numbers of nodes, and if possible the `avoided` faults.
+
+        `like` replaces the settings that the seed would choose.
+        """
         rng = Rng(seed).child("search")
         number = (seed - self.base.seed) % SEQUENCE
         settings = self._sequence[number]
+        if like is not None:
+            settings = dataclasses.replace(settings, extreme=Extreme.NONE, **asdict(like))
         nodes = self.base.nodes if settings.nodes in unusable else settings.nodes
         trial = replace(self.base, seed=seed, nodes=nodes, workloads=settings.workloads, tunables=settings.tunables)
         trial = replace(trial, load_shape="bursts", rate=RATE)
@@ -158,6 +179,25 @@ class Space:
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
         return with_plan(replace(trial, faults=()), plan)
+
+    def allows(self, setup: Setup) -> bool:
+        """Return whether a trial of this search could have these settings."""
+        has_values = all(value in self._values_of(name) for name, value in setup.tunables.items())
+        return has_values and setup.nodes in self._sizes() and setup.workloads in self._workloads()
+
+    def without(self, avoided: Collection[tuple[str, str]], trial: Trial, rng: Rng) -> Trial:
+        """Return the trial with other values for these tunables. One that has no other value gets its default."""
+        tunables = dict(trial.tunables or {})
+        for name, _ in sorted(set(tunables.items()).intersection(avoided)):
+            del tunables[name]
+            if others := [value for value in self._values_of(name) if (name, value) not in avoided]:
+                tunables[name] = rng.choice(others)
+        return replace(trial, tunables=tunables)
+
+    def _values_of(self, tunable: str) -> list[str]:
+        values = [*self.driver.tunables.get(tunable, ()), self.driver.explore_options.get(tunable)]
+        texts = [str(option_text(value)) for value in values if value is not None]
+        return [] if tunable in self.base.options else texts
 
     def _choices_for(self, nodes: int) -> list[Choice]:
         choices = [choice for choice in self.choices if choice != UPGRADE]

@@ -1,0 +1,132 @@
+"""The rounds that were the first to reach a block of code, a kind of log line or a call site: learned.json.
+
+Invariant: a round is kept only while drawn trials seldom reach something that it was the first to reach.
+"""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.rundir import write_whole
+from seatrial.harness.search.findings import Examination
+from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.trials import Setup, Space
+from seatrial.harness.trial.model import VALUE_SIZE_MAX, BadTrial, Trial
+from seatrial.inputs.structs import parse_struct_json
+
+MEMORY: Final = "learned.json"
+FORMAT: Final = 1
+RARE_TRIALS: Final = 2  # Something is rare if at most this many drawn trials have reached it, or at most RARE_SHARE.
+RARE_SHARE: Final = 0.1
+ROUNDS_MAX: Final = 500
+
+Count = Annotated[int, msgspec.Meta(ge=0)]
+
+
+class KeptRound(msgspec.Struct, kw_only=True, eq=False):
+    """A round with the settings of its trial. `faults` are those that its search was given."""
+
+    environment: str
+    faults: tuple[str, ...]
+    setup: Setup
+    value_size: Annotated[int, msgspec.Meta(ge=1, le=VALUE_SIZE_MAX)] | None = None
+    plan: Annotated[list[dict[str, Any]], msgspec.Meta(min_length=1)]
+    rare: Annotated[list[str], msgspec.Meta(min_length=1)]
+    variations: Count = 0
+
+    @property
+    def weight(self) -> float:
+        """How much another variation promises."""
+        return math.log2(1 + len(self.rare)) / (1 + self.variations)
+
+    @property
+    def episode(self) -> Episode:
+        """The round itself. Raises ValueError."""
+        plan = FaultPlan.from_data(self.plan)
+        plan.require_nodes(self.setup.nodes)
+        return Episode.of(plan.faults)
+
+    def suits(self, space: Space) -> bool:
+        """Return whether a search with other options may use it."""
+        has_faults = set(self.faults) <= set(space.base.faults)
+        return has_faults and self.environment == space.base.environment and space.allows(self.setup)
+
+
+class Memory(msgspec.Struct, kw_only=True):
+    """The state that `--resume` continues.
+
+    Attributes:
+        drawn: The number of drawn trials that have started, which is the offset of the next one's seed.
+        varied: The same for the trials of variations.
+        builds: The hash of each program, by its path.
+        hits: For everything that was reached, the number of drawn trials that reached it.
+    """
+
+    format: int = FORMAT
+    system: str
+    drawn: Count = 0
+    varied: Count = 0
+    builds: dict[str, str] = {}
+    hits: dict[str, int] = {}
+    rounds: list[KeptRound] = []
+
+    @property
+    def trials(self) -> int:
+        return self.drawn + self.varied
+
+    def learn(self, trial: Trial, examination: Examination, faults: tuple[str, ...], *, is_drawn: bool) -> None:
+        """Keep the trial's rounds that reached something new, and drop those whose finds have proved common."""
+        self._forget_replaced_builds(examination.coverage)
+        for visit in examination.visits:
+            new = [name for name in visit.reached if name not in self.hits]
+            for name in visit.reached:
+                self.hits[name] = self.hits.get(name, 0) + is_drawn
+            if new and visit.round is not None:
+                kept = KeptRound(
+                    environment=trial.environment,
+                    faults=faults,
+                    setup=Setup.of(trial),
+                    value_size=trial.value_size,
+                    plan=plan_of([visit.round]).to_data(),
+                    rare=new,
+                )
+                self.rounds.append(kept)
+        rare_max = max(RARE_TRIALS, RARE_SHARE * self.drawn)
+        for kept in self.rounds:
+            kept.rare = [name for name in kept.rare if self.hits.get(name, 0) <= rare_max]
+        self.rounds = sorted((kept for kept in self.rounds if kept.rare), key=lambda kept: -kept.weight)[:ROUNDS_MAX]
+
+    def _forget_replaced_builds(self, coverage: Coverage) -> None:
+        """Drop the counts of blocks that no longer exist. The rounds that reached them are still worth varying."""
+        builds = self.builds | {program.path: program.hash for program in coverage.programs}
+        if replaced := set(self.builds.values()) - set(builds.values()):
+            self.hits = {name: hits for name, hits in self.hits.items() if name.partition(" ")[0] not in replaced}
+        self.builds = builds
+
+    def save(self, path: Path) -> None:
+        write_whole(path, msgspec.json.encode(self).decode() + "\n")
+
+
+def load_memory(path: Path, space: Space) -> Memory:
+    """Read the file of `--resume`, or create it. Raises BadTrial, which names the file."""
+    try:
+        if not path.exists():
+            Memory(system=space.driver.name).save(path)
+        memory = parse_struct_json(path.read_bytes(), Memory)
+        if memory.format > FORMAT:
+            raise ValueError(f"it has format {memory.format}; upgrade Seatrial to read it")
+        if memory.system != space.driver.name:
+            raise ValueError(f"it is from a search of {memory.system}, not of {space.driver.name}")
+        plan_of([kept.episode for kept in memory.rounds if kept.suits(space)])  # This validates them.
+    except OSError as error:
+        raise BadTrial(f"--resume {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise BadTrial(f"--resume {path}: {error}") from error
+    return memory

@@ -1,0 +1,97 @@
+"""Chooses the next trial of a search: a freshly drawn one, or variations of rounds that reached something rare.
+
+Invariant: learning only inserts trials. The drawn ones have the same seeds and settings as they would without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from seatrial.env import Rng
+from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.findings import Examination
+from seatrial.harness.search.memory import KeptRound, Memory
+from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.trials import LARGE_VALUES, SEQUENCE, Space, with_plan
+from seatrial.harness.search.variations import vary
+from seatrial.harness.trial.model import Trial
+
+BREADTH_FIRST: Final = 6  # drawn trials. Until then, too little is known about what is rare.
+DRAWN_PER_VARIED: Final = 3
+VARIED_ROUNDS: Final = 4
+VARIED_SEEDS: Final = 2000 * SEQUENCE  # The distance of their seeds from those of the drawn trials.
+
+
+class Schedule:
+    """The order of a search's trials."""
+
+    def __init__(self, space: Space, campaign: Campaign, memory: Memory) -> None:
+        self._space = space
+        self._campaign = campaign
+        self._memory = memory
+        self._drawn_in_a_row = 0
+        self._varied_seeds: set[int] = set()
+
+    @property
+    def varied(self) -> int:
+        """The number of this search's trials of variations."""
+        return len(self._varied_seeds)
+
+    def next_trial(self) -> Trial:
+        avoided = self._campaign.avoided()
+        is_due = self._memory.drawn >= BREADTH_FIRST and self._drawn_in_a_row >= DRAWN_PER_VARIED
+        kept = [one for one in self._memory.rounds if self._is_usable(one, avoided)] if is_due else []
+        trial = self._variations(kept, avoided) if kept else self._drawn(avoided)
+        rng = Rng(trial.seed).child("avoid")
+        return self._space.without(self._campaign.avoided_tunables(rng), trial, rng)
+
+    def learn(self, trial: Trial, examination: Examination) -> None:
+        is_drawn = trial.seed not in self._varied_seeds
+        self._memory.learn(trial, examination, self._space.base.faults, is_drawn=is_drawn)
+
+    def _drawn(self, avoided: Collection[str]) -> Trial:
+        campaign = self._campaign
+        seed = self._space.base.seed + self._memory.drawn
+        self._memory.drawn += 1
+        self._drawn_in_a_row += 1
+        unusable = [*campaign.unusable, *([LARGE_VALUES] if campaign.large_values_refused else [])]
+        space = self._space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
+        return space.trial(seed, unusable=unusable, avoided=avoided)
+
+    def _is_usable(self, kept: KeptRound, avoided: Collection[str]) -> bool:
+        if not kept.suits(self._space) or kept.setup.nodes in self._campaign.unusable:
+            return False
+        return not any(by_name(kind).name in avoided for fault in kept.episode.faults for kind in fault.kinds)
+
+    def _variations(self, kept: Sequence[KeptRound], avoided: Collection[str]) -> Trial:
+        """Return a trial with the settings of one kept round. It varies that round, and others that suit them."""
+        seed = self._space.base.seed + VARIED_SEEDS + self._memory.varied
+        self._varied_seeds.add(seed)
+        self._memory.varied += 1
+        self._drawn_in_a_row = 0
+        rng = Rng(seed).child("vary")
+        first = _take(kept, rng)
+        alike = [one for one in kept if one.setup == first.setup]
+        chosen = [first, *(_take(alike, rng) for _ in range(VARIED_ROUNDS - 1))]
+        trial = self._space.trial(seed, avoided=avoided, like=first.setup)
+        plan = FaultPlan.from_data(trial.plan)
+        rounds = [Episode.of([plan.faults[number] for number in numbers]) for numbers in plan.episodes()]
+        fresh = [episode for episode in rounds if not episode.required]
+        varied = [vary(one.episode, fresh, rng) for one in chosen]
+        for upgrade in (episode for episode in rounds if episode.required):
+            place = max((place for place, episode in enumerate(varied) if episode.required), default=0)
+            varied.insert(min(place + 2, len(varied)), upgrade)
+        return with_plan(replace(trial, value_size=first.value_size), plan_of(varied))
+
+
+def _take(kept: Sequence[KeptRound], rng: Rng) -> KeptRound:
+    """Choose a round in proportion to its weight, and count its variation."""
+    chosen = max(kept, key=lambda one: rng.random() ** (1 / one.weight))
+    chosen.variations += 1
+    return chosen

@@ -1,0 +1,67 @@
+"""Varies a round: it loses a part, gets other times, or gains a part of a freshly drawn round.
+
+Invariant: a variation has only faults of the round and of the fresh ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from seatrial.env import Rng
+from seatrial.harness.faults.base import log_uniform
+from seatrial.harness.faults.episodes import Episode, end_us
+from seatrial.harness.faults.plan import Load, PlannedFault
+from seatrial.harness.faults.storm import REACTIONS_MAX
+from seatrial.harness.search.shrinking import at_any_site, has_storm, reactions_of, with_reactions
+
+RULE_SCALE: Final = (1 / 3, 3.0)
+# A planned outage is not made longer, because the planner has limited it to what a node's start can wait for.
+ROUND_SCALE: Final = (0.3, 1.0)
+ANY_SITE_CHANCE: Final = 0.3
+
+Rule = Mapping[str, Any]
+
+
+def vary(episode: Episode, fresh: Sequence[Episode], rng: Rng) -> Episode:
+    """Return the round with one random change, or with none, since another seed already gives another execution."""
+    if not has_storm([episode]):
+        return replace(episode, faults=_varied_faults(episode.faults, fresh, rng))
+    spares = [rule for other in fresh for fault in other.faults for rule in reactions_of(fault)]
+    storm = next(fault for fault in episode.faults if reactions_of(fault))
+    return replace(episode, faults=[with_reactions(storm, _varied_rules(reactions_of(storm), spares, rng))])
+
+
+def _varied_rules(rules: Sequence[Rule], spares: Sequence[Rule], rng: Rng) -> Sequence[Rule]:
+    place = rng.integer(0, len(rules) - 1)
+    before, after = rules[:place], rules[place + 1 :]
+    variants = [rules, [*before, _rescaled(rules[place], rng), *after]]
+    if place:  # The first rule keeps a storm going.
+        variants.append([*before, *after])
+    if spares and len(rules) < REACTIONS_MAX:
+        variants += [[*rules, rng.choice(spares)]] * 2
+    return rng.choice(variants)
+
+
+def _rescaled(rule: Rule, rng: Rng) -> Rule:
+    """Scale one of the rule's ranges of times. A time of at least 1 ms stays so, because a period must."""
+    name = rng.choice([name for name in ("delay_ms", "duration_ms") if name in rule])
+    scale = log_uniform(RULE_SCALE, rng)
+    return {**rule, name: [round(max(min(time_ms, 1), time_ms * scale), 2) for time_ms in rule[name]]}
+
+
+def _varied_faults(faults: Sequence[PlannedFault], fresh: Sequence[Episode], rng: Rng) -> Sequence[PlannedFault]:
+    if rng.chance(ANY_SITE_CHANCE):  # The site may belong to an earlier build.
+        faults = [at_any_site(fault) for fault in faults]
+    scale = log_uniform(ROUND_SCALE, rng)
+    faster = [replace(one, at_us=int(one.at_us * scale), duration_us=int(one.duration_us * scale)) for one in faults]
+    variants = [faults, faster]
+    if len(faults) > 1:
+        dropped = rng.choice(faults)
+        variants.append([fault for fault in faults if fault is not dropped])
+    if sequels := [other.faults for other in fresh if other.load is Load.ANY and not has_storm([other])]:
+        sequel = rng.choice(sequels)  # It follows at once, before the cluster has recovered.
+        shift_us = end_us(faults) - min(fault.at_us for fault in sequel)
+        variants += [[*faults, *(replace(fault, at_us=fault.at_us + shift_us) for fault in sequel)]] * 2
+    return rng.choice(variants)
