@@ -277,7 +277,7 @@ def report_command(root: Path, *, json: bool = False, allow_code: bool = False) 
     was_cut_short = run.trial.exists() and run.history.exists() and not run.verdict.exists()
     try:
         verdict = check_run(run, allow_code=allow_code) if was_cut_short else None
-        page = render(run, verdict)
+        page = render(run, verdict, may_have_moved=True)
     except (MalformedRecord, OSError, ValueError) as error:
         return print_error(f"cannot render {root}: {error}")
     print(json_library.dumps({"report": str(page)}) if json else page)

@@ -143,7 +143,7 @@ def test_a_lost_write_is_explained_by_the_fault_that_followed_it(synthetic):
     page = render(run).read_text()
     section = page.partition('id="bug-report"')[2].partition("</section>")[0]
     assert fault.description in section and "node 1  recovering\n" in section and "start-up" not in section
-    assert re.findall(r'class="bar ok offending".*?<span>✗ (\w+)', page) == ["read"]
+    assert re.findall(r'class="bar ok offending".*?<span>✗ kv\.\d+: (\w+)', page) == ["read"]
     assert page.index('id="anomalies"') < page.index('id="client-errors"')
 
 
@@ -167,3 +167,37 @@ def test_the_logs_of_nodes_beyond_the_ninth_are_sampled(synthetic):
     (run.node(12) / "stdout.log").write_text("started\n")
     LogSizes(run).sample(SECOND)
     assert '"node":12' in run.log_sizes.read_text()
+
+
+def with_verdict(run, **changes):
+    run.verdict.write_text(json.dumps(json.loads(run.verdict.read_text()) | changes))
+    return run
+
+
+def test_the_commands_of_a_moved_run_name_its_new_directory(synthetic):
+    run = synthetic(seconds=3.0, rate=30.0).write("INVALID")
+    with_verdict(run, environment="exact", run_directory="/ci/run", replay="seatrial run /ci/run/trial.toml")
+    assert run_arguments(["report", str(run.root)]) == 0
+    page = run.report.read_text()
+    assert f"seatrial debug {run.root}<" in page and f"seatrial run {run.trial}<" in page
+
+
+@pytest.mark.parametrize(
+    ("explained", "shown"),
+    [
+        (["nonlinearizable", "lost-write"], "<b>Why:</b> about lost-write"),
+        (["nonlinearizable"], "<b>Why (nonlinearizable):</b> about nonlinearizable"),
+    ],
+)
+def test_the_header_explains_the_first_anomaly_or_names_the_one_that_it_explains(synthetic, explained, shown):
+    explanations = [{"anomaly": name, "sentence": f"about {name}"} for name in explained]
+    run = with_verdict(synthetic(seconds=3.0, rate=30.0).write("INVALID"), explanations=explanations)
+    assert shown in render(run).read_text()
+
+
+def test_a_storm_is_listed_but_is_not_a_fault_of_the_counterexample(synthetic):
+    run = synthetic(seconds=8.0, rate=30.0).write("INVALID")
+    storm = {"time_ns": 0, "type": "inject", "id": 99, "fault": "storm", "description": "storm"}
+    run.faults.write_text(json.dumps(storm) + "\n" + run.faults.read_text())
+    before, _, table = render(run).read_text().partition('id="faults"')
+    assert ">storm<" in table and ">storm<" not in before

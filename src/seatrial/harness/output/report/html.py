@@ -68,22 +68,40 @@ WINDOWS_MAX = 40  # further anomalies are listed without a drawing
 LISTED_MAX = 2000
 MESSAGES_OF_FAULTS = 10
 MESSAGES_NS, MESSAGES_BEFORE_NS = 1_000_000_000, 250_000_000
+FAULTS_UNFOLDED_MAX = 15
 FOCUS_MARGIN_NS = 3_000_000_000
 FOCUS_SHARE_MAX = 0.7  # A longer interval is not worth zooming in on.
 
 
-def render(run: RunDirectory, verdict: Mapping[str, Json] | None = None, *, to: Path | None = None) -> Path:
+def render(
+    run: RunDirectory,
+    verdict: Mapping[str, Json] | None = None,
+    *,
+    to: Path | None = None,
+    may_have_moved: bool = False,
+) -> Path:
     """Write the run's HTML report and return its path.
 
     The path is `to`, or report.html in the run directory by default. If `verdict` is given, it is shown instead of the
-    content of verdict.json. Raises FileNotFoundError, MalformedRecord or MalformedVerdict.
+    content of verdict.json. With `may_have_moved`, the commands name `run` instead of the recorded directory.
+    Raises FileNotFoundError, MalformedRecord or MalformedVerdict.
     """
     records = load_run(run)
     if verdict is not None:
         records = replace(records, summary=msgspec.convert(verdict, RunSummary, strict=False))
+    if may_have_moved:
+        records = replace(records, summary=_moved(records.summary, run))
     page = render_page(records)
     write_whole(to or run.report, page)
     return to or run.report
+
+
+def _moved(summary: RunSummary, run: RunDirectory) -> RunSummary:
+    if not summary.run_directory:
+        return summary
+    former = RunDirectory(Path(summary.run_directory))
+    replay = summary.replay.replace(shlex.quote(str(former.trial)), shlex.quote(str(run.trial)))
+    return msgspec.structs.replace(summary, run_directory=str(run.root), replay=replay)
 
 
 def _environment() -> jinja2.Environment:
@@ -131,6 +149,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
     nodes = node_lanes(records.statuses, records.nodes, end_ns)
     acknowledged = sum(operation.outcome is OpType.OK for operation in records.operations)
     anomalies = _anomalies(records, faults)
+    incident = first_incident(records, faults)
     context = {
         "summary": summary,
         "validity": summary.validity,
@@ -138,7 +157,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "figures": _figures(records, bins, faults),
         "end_ns": end_ns,
         "faults": faults,
-        "fault_levels": levels([fault for fault in faults if not fault.skipped]),
+        "fault_levels": levels([fault for fault in faults if fault.acts]),
         "ticks": axis_ticks(end_ns),
         "fault_kinds": _fault_kinds(summary, faults),
         "nodes": nodes,
@@ -157,17 +176,18 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "anomalies": anomalies,
         "focus": _focus(records, faults),
         "commands": _commands(records),
-        "first_anomaly_ns": next((anomaly.time_ns for _, anomaly in records.summary.anomalies), None),
+        "first_anomaly": next((anomaly for _, anomaly in summary.anomalies), None),
         "listed_max": LISTED_MAX,
-        "messages": _messages(records, faults),
+        "faults_unfolded_max": FAULTS_UNFOLDED_MAX,
+        "messages": _messages(records, sorted(incident.faults, key=lambda one: one.begin_ns) if incident else faults),
         "network_excerpt": _network_excerpt(records.run) if records.run else "",
         "checkers": ordered_checkers(summary),
         "tails": records.tails,
         "files": _files(records.run) if records.run else [],
         "has_times": records.has_times,
         "is_run": records.run is not None,
-        "incident": first_incident(records, faults),
-        "explained": [explained(records, one) for one in summary.explanations],
+        "incident": incident,
+        "explained": [one for each in summary.explanations if (one := explained(records, each)).lines],
         "setup": setup_files(records.run) if records.run else [],
         "data": _hover_data(records, bins, faults, nodes),
         "css": _static("report.css"),
@@ -225,7 +245,7 @@ def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> lis
     (p50,), (p99,) = percentiles(
         [((o.completed.time_ns - o.invoked.time_ns) / 1e6 for o in acknowledged if o.completed)]
     )
-    injected = [fault for fault in faults if not fault.skipped]
+    injected = [fault for fault in faults if fault.acts]
     gap_ns, gap_at_ns = longest_gap(records.operations)
     outcomes = bins.outcomes
     finals = [operation.outcome for operation in records.operations if operation.is_final]
@@ -313,7 +333,7 @@ def _messages(records: RunRecords, faults: Sequence[FaultRow]) -> list[tuple[Fau
     A diagram covers the second around the fault's start. A fault without traffic in that second is omitted.
     """
     shown = []
-    first = [fault for fault in faults if not fault.skipped][:MESSAGES_OF_FAULTS]
+    first = [fault for fault in faults if fault.acts][:MESSAGES_OF_FAULTS]
     until_ns = max((fault.begin_ns + MESSAGES_NS for fault in first), default=0)
     messages = [message for message in records.messages if message.time_ns < until_ns]
     for fault in first:
@@ -345,7 +365,7 @@ def _hover_data(records: RunRecords, bins: Bins, faults: Sequence[FaultRow], nod
         "fail": bins.all.fail,
         "p50": [None if v is None else round(v, 2) for v in bins.p50_ms],
         "p99": [None if v is None else round(v, 2) for v in bins.p99_ms],
-        "faults": [[f.begin_ns, f.end_ns, f.kind, f.description] for f in faults if not f.skipped],
+        "faults": [[f.begin_ns, f.end_ns, f.kind, f.description] for f in faults if f.acts],
         "nodes": [
             {"node": node, "groups": [[lane.group, list(map(astuple, lane.segments))] for lane in lanes]}
             for node, lanes in nodes.items()

@@ -93,7 +93,7 @@ def first_incident(records: RunRecords, faults: Sequence[FaultRow]) -> Incident 
     first = next((anomaly for _, anomaly in records.summary.anomalies), None)
     if records.run is None or first is None or first.time_ns is None:
         return None
-    time_ns, injected = first.time_ns, [fault for fault in faults if not fault.skipped]
+    time_ns, injected = first.time_ns, [fault for fault in faults if fault.acts]
     later = [fault for fault in injected if fault.end_ns >= time_ns] if "first_ns" in first.detail else []
     if later:
         reacted = {one.id for one in records.summary.reached.reactions if one.describe()}

@@ -203,6 +203,12 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         return self.system if known in ("seatrial", "python") else f"{name} {self.versions[known]}"
 
     @property
+    def ranked_explanations(self) -> list[Explanation]:
+        """The explanations, beginning with those of the first anomaly."""
+        first = next((anomaly.name for _, anomaly in self.anomalies), None)
+        return sorted(self.explanations, key=lambda one: one.anomaly != first)
+
+    @property
     def anomalies(self) -> tuple[tuple[CheckerSummary, AnomalySummary], ...]:
         """Every anomaly with the checker that found it, in time order. Anomalies without a time come last."""
         found = [(checker, anomaly) for checker in self.checkers for anomaly in checker.defects]

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from seatrial.harness.output.report.loading import FaultSpan
-from seatrial.history import Json, StatusSample
+from seatrial.history import FaultEvent, Json, StatusSample
+from seatrial.inputs.fault_traits import Trait
 
 GROUPS_MAX = 8
 NAME_CHARACTERS_MAX = 32
@@ -23,9 +24,11 @@ _TICK_STEPS_NS = tuple(step * 10**power for power in range(6, 13) for step in (1
 FAMILY = {
     "partition": "network", "isolate": "network", "cut": "network", "oneway": "network", "one-way": "network",
     "latency": "network", "bandwidth": "network", "timeout": "network", "reset": "network", "flapping": "network",
-    "bridge": "network", "majorities": "network", "packet": "network",
+    "bridge": "network", "majorities": "network", "packet": "network", "reorder": "network",
     "kill": "process", "terminate": "process", "restart": "process", "pause": "pause",
 }  # fmt: skip
+_FAMILY_OF_TRAIT = {Trait.STOPS_PROCESS: "process", Trait.FREEZES_PROCESS: "pause", Trait.CUTS_LINKS: "network"}
+STORM = "storm"  # the name of the record that encloses the faults of a storm
 
 
 @dataclass(slots=True)
@@ -54,7 +57,7 @@ class FaultRow:
         began, ended = span.began, span.healed or span.began
         self.id = began.id
         self.kind = began.fault
-        self.family = FAMILY.get(began.fault.split("-")[0], FAMILY.get(began.fault, "other"))  # determines the colour
+        self.family = _family(began)
         self.description = began.description.removeprefix(f"{began.fault} ")
         self.targets = began.targets
         self.healed = span.healed is not None
@@ -64,6 +67,17 @@ class FaultRow:
         self.outcome = "skipped" if self.skipped else _OUTCOMES[ended.bit if self.healed else None]
         self.reason = ended.reason or began.reason or ""
         self.evidence = tuple((name, _plain(value)) for name, value in (ended.evidence or began.evidence or {}).items())
+
+    @property
+    def acts(self) -> bool:
+        """Whether the record is a fault that was injected. A storm only encloses such faults."""
+        return not self.skipped and self.kind != STORM
+
+
+def _family(fault: FaultEvent) -> str:
+    """Return the class that determines a fault's colour."""
+    by_trait = (family for trait, family in _FAMILY_OF_TRAIT.items() if trait in (fault.traits or ()))
+    return next(by_trait, FAMILY.get(fault.fault.split("-")[0], "other"))
 
 
 def group_names(statuses: Sequence[StatusSample]) -> tuple[str, ...]:

@@ -121,7 +121,7 @@ def window_of(
     names = {entry.get("op"): str(entry["transaction"]) for entry in _core(anomaly) if "transaction" in entry}
     times = sorted({time for o in drawn for time in _times(o)})
     begin, end = times[0], times[-1]
-    injected = [fault for fault in faults if not fault.skipped]
+    injected = [fault for fault in faults if fault.acts]
     active = [fault for fault in injected if fault.begin_ns <= end and fault.end_ns >= begin]
     earlier = [fault for fault in injected if begin - AFTERMATH_NS <= fault.end_ns < begin]
     during = [fault for fault in active if any(_is_during(operation, fault) for operation in drawn)]
