@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec import structs
 
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
@@ -279,6 +280,16 @@ def test_storms_with_the_same_harm_are_one_finding_which_is_not_shrunk_again_and
     campaign, shrunk = after_shrinking(*map(storm_failure, ["kill", "cut", "pause", "reset"]))
     assert ([finding.seeds for finding in campaign.findings], shrunk) == ([[0, 1, 2, 3]], 2)
     assert len(campaign.add(BASE, verdict_of([storm_failure("kill", name="no-recovery")]))) == 1
+
+
+@pytest.mark.parametrize(
+    ("accepted", "kinds", "is_seen"), [("", "cut", True), ("later", "cut", False), ("later", "kill pause cut", True)]
+)
+def test_an_accepted_storm_matches_only_storms_with_all_its_faults(accepted, kinds, is_seen):
+    (stored,) = after_shrinking(storm_failure("cut kill"))[0].to_store(BASE)
+    campaign = Campaign(kinds=["kill"], stored=[structs.replace(stored, accepted=accepted)])
+    campaign.add(BASE, verdict_of([storm_failure(kinds)]))
+    assert campaign.has_seen(campaign.stored[0]) == is_seen
 
 
 @pytest.mark.parametrize(("attempts", "findings"), [(0, 1), (1, 2)])

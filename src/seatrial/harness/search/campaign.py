@@ -217,13 +217,20 @@ class Campaign:
         return Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
 
     def stored_as(self, finding: Finding) -> StoredFinding | None:
-        """Return the entry of an earlier search that has the finding's cause, if there is one."""
+        """Return the entry of an earlier search that has the finding's cause, if there is one.
+
+        An entry that is not accepted hides nothing, so for two storms a resemblance suffices.
+        """
         cause = self.cause_of(finding)
+        similar = None
         for stored in self.stored:
             unusual = tuple(template for template in stored.cause.log if template not in self.routine)
-            if structs.replace(stored.cause, log=unusual).explains(cause):
+            known = structs.replace(stored.cause, log=unusual)
+            if known.explains(cause):
                 return stored
-        return None
+            if known.in_storm and cause.in_storm and not stored.accepted and known.resembles(cause):
+                similar = similar or stored
+        return similar
 
     def _is_accepted(self, finding: Finding) -> bool:
         stored = self.stored_as(finding)

@@ -67,6 +67,8 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             return self.log[0] in other.log and (other.has_telling_lines or set(self.faults) <= set(other.faults))
         if other.has_telling_lines:
             return False
+        if self.in_storm and other.in_storm:
+            return set(self.faults) <= set(other.faults)
         is_held_alike = self.held == other.held or not (self.is_minimal and other.is_minimal)
         return self.faults == other.faults and is_held_alike
 
