@@ -303,7 +303,7 @@ def explore(
         Option(
             help="The system to test: a name from `seatrial list systems`, FILE.toml, FILE.py:NAME of a driver "
             "or an embedded store, or exec:COMMAND of an embedded store in any language. "
-            "Default: own, the built-in server. With --request, repeat it to start further databases."
+            "Default: builtin, the built-in server. With --request, repeat it to start further databases."
         ),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
@@ -368,7 +368,7 @@ def explore(
     on: Annotated[str | None, Option(help="Run the experiments on the workers of this Dask scheduler.")] = None,
     replay: Annotated[
         Path | None,
-        Option(help="Reproduce the finding that is stored in this directory, such as runs/NAME/findings/1."),
+        Option(help="Verify a fix for the finding in this directory, such as runs/NAME/findings/1."),
     ] = None,
     resume: Annotated[
         Path | None, Option(help="Continue the exploration in this run directory, with a new --budget.")

@@ -48,7 +48,7 @@ class Brokers:
         """Return a node's Kafka address. Raises NotSupported if it has none."""
         address = self._cluster.addresses(node).kafka
         if address is None:
-            raise NotSupported("this system does not serve the Kafka protocol; use the system own or kafka")
+            raise NotSupported("this system does not serve the Kafka protocol; use the system builtin or kafka")
         return address
 
     def login(self, node: int) -> KafkaLogin:

@@ -196,7 +196,7 @@ class ScenarioCluster(RecordedCluster):
         """
         url = self.addresses(node).http
         if url is None:
-            raise NotSupported(f"the nodes of {self.system} have no HTTP API; use system own or etcd")
+            raise NotSupported(f"the nodes of {self.system} have no HTTP API; use system builtin or etcd")
         return url
 
     # -- checking

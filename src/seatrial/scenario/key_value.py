@@ -312,7 +312,7 @@ class KeyValue:
 
     def _protocol(self) -> KeyValueProtocol:
         if (system := self._cluster.system) not in PROTOCOLS:
-            raise NotSupported(f"{system} has no known key-value API; use system own or etcd, or your own client")
+            raise NotSupported(f"{system} has no known key-value API; use system builtin or etcd, or your own client")
         return PROTOCOLS[system]
 
 

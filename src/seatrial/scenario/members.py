@@ -345,7 +345,7 @@ class Members:
     def _own_alone(self) -> None:
         if self._cluster.system != "own":
             raise NotSupported(
-                f"{self._cluster.system} does not support membership changes; use the built-in server (system own)"
+                f"{self._cluster.system} does not support membership changes; use the built-in server (system builtin)"
             )
 
 

@@ -323,7 +323,7 @@ class RecordedCluster(Cluster):
     ) -> AbstractAsyncContextManager[FilterFault]:
         if not self.driver.test_hooks:
             raise NotSupported(
-                f"{self.system} does not support message faults; they require the built-in server (system own)"
+                f"{self.system} does not support message faults; they require the built-in server (system builtin)"
             )
         return self._inner.filtered(nodes, requests)
 

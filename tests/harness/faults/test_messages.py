@@ -144,7 +144,7 @@ def test_a_rule_that_the_nodes_do_not_have_is_refused_with_those_they_have() -> 
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(
-    ("settings", "says"), [({"options": {}}, "test_hooks=true"), ({"system": DUMMY}, "system own")]
+    ("settings", "says"), [({"options": {}}, "test_hooks=true"), ({"system": DUMMY}, "system builtin")]
 )
 def test_nodes_without_hooks_are_left_alone_and_the_skip_says_why(settings: dict[str, Any], says: str) -> None:
     async def run() -> None:

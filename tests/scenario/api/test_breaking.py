@@ -196,7 +196,7 @@ def test_what_another_system_cannot_do_is_refused_with_the_reason(etcd: Run) -> 
         with pytest.raises(NotSupported, match="etcd does not support membership changes"):
             await cluster.members.add()
         await cluster.kill(1)
-        with pytest.raises(NotSupported, match="system own"):
+        with pytest.raises(NotSupported, match="system builtin"):
             await cluster.damage(1, "torn-tail")
 
     etcd(scenario)

@@ -26,7 +26,7 @@ def view(
         str, Option(help="The access token that the web page requires. Open the page as ADDRESS#TOKEN.")
     ] = "",
 ) -> int:
-    """Replay a run in a browser.
+    """Show a stored run in a browser.
 
     The page shows nodes, links, faults, throughput and latency at any point in time.
 

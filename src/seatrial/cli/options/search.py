@@ -13,7 +13,7 @@ def search(
     *,
     system: Annotated[
         str | None,
-        Option(help="A name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: own."),
+        Option(help="A name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: builtin."),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,

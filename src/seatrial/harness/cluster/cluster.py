@@ -134,7 +134,7 @@ class Cluster(NodeGroup):
             return None if self.has_links and self.links.has_clients else reason
         if need == "messages":
             name = self.driver.name
-            how = "they require the built-in server (--system own) with the option test_hooks=true"
+            how = "they require the built-in server (--system builtin) with the option test_hooks=true"
             return None if self.driver.test_hooks else f"{name} does not support message faults: {how}"
         return self.machines.unsupported_reason(need)
 

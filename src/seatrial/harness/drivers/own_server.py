@@ -64,7 +64,7 @@ FLAGS = (
 
 
 class OwnDriver(Driver):
-    """Seatrial's own Kafka-compatible server (the default)."""
+    """The built-in Kafka-compatible server (the default). Its other name is builtin."""
 
     name = "own"
     serves = "all"
@@ -80,7 +80,7 @@ class OwnDriver(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         if version is not None:
-            raise ValueError("--system own does not take a version: it always runs the installed server")
+            raise ValueError("--system builtin does not take a version: it always runs the installed server")
         super().__init__(version, options)
         # Also accept Kafka's spelling of option names, with dots or hyphens.
         others = {name.replace(".", "_").replace("-", "_"): value for name, value in self.options.items()}

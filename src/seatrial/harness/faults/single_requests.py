@@ -161,7 +161,7 @@ class _RequestFault(_OnRequests):
             return _why_no_commits(self.name, cluster)
         if not cluster.driver.test_hooks:
             sql = ", or a SQL database" if self.on_sql else ""
-            return f"{self.name} requires the built-in server (--system own) with the option test_hooks=true{sql}"
+            return f"{self.name} requires the built-in server (--system builtin) with the option test_hooks=true{sql}"
         return None
 
     def reach(self, cluster: Cluster, nodes: tuple[int, ...]) -> tuple[int, ...]:

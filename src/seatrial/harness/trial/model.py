@@ -57,7 +57,7 @@ class Generated(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """All the parameters of a run.
 
-    `faults` and `workloads` are names from `seatrial list`. `options` go to the driver (for the system "own": `unsafe`,
+    `faults` and `workloads` are names from `seatrial list`. `options` go to the driver (for "builtin": `unsafe`,
     `durability` and other settings of `seatrial serve`). `read_from` applies to the workload `log`. `client`
     (user-defined, as `file.py:Name`) applies to `kv`, `set`, `txn`, `bank`, `queue`, `stream` and user-defined
     workloads. `checkers` run in addition to those of the workloads. `plan` schedules faults at fixed times, in addition

@@ -80,7 +80,7 @@ def _require_simulated_system(trial: Trial) -> None:
     if trial.system != "own":
         raise BadTrial(
             f"system {trial.system!r} cannot be simulated, because it is an external program; use --env "
-            "local, or --system own"
+            "local, or --system builtin"
         )
     # Imported here, because the simulator is large and real processes do not need it.
     from seatrial.harness.environments.simulated.hosts import read_options
