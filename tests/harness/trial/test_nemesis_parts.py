@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.nemesis import Observer, run_plan
 from seatrial.harness.faults.outages import CALM_S, Never, Outages
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds, spare_faults
 from seatrial.harness.faults.targets import Target
@@ -72,3 +72,22 @@ def test_a_spare_fault_runs_only_if_its_kind_has_had_no_effect(simulate):
         assert [event.fault for event in events if event.bit] == ["pause", "isolate"]
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize(("idle_faults", "retries"), [(0, []), (1, [1]), (9, [1, 2, 3])])
+def test_a_fault_on_named_nodes_is_repeated_only_until_clients_have_sent_during_one(simulate, idle_faults, retries):
+    class Clients(Observer):
+        def were_clients_idle(self, begin_ns, end_ns):
+            return sum(event.type == "inject" and event.time_ns < end_ns for event in events) <= idle_faults
+
+        def before_retry(self, number):
+            announced.append(number)
+
+    async def scenario(cluster):
+        plan = FaultPlan((planned("pause", target=(2,)),))
+        await run_plan(plan, cluster, events.append, now_ns=clock_of(cluster), rng=Rng(1), observer=Clients())
+        assert [(event.id, event.targets) for event in events if event.bit] == [(n, (2,)) for n in (0, *retries)]
+
+    events, announced = [], []
+    simulate(scenario)
+    assert announced == retries

@@ -64,6 +64,13 @@ class Observer:
         """Return false if the node is known to have served no requests recently."""
         return True
 
+    def were_clients_idle(self, begin_ns: int, end_ns: int) -> bool:
+        """Return whether the clients are known to have sent nothing for most of this time."""
+        return False
+
+    def before_retry(self, number: int) -> None:
+        """Prepare for the fault with this id, which repeats one that has tested nothing."""
+
 
 async def run_plan(
     plan: FaultPlan,
@@ -118,6 +125,7 @@ async def run_plan(
             # Retry the faults that had no effect one at a time, because other active faults may have masked them.
             for planned in nemesis.missed(plan, spares, chance):
                 number = next(nemesis.spare_numbers)
+                observer.before_retry(number)
                 tasks.append(asyncio.ensure_future(nemesis.execute(number, planned, planned.build())))
                 await tasks[-1]
     finally:
@@ -143,10 +151,26 @@ class _Turn:
     target: Target | Role | tuple[int, ...]
     evidence: dict[str, Any] = field(default_factory=dict)  # The events that started and ended the fault.
     hold: Event | None = None  # The event that started the fault, if it holds a thread.
+    began_ns: int = 0
     hits_nothing: bool = False  # Whether the fault crashes only nodes that were not serving anyway.
     over: asyncio.Event | None = None  # If present, it ends the fault in place of the timetable.
     # Closing this stack disarms the trigger and releases a blocked syscall.
     trigger: AsyncExitStack = field(default_factory=AsyncExitStack)
+
+
+@dataclass(frozen=True, slots=True)
+class _Healed:
+    """A fault that is over."""
+
+    turn: _Turn
+    end_ns: int
+    bit: bool
+
+    def repetition(self) -> PlannedFault:
+        """Return the same fault without its triggers, whose events may not occur again."""
+        planned = self.turn.planned
+        duration_us = min(planned.duration_us, (self.end_ns - self.turn.began_ns) // 1000)
+        return replace(planned, target=self.turn.target, when=None, until=None, duration_us=duration_us)
 
 
 class _Nemesis:
@@ -181,16 +205,17 @@ class _Nemesis:
         self._outages = Outages(cluster, now_ns, stop, patience_s)
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
         self._heals = 0
+        self._past: list[_Healed] = []
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
     def missed(self, plan: FaultPlan, spares: Sequence[PlannedFault], chance: int) -> list[PlannedFault]:
-        """Return one fault to try now for each kind of fault that has never taken effect.
+        """Return one fault to try now for each kind of fault that has never taken effect under load.
 
         A spare fault lasts longer at each `chance`. Faults of the plan that name specific nodes or wait for a trigger
-        event are not retried, and neither are storms.
+        event are retried only if the clients were idle. Storms are not retried.
         """
-        found = {
+        found = self._missed_by_idle_clients() | {
             planned.kind: planned
             for planned in plan.faults
             if isinstance(planned.target, str)
@@ -205,6 +230,17 @@ class _Nemesis:
                 found[spare.kind] = replace(spare, duration_us=spare.duration_us * chance)
         now_us = self._now_ns() // 1000
         return [] if self._stop.is_set() else [replace(fault, at_us=now_us, ordered=False) for fault in found.values()]
+
+    def _missed_by_idle_clients(self) -> dict[str, PlannedFault]:
+        missed: dict[str, PlannedFault] = {}
+        tested = set()
+        for past in self._past:
+            turn = past.turn
+            if not self._observer.were_clients_idle(turn.began_ns, past.end_ns):
+                tested.update([turn.planned.kind] if past.bit else [])
+            elif turn.over is None:  # A fault of a storm has no plan of its own.
+                missed[turn.planned.kind] = past.repetition()
+        return {kind: planned for kind, planned in missed.items() if kind not in tested}
 
     @asynccontextmanager
     async def episode(self, number: int, first: PlannedFault) -> AsyncIterator[None]:
@@ -404,6 +440,7 @@ class _Nemesis:
                 async with injected(fault, self._cluster, targets, rng) as injection:
                     fields = {"description": injection.description, "targets": injection.targets}
                     self._event("inject", turn, **fields, evidence=dict(turn.evidence) or None)
+                    turn.began_ns = self._now_ns()
                     begun.set()
                     turn.late_ns.set_result(self._now_ns() - planned.at_us * 1000)
                     self._timetable.reach(start_of(number, planned))
@@ -448,6 +485,8 @@ class _Nemesis:
         if injection.evidence.get("still_serving"):
             injection.bit = False
         self._bit[name] = self._bit.get(name, False) or injection.bit is not False
+        if not isinstance(turn.fault, Storm):
+            self._past.append(_Healed(turn, self._now_ns(), injection.bit is not False))
         self._event(
             "heal",
             turn,

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.access import access_of
+from seatrial.harness.trial.idleness import Idleness
 from seatrial.history import FaultEvent, Op, OpType
 
 RECENT_NS: Final = 3_000_000_000  # A node that has only failed requests for this long is not serving.
@@ -29,6 +30,7 @@ class Activity:
 
     def __init__(self) -> None:
         self.has_written = False  # whether any write has been acknowledged
+        self.idleness = Idleness()
         self._writing: set[int] = set()  # the clients that have a write in flight
         self._interrupted: set[int] = set()  # those of them whose write began before a fault
         self._doubtful_keys: deque[str] = deque(maxlen=DOUBTFUL_WRITES)
@@ -42,6 +44,7 @@ class Activity:
 
     def add(self, op: Op) -> None:
         """Take the next event of the history."""
+        self.idleness.add(op)
         if op.type is OpType.INVOKE:
             if access_of(op) == "write":
                 self._writing.add(op.client)

@@ -5,8 +5,6 @@ Invariant: each rule in `RULES` yields one sentence for each thing that is missi
 
 from __future__ import annotations
 
-import sys
-from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -17,9 +15,10 @@ from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.fault_effects import missing_effect, objection_to
+from seatrial.harness.trial.idleness import Idleness
 from seatrial.harness.trial.recovery import LONGER_WAIT, Recovery
 from seatrial.harness.workloads.unreadable import unparsable_reads
-from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
+from seatrial.history import FaultEvent, Json, Op, OpType, Standstill
 from seatrial.inputs.wording import plural
 
 ASSUMPTIONS: Final = "assumptions"
@@ -27,7 +26,6 @@ OTHER_REASONS: Final = "other_reasons"  # a key of its statistics, if a fault ha
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
 READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the audit's statistics
-IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
 # At a high rate, one turn of the event loop can take almost this long. The harness is then busy, not stalled.
 BUSY_NS_MAX: Final = 1_000_000_000
 STALLED_SHARE_MAX: Final = 0.5
@@ -64,7 +62,7 @@ class Claims:
 
 def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """Each requested kind of fault took effect while clients were sending requests."""
-    idle = _idle_periods(evidence.history) if claims.kinds else []
+    idle = Idleness(evidence.history if claims.kinds else ())
     began_ns = {event.id: event.time_ns for event in evidence.faults if event.type == "inject"}
     excused = excused_kinds(claims, evidence.faults)
     for kind, obstacle in claims.kinds.items():
@@ -76,7 +74,7 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
         if missing := missing_effect(kind, events, if_absent=f": {why}", if_ineffective=advice):
             if kind not in excused:
                 yield missing
-        elif all(_is_mostly_idle(idle, began_ns[heal.id], heal.time_ns) for heal in effective):
+        elif all(idle.covers_most_of(began_ns[heal.id], heal.time_ns) for heal in effective):
             yield f"the clients were idle during every {kind}: use --load-shape steady, and keep the workload sending"
 
 
@@ -228,23 +226,6 @@ def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str
         elif all(unused) and len(claims.kinds) >= MANY_KINDS:
             excused[kind] = str(unused[-1])
     return excused
-
-
-def _idle_periods(history: History) -> list[tuple[int, int]]:
-    """Return the start and the end of each long period in which no request was in flight."""
-    periods: list[tuple[int, int]] = []
-    in_flight, since_ns = 0, 0
-    for op in history:
-        if not in_flight and op.time_ns - since_ns > IDLE_NS_MIN:
-            periods.append((since_ns, op.time_ns))
-        in_flight, since_ns = max(0, in_flight + (1 if op.type is OpType.INVOKE else -1)), op.time_ns
-    return periods if in_flight else [*periods, (since_ns + IDLE_NS_MIN, sys.maxsize)]
-
-
-def _is_mostly_idle(idle: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) -> bool:
-    later = idle[bisect_right(idle, begin_ns, key=lambda period: period[1]) :]
-    idle_ns = sum(min(end, end_ns) - max(start, begin_ns) for start, end in later if start < end_ns)
-    return 2 * idle_ns > end_ns - begin_ns
 
 
 def _shows_a_write(ops: Iterator[Op]) -> bool:

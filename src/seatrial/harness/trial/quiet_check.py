@@ -87,6 +87,12 @@ class QuietCheck(Observer):
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
 
+    def were_clients_idle(self, begin_ns: int, end_ns: int) -> bool:
+        return self.collected.activity.idleness.covers_most_of(begin_ns, end_ns)
+
+    def before_retry(self, number: int) -> None:
+        self.collected.shape.load_fault(number)
+
     async def before_episode(self, first: PlannedFault) -> None:
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
         shape = self.collected.shape

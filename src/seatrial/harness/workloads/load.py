@@ -56,7 +56,7 @@ class LoadShape:
         backlogged: Collection[int] = (),
     ) -> None:
         self.is_held = False  # whether the clients are stopped for a check
-        self._loaded = loaded
+        self._loaded = set(loaded)
         self._backlogged = backlogged
         self._woken = asyncio.Event()
         self._rng = rng
@@ -122,6 +122,10 @@ class LoadShape:
 
     def begin_episode(self, *, is_triggered: bool, is_loaded: bool = False) -> None:
         """React to an episode that is about to start, at once or at a trigger's event. It may require load."""
+
+    def load_fault(self, number: int) -> None:
+        """Keep the clients sending during the fault with this id, which has not begun yet."""
+        self._loaded.add(number)
 
     def end_faults(self) -> None:
         """React to the end of the plan."""

@@ -1,0 +1,36 @@
+"""Finds the periods in which the clients sent no requests. A fault in such a period has tested little."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from typing import Final
+
+from seatrial.history import Op, OpType
+
+IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
+
+
+class Idleness:
+    """The long periods of a history in which no request was in flight."""
+
+    def __init__(self, history: Iterable[Op] = ()) -> None:
+        self._periods: list[tuple[int, int]] = []
+        self._in_flight = 0
+        self._last_ns = 0
+        for op in history:
+            self.add(op)
+
+    def add(self, op: Op) -> None:
+        """Take the next event of the history."""
+        if not self._in_flight and op.time_ns - self._last_ns > IDLE_NS_MIN:
+            self._periods.append((self._last_ns, op.time_ns))
+        self._in_flight = max(0, self._in_flight + (1 if op.type is OpType.INVOKE else -1))
+        self._last_ns = op.time_ns
+
+    def covers_most_of(self, begin_ns: int, end_ns: int) -> bool:
+        later = self._periods[bisect_right(self._periods, begin_ns, key=lambda period: period[1]) :]
+        if not self._in_flight:
+            later.append((self._last_ns + IDLE_NS_MIN, end_ns))
+        idle_ns = sum(min(end, end_ns) - max(start, begin_ns) for start, end in later if start < end_ns)
+        return 2 * idle_ns > end_ns - begin_ns
