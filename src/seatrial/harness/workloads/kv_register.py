@@ -39,6 +39,7 @@ from seatrial.history import Json, OpType
 PREFIX = "kv."
 READS_PER_HIDDEN_NODE = 3
 SAMPLE_KEYS = 600
+FOLLOWER_KEYS = 50
 SESSION_LEVELS = ("sessions", "sequential")
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
@@ -186,6 +187,10 @@ class KvWorkload:
         if self._is_sampled:
             written = [key for key in keys if self.registers.last_written(key) is not None] or keys
             keys = tuple(written[:: 1 + len(written) // SAMPLE_KEYS])
+        elif self.is_leader_only and not self.needs_quiet:
+            # The leader answers them all. The last keys are enough to show that the followers still refuse.
+            older, last = keys[:-FOLLOWER_KEYS], keys[-FOLLOWER_KEYS:]
+            return [*self._one_read_of_each(older, endpoints), *self.reads_of(last, endpoints)]
         return self.reads_back(keys, endpoints)
 
     @property
@@ -216,8 +221,9 @@ class KvWorkload:
 
     def reads_back(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         """Return the reads that would show the loss of these keys: `reads_of`, or with `samples` one for each key."""
-        if not self._is_sampled:
-            return self.reads_of(keys, endpoints)
+        return self._one_read_of_each(keys, endpoints) if self._is_sampled else self.reads_of(keys, endpoints)
+
+    def _one_read_of_each(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         choices = (self.reads_of([key], endpoints) for key in keys)
         return [reads[number % len(reads)] for number, reads in enumerate(choices)]
 
