@@ -7,6 +7,7 @@ HABITS is a comma-separated list:
 stale           Followers answer reads, from an empty copy. Otherwise they refuse every request.
 errors-in-200   A missing key is reported in the body of a 200 response.
 forgets-term    After each start, the term is 0 and the leader is null until the status has been read three times.
+late-replay     After a restart, the first read finds nothing.
 """
 
 import itertools
@@ -21,6 +22,7 @@ journal = open(f"{directory}/journal", "a+")  # noqa: SIM115, PTH123
 journal.seek(0)
 values = dict(map(json.loads, journal))
 lock, polls = threading.Lock(), itertools.count()
+blind_reads = iter([True] if values and "late-replay" in habits else [])
 
 
 def store(key, value):
@@ -48,7 +50,7 @@ class Handler(BaseHTTPRequestHandler):
             return self.reply(200, json.dumps({"leader": leader, "term": term, "snapshot": None}))
         if node != "1" and "stale" not in habits:
             return self.reply(503, "not the leader")
-        if key in values:
+        if key in values and not next(blind_reads, False):
             return self.reply(200, values[key])
         return self.reply(200, "no such key") if "errors-in-200" in habits else self.reply(404)
 

@@ -18,6 +18,7 @@ from seatrial.history import OpType
 
 FAILOVER_S_MAX: Final = 15.0
 REQUEST_S: Final = 20.0
+REPLAY_S: Final = 5.0  # A restarted node may answer reads before it has applied its log.
 PAUSE_S: Final = 0.1
 VALUE: Final = 1
 
@@ -73,15 +74,23 @@ async def _survival(cluster: ProcessCluster, registers: KvWorkload) -> Observati
     await _until_served(cluster, registers, Request("write", key, VALUE))
     await cluster.kill_all()
     await cluster.start_all()
-    deadline = asyncio.get_running_loop().time() + (REQUEST_S if registers.needs_quiet else 0)
-    while (await _until_served(cluster, registers, Request("read", key))).value != VALUE:
-        if asyncio.get_running_loop().time() >= deadline:
-            text = "an acknowledged write was lost when all nodes were killed"
-            if "kill" not in cluster.driver.survives_on_all_nodes:
-                return Observation(f"{text}, as the description allows")
-            return Observation(f"{text}; that is a bug, unless the system promises less", ("survives_on_all_nodes", []))
+    if await _is_visible(cluster, registers, key):
+        return Observation("an acknowledged write survived a kill of all nodes")
+    now = asyncio.get_running_loop().time
+    deadline = now() + (REQUEST_S if registers.needs_quiet else REPLAY_S + (cluster.driver.failover_time or 0))
+    while now() < deadline:
         await asyncio.sleep(PAUSE_S)
-    return Observation("an acknowledged write survived a kill of all nodes")
+        if await _is_visible(cluster, registers, key):
+            stale = "" if registers.needs_quiet else ", but a read just after the restart missed it: a stale read"
+            return Observation(f"an acknowledged write survived a kill of all nodes{stale}")
+    text = "an acknowledged write was lost when all nodes were killed"
+    if "kill" not in cluster.driver.survives_on_all_nodes:
+        return Observation(f"{text}, as the description allows")
+    return Observation(f"{text}; that is a bug, unless the system promises less", ("survives_on_all_nodes", []))
+
+
+async def _is_visible(cluster: ProcessCluster, registers: KvWorkload, key: str) -> bool:
+    return bool((await _until_served(cluster, registers, Request("read", key))).value == VALUE)
 
 
 async def _until_served(cluster: ProcessCluster, registers: KvWorkload, request: Request) -> Completion:
