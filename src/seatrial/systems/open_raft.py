@@ -1,4 +1,4 @@
-"""A key-value store on the Rust library openraft. The driver compiles it from the directory openraft.
+"""A key-value store on the Rust library openraft. The driver compiles it from the directory openraft, or openraft-0.9.
 
 seatrial run --system openraft --faults kill,partition
 """
@@ -11,7 +11,8 @@ import httpx
 
 from seatrial.api import Client, Driver, Failed, Node, Service, Status, http_request
 
-SOURCE = Path(__file__).with_name("openraft")
+# The library's API changes with each minor version, so each has its own server. The values are in their Cargo.lock.
+SOURCES = {"openraft": "0.10.2", "openraft-0.9": "0.9.24"}
 NOT_LEADER = 421
 
 
@@ -42,28 +43,37 @@ class Openraft(Driver):
     """Registers on the Rust library openraft. Options are the flags of its main.rs, such as unconfirmed-reads."""
 
     program = "openraft-registers"
-    default_version = "0.10.2"  # the version in Cargo.lock
+    default_version = SOURCES["openraft"]
     ports = {"peer": 7000, "http": 8000}
     client_ports = ("http",)
     service = Service("http", {"SERVER_URL": "http://{primary}"})
     serves = "leader"
     failover_time = 2
+    leaders_share_terms = True  # openraft orders its leaders by their term and their node id.
     clients = {"kv": Registers}
     maintenance = ("snapshot",)
     explore_options = {"trailing-logs": 0}
     tunables = {"snapshot-threshold": (None, 50), "trailing-logs": (None, 0, 20)}
     log_events = {"snapshot-transfer": "receiving a snapshot", "snapshot-installed": "installed a snapshot"}
 
+    @property
+    def is_0_9(self) -> bool:
+        return (self.version or "").startswith("0.9.")
+
     def unavailable(self) -> str | None:
-        if self.version and re.match(r"0\.\d\.|0\.10\.0-", self.version):
-            return f"openraft {self.version} has another API than this server uses; choose 0.10.2 or later"
+        if self.version and re.match(r"0\.[0-8]\.|0\.(9|10)\.0-", self.version):
+            return f"openraft {self.version} has another API than this server uses; choose a release of 0.9 or 0.10"
         return None
+
+    def implements(self, method: str) -> bool:
+        return super().implements(method) and not (method == "transfer_leadership" and self.is_0_9)
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:
             return {}
-        versions = {} if self.version in (None, self.default_version) else {"openraft": self.version}
-        return {"cargo": {self.program: {"directory": str(SOURCE), "versions": versions}}}
+        source = "openraft-0.9" if self.is_0_9 else "openraft"
+        versions = {} if self.version in (None, SOURCES[source]) else {"openraft": self.version}
+        return {"cargo": {self.program: {"directory": str(Path(__file__).with_name(source)), "versions": versions}}}
 
     def start(self, node: Node) -> list[object]:
         # A node listens on its own entry of the list.

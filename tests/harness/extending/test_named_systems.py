@@ -35,6 +35,7 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
         ("hashicorp-raft", "kill,partition"),
         ("nats", "kill:leader,partition"),
         pytest.param("openraft", "kill,partition,maintenance,transfer-leadership", marks=pytest.mark.nightly),
+        pytest.param("openraft", "kill,partition,maintenance --system-version 0.9.24", marks=pytest.mark.nightly),
         # With the small batches of this seed, a former leader never catches up (see the known bugs).
         pytest.param("pysyncobj", "kill:leader,isolate --option appendEntriesBatchSizeBytes=65536", id="pysyncobj"),
         pytest.param("rabbitmq", "partition,maintenance,transfer-leadership", marks=pytest.mark.nightly),

@@ -68,7 +68,7 @@ BUILT_IN: Mapping[str, BuiltIn] = {
     ),
     "openraft": BuiltIn(
         "open_raft:Openraft",
-        "Registers on the Rust library openraft (0.10.2, or a later 0.10); options are the flags of its main.rs.",
+        "Registers on the Rust library openraft (0.10.2, or another 0.9 or 0.10); options are the flags of main.rs.",
     ),
     "patroni": BuiltIn(
         "patroni:Patroni",

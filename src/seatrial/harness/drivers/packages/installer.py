@@ -186,7 +186,9 @@ def _place(manager: str, names: Sequence[str]) -> Path:
     """Return the cache directory of these packages, which may not exist yet."""
     # The interpreter is part of the key, because pip writes its path into the installed scripts.
     interpreter = [sys.version, sys.prefix] if manager == "pip" else []
-    key = sha256(" ".join([*names, *interpreter]).encode())
+    # A crate is built from a copy, so installations with the same sources share its slow build.
+    labels = [Path(name).name for name in names] if manager == "cargo" else names
+    key = sha256(" ".join([*labels, *interpreter]).encode())
     for directory in (Path(name) for name in names if manager == "go" or os.sep in name):
         for file in sorted(filter(Path.is_file, _sources(manager, directory))):
             key.update(file.read_bytes())
