@@ -70,6 +70,7 @@ def test_a_check_that_could_not_be_made_is_named():
         (check(leading(1, None, 0, 1, 2, 2) + leading(2, None, 50, 3)), "no leader reported a term"),
         (check(leading(1, 1, 0, 1) + leading(2, 1, 50, 1)), "no leader was seen to make progress"),
         (check(FIRST + leading(2, 2, 105, 5, 6, 6), rolls_back=True), "rolls back"),
+        (check(FIRST + leading(2, 2, 105, 5, 6, 6), leaders_share_terms=True), "allows several"),
     ]:
         assert verdict.validity is Validity.VALID
         assert reason in verdict.stats["notes"][0]

@@ -29,11 +29,13 @@ class RaftInvariants:
     """A checker of Raft's invariants, based on the statuses that the nodes reported for each group.
 
     Set `atomic` to false if the fields of a status may have been read at different instants. Set `rolls_back` if the
-    system may legitimately lower the indexes of a running node. Its term must still never decrease.
+    system may legitimately lower the indexes of a running node. Its term must still never decrease. Set
+    `leaders_share_terms` if its protocol may elect several leaders in one term.
     """
 
     atomic: bool = True
     rolls_back: bool = False
+    leaders_share_terms: bool = False
     name = "raft-invariants"
 
     def check(self, evidence: Evidence) -> Verdict:
@@ -44,7 +46,8 @@ class RaftInvariants:
             return Verdict.skipped(self.name, "the nodes report no Raft term or index")
         went_back = _went_back(evidence.statuses, evidence.faults)
         found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
-        tenures = [one for one in tenures_of(samples) if self.atomic or self._is_proven(one, evidence)]
+        claimed = [] if self.leaders_share_terms else tenures_of(samples)
+        tenures = [one for one in claimed if self.atomic or self._is_proven(one, evidence)]
         found.extend(two_leaders(tenures, atomic=self.atomic))
         if self.atomic:
             found.extend(anomaly for sample in samples for anomaly in _wrong_order_within(sample))
@@ -61,6 +64,8 @@ class RaftInvariants:
         return not self.rolls_back and tenure.is_confirmed(evidence.history)
 
     def _why_no_leader_counts(self, samples: Sequence[StatusSample]) -> str:
+        if self.leaders_share_terms:
+            return "the system allows several"
         if not any(one.role == "leader" and one.term is not None for one in samples):
             return "no leader reported a term"
         reason = "the system rolls back" if self.rolls_back else "no leader was seen to make progress"

@@ -10,16 +10,17 @@ def value_at(answer: object, path: str) -> object:
 
     Raises LookupError if a key or an index is missing.
     """
-    if isinstance(answer, Mapping) and path in answer:
-        return answer[path]
-    here = answer
-    for step in filter(None, path.split(".")):
+    here, rest = answer, path
+    while rest:
         if here is None:
             return None
+        if isinstance(here, Mapping) and rest in here:  # The last key may contain dots.
+            return here[rest]
+        step, _, rest = rest.partition(".")
         if isinstance(here, Mapping) and step in here:
             here = here[step]
         elif isinstance(here, list) and step.isdecimal() and int(step) < len(here):
             here = here[int(step)]
-        else:
+        elif step:
             raise LookupError(f"the response has no field {path!r}: {answer!r:.200}")
     return here

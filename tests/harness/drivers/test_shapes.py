@@ -4,6 +4,7 @@ import asyncio
 import json
 import socket
 import sys
+from contextlib import nullcontext
 from itertools import combinations, permutations
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import disagreement, shard_leaders
 from seatrial.harness.drivers.registry import by_name
+from seatrial.harness.drivers.toml_placeholders import fill
 from seatrial.harness.environments.local.nodes import command_of
 from seatrial.harness.environments.spawn import node_places, spawn_cluster
 from seatrial.harness.faults.base import choose_nodes, injected
@@ -53,6 +55,64 @@ def test_a_peer_is_listed_with_all_of_its_ports(tmp_path):
     peers = ("1=7000=127.1.1.101:7100=127.1.1.1:10001", "2=7000=127.1.1.102:7100=127.1.1.2:10002")
     assert command_of(driver, places[1]).argv[1:] == ("2", "127.1.1.101", "7100", "127.1.1.1:10001", *peers)
     assert command_of(driver, places[2]).argv[4:] == ("127.1.1.2:10002", *peers, "--join", "127.1.1.101:7100")
+
+
+def test_the_flags_that_bootstrap_or_join_can_be_placed_and_passed_only_once(tmp_path):
+    text = """first_command = ["sh", "{*join_arguments}", "last"]
+    bootstrap_arguments = ["--bootstrap"]
+    join_arguments = ["--join={first_index}"]
+    """
+    driver, places = lay_out(tmp_path, HEAD + text, ["sh", "again"], nodes=2)
+
+    def arguments():
+        return [command_of(driver, place).argv[1:] for place in places.values()]
+
+    assert arguments() == [("last", "--bootstrap"), ("--join=0", "last")]
+    for place in places.values():
+        (place.directory / "log").touch()
+    assert arguments() == [("again", "--bootstrap"), ("again",)]
+
+
+def test_a_file_can_list_the_nodes_in_several_formats(tmp_path):
+    text = 'client_ports = ["http"]\nlists.web = { format = "-w {index}@{http_address}", separator = " " }\n'
+    driver, places = lay_out(tmp_path, HEAD + text, ["sh", "{*web}"], nodes=2)
+    assert command_of(driver, places[2]).argv[1:] == ("-w", "0@127.1.1.1:8000", "-w", "1@127.1.1.2:8000")
+    with pytest.raises(ValueError, match=r"\[lists\] \{node\} is already a placeholder"):
+        lay_out(tmp_path, HEAD + "lists.node = {}")
+
+
+@pytest.mark.parametrize(
+    ("template", "text"),
+    [
+        ('{"a": {"id": {node}}, "b": {}}', '{"a": {"id": 1}, "b": {}}'),
+        ('{{"a": {{"id": {node}}}}}', '{"a": {"id": 1}}'),
+        ("server { id = {node:0>2} } ${{HOME}}", "server { id = 01 } ${HOME}"),
+        ("{id: {node}}", "{id: 1}"),
+    ],
+)
+def test_braces_that_hold_no_placeholder_are_text(template, text):
+    assert fill(template, {"node": "1"}) == text
+
+
+def test_a_mistyped_placeholder_is_found_among_literal_braces():
+    with pytest.raises(ValueError, match=r"did you mean '\{node\}'"):
+        fill('{"id": {nod}}', {"node": "1"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("in_order", [True, False])
+def test_a_node_joins_only_after_the_one_before_it_knows_a_leader(tmp_path, in_order):
+    """The status of node 1 shows a leader from its third answer on. Node 2 exits if it starts before that."""
+    status = "echo >> {here}/asked; test $(wc -l < {here}/asked) -gt 2 && touch {here}/elected && echo 1"
+    command = ["sh", "-c", 'test {node} = 1 -o -e {here}/elected && exec "$@"', "sh", *DUMMY]
+    text = f"starts_in_order = {json.dumps(in_order)}\nstatus.command = {json.dumps(['sh', '-c', status])}"
+
+    async def boot():
+        async with spawn_cluster(ClusterSpec(system=describe(tmp_path, HEAD + text, command), nodes=2, links=False)):
+            pass
+
+    with nullcontext() if in_order else pytest.raises(ClusterError, match="node 2 exited"):
+        asyncio.run(boot())
 
 
 def test_a_port_in_the_list_of_peers_gets_a_proxy_for_each_link(tmp_path):
@@ -104,6 +164,13 @@ def ask_each(driver, places, answers):
 
 
 STATUS = HEAD + '[status]\nurl = "http://{http_address}/"\n'
+
+
+def test_a_status_can_be_read_from_prometheus_metrics(tmp_path):
+    driver, places = lay_out(tmp_path, STATUS + 'role = "is_leader"\nleader_role = 1\nterm = "raft_term"')
+    metrics = b'# TYPE is_leader gauge\nis_leader 1\nraft_term{id="a b"} 1.2e+06\nlatency 0.5\n'
+    (status,) = ask_each(driver, places, {2: metrics})[2]
+    assert (status.leader, status.term) == (2, 1_200_000)
 
 
 def test_nodes_that_report_only_their_role_confirm_a_leader_unless_two_claim_it(tmp_path):

@@ -55,6 +55,8 @@ def test_a_key_stays_text_in_the_path_and_in_the_body():
         (204, "", "ok"),
         (200, '{"error": null, "errors": []}', "ok"),
         (200, '{"Err": "Timeout"}', "info"),
+        (200, '{"success": true}', "ok"),
+        (200, '{"success": false}', "info"),
         (200, '{"Err": "NotLeader"}', "fail"),
         (421, "", "fail"),
         (400, "", "info"),
@@ -80,8 +82,26 @@ def test_a_write_fails_definitely_only_if_it_is_refused(status, body, outcome):
         (404, "no such route", {"missing": "no such key"}, ("fail", None)),
         (200, '"7"\n', {"value": ""}, ("ok", "7")),
         (200, '{"k.1": "7"}', {"value": "{key}"}, ("ok", "7")),
+        (200, '{"data": {"k.1": "7"}}', {"value": "data.{key}"}, ("ok", "7")),
+        (200, '[{"v": "Nw=="}]', {"value": "0.v", "encoding": "base64"}, ("ok", "7")),
+        (200, '[{"v": null}]', {"value": "0.v", "encoding": "base64"}, ("ok", None)),
+        (200, "7!", {"value": "", "encoding": "base64"}, ("fail", None)),
     ],
 )
 def test_a_read_tells_a_missing_key_from_an_error(status, body, attributes, expected):
     completion, _ = perform(Request("read", "k.1"), status, body, **attributes)
     assert (completion.type, completion.value) == expected
+
+
+@pytest.mark.parametrize(("body", "outcome"), [("OK", "ok"), ("timed out", "info")])
+def test_only_the_described_response_acknowledges_a_write(body, outcome):
+    assert perform(Request("write", "k", 7), 200, body, acknowledged="^200 OK$")[0].type == outcome
+
+
+def test_keys_and_values_can_be_encoded():
+    template = RequestTemplate(method="PUT", path="/{key:hex}?k={key:base64}", json=["{key:hash}", "{value:base64}"])
+    one, other = (perform(Request("write", key, 7), 200, "", write_request=template)[1] for key in ("k.>", "k.2"))
+    assert (one.url.path, one.url.params["k"]) == ("/6b2e3e", "ay4+")
+    number, value = json.loads(one.content)
+    assert value == "Nw=="
+    assert float(number) == number != json.loads(other.content)[0]

@@ -179,6 +179,8 @@ class Driver:
     failover_time: float | None = None
     # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
+    # True if each node of a new cluster should start only when the one before it is ready and knows a leader.
+    starts_in_order: bool = False
     # True if a restarted node may need all its peers, and not only a majority, to become ready.
     restart_needs_all_nodes: bool = False
     # True if the system has no leader. `status` then reports only the state of each replica.
@@ -195,6 +197,8 @@ class Driver:
 
     # True if a running replica may discard entries that it has applied, as in asynchronous replication.
     rolls_back: bool = False
+    # True if the protocol may elect several leaders in one term, as openraft does by default.
+    leaders_share_terms: bool = False
     # True if a node may return to the build of --upgrade-from while some nodes still run that build.
     allows_downgrade: bool = False
     # True if a node keeps running after an I/O error, or a lack of files or memory, but recovers only when restarted.

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from seatrial.harness.drivers.toml_schema import ClientTable, HttpRequest, SystemFile
-from seatrial.harness.workloads.described_client import DescribedClient, RequestTemplate
+from seatrial.harness.workloads.described_client import FORMS, DescribedClient, RequestTemplate
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.registry import found
 from seatrial.harness.workloads.user_client import Client
@@ -18,8 +18,10 @@ from seatrial.inputs.plugins import file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
 WORKLOADS: Final = ("kv", "txn", "bank", "queue", "stream")
-HTTP_KEYS: Final = ("read", "write", "headers", "value", "error", "missing", "refused")
-_WORD_IN_BRACES: Final = re.compile(r"\{(\w+)\}")
+HTTP_KEYS: Final = ("read", "write", "headers", "value", "encoding", "error", "acknowledged", "missing", "refused")
+_WORD_IN_BRACES: Final = re.compile(r"\{(\w+(?::\w+)?)\}")
+KEYS: Final = ("key", *(f"key:{form}" for form in FORMS))
+VALUES: Final = ("value", "value:hex", "value:base64", "number")
 
 
 def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str, type[Client]]:
@@ -81,10 +83,10 @@ def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
         yield "read and write require http under [endpoints], the address to which their paths are appended"
     if set(table.workloads) - {"kv", "set"}:
         yield "read and write serve only the workloads kv and set; omit workloads"
-    yield from _request_errors("read", table.read, ("key",))
-    yield from _request_errors("write", table.write, ("key", "value", "number"))
-    yield from _unknown_placeholders("value", table.value, ("key",))
-    for key in ("missing", "refused"):
+    yield from _request_errors("read", table.read, KEYS)
+    yield from _request_errors("write", table.write, (*KEYS, *VALUES))
+    yield from _unknown_placeholders("value", table.value, KEYS)
+    for key in ("acknowledged", "missing", "refused"):
         try:
             re.compile(getattr(table, key))
         except re.error as error:
@@ -106,9 +108,10 @@ def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ..
         yield f"{name}: json has a date or a time, which JSON lacks; put it in quotes"
         return
     yield from _unknown_placeholders(name, text, known)
-    if "{key}" not in text:
+    used = set(_WORD_IN_BRACES.findall(text))
+    if used.isdisjoint(KEYS):
         yield f"{name} does not use {{key}}"
-    if name == "write" and not re.search(r"\{(value|number)\}", text):
+    if name == "write" and used.isdisjoint(VALUES):
         yield "write does not use {value} or {number}"
 
 

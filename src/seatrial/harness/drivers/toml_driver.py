@@ -6,7 +6,10 @@ command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{pe
 image = "mystore:1.2"                   # runs `command` in this image; optional: entrypoint, user, data,
                                         # working_dir, stop_signal
 first_command = ["mystore", "--create", "{data_dir}"]   # replaces `command` while the data directory is empty
-join_arguments = ["--join", "{first_address}"]          # appended for every node but the first
+bootstrap_arguments = ["--bootstrap"]                   # appended for the first node
+join_arguments = ["--join", "{first_address}"]          # for the others; "{*join_arguments}" says where in a command
+starts_in_order = true                  # a new node waits up to 10 s until the one before it knows a leader; this is
+                                        # the default with join_arguments
 join_command = ["mystore-cli", "join", "{first_address}"]   # run for each of those nodes, once all are ready
 form_command = ["mystore-cli", "init", "{*peers}"]      # run once after that; {*peers} is one argument per node
 version_command = ["mystore", "--version"]
@@ -18,6 +21,7 @@ failover_time = "8s"                    # until a silent leader is replaced; gen
 node_count = 6                          # only if the system needs exactly this many nodes
 serves = "leader"                       # followers refuse requests; or "all"; by default, a run observes which
 survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
+leaders_share_terms = true              # one term may have several leaders, as in openraft's default mode
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
 [ports]
@@ -33,6 +37,9 @@ format = "{node}={address}"             # also {host}, {port}, and each port of 
 separator = ","
 include_self = true
 
+[lists.members]                         # {members} is another list of the nodes, with the keys of [peers]
+format = "--member={index}@{http_address}"
+
 [files]                                 # written below {data_dir} before a node's first start
 "mystore.conf" = "port = {peer_port}"
 "more.conf" = { template = "more.conf.in" }    # a file beside this one, filled in likewise
@@ -41,7 +48,7 @@ include_self = true
 url = "http://{http_address}/health"    # returns 2xx; or command = [...], which exits with 0
 
 [status]                                # required for faults that target leaders
-url = "http://{http_address}/status"    # or command = [...]; the answer is JSON, or lines such as `key: value`
+url = "http://{http_address}/status"    # or command = [...]; the answer is JSON, `key: value` lines or metrics
 leader = "raft.leader"                  # keys and list indexes, joined by dots; "." is the whole answer
 leader_format = "{node}"                # how the system names a node; takes the placeholders of [peers] format
 role = "raft.state"                     # instead of `leader`, if a node reports only its own role
@@ -61,7 +68,8 @@ sessions = true                         # only if a write repeated with the same
 command = ["./client", "{http_address}"]    # a program; or python = "client.py:NAME"; or these HTTP requests:
 # read = { path = "/keys/{key}" }       # optional: method, and json or body
 # write = { path = "/set", json = { key = "{key}", value = "{value}" } }     # or {number}, for a JSON number
-# value = "result.value"                # the path of the value in the response; also error, missing, refused, headers
+# value = "result.value"                # the path of the value in the response; also encoding, error, acknowledged,
+                                        # missing, refused and headers
 
 [service]                               # how applications connect; optional: protocol = "postgres", "mysql", "redis"
 port = "http"
@@ -113,7 +121,7 @@ from seatrial.harness.cluster.driver_calls import fetch, request
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.toml_client import clients_of
 from seatrial.harness.drivers.toml_placeholders import Placeholders, fill, problems_in
-from seatrial.harness.drivers.toml_schema import IMAGE_KEYS, Operations, StatusQuery, load
+from seatrial.harness.drivers.toml_schema import IMAGE_KEYS, Operations, Peers, StatusQuery, load
 from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.containers.container import join_command
 from seatrial.harness.environments.containers.images import source_of
@@ -123,6 +131,7 @@ from seatrial.inputs.plugins import file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
 PLACEHOLDERS_PAGE = "`seatrial docs your-own-system` lists the placeholders"
+ARGUMENT_SLOTS = BOOTSTRAP_SLOT, JOIN_SLOT = ("{*bootstrap_arguments}", "{*join_arguments}")
 
 
 class TomlDriver(Driver):
@@ -136,7 +145,8 @@ class TomlDriver(Driver):
         self._files = dict(self._read_files(problems))
         defaults = {name: values[0] for name, values in self.tunables.items() if isinstance(values, list) and values}
         per_link = self.links == "per_link"
-        self._words = Placeholders(self._here, defaults | self.options, self._system.peers, per_link=per_link)
+        options, lists = defaults | self.options, self._system.lists
+        self._words = Placeholders(self._here, options, self._system.peers, lists, per_link=per_link)
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
         self._reader = StatusReader(self._system.status or StatusQuery())
         self._joined: set[int] = set()
@@ -160,7 +170,7 @@ class TomlDriver(Driver):
         if per_link:  # Only the ports whose proxies a node is told of can be between nodes.
             text = (repr(system) + "".join(self._files.values())).replace("{*", "{")
             used = [p for p in self.ports if f"{{{p}_peers}}" in text or f"{{first_{p}_" in text]
-            used += [p for p in self.ports if f"{{{p}_" in system.peers.format]
+            used += [p for p in self.ports for style in (system.peers, *lists.values()) if f"{{{p}_" in style.format]
             between_nodes = {"peer"} | set(used).difference(self.client_ports)
             self.client_ports = [port for port in self.ports if port not in between_nodes]
 
@@ -182,6 +192,7 @@ class TomlDriver(Driver):
         self.node_ports = [name for name, port in system.ports.items() if "+" in str(port)]
         self.service = Service(**structs.asdict(system.service)) if system.service else None
         self.required_environment = system.env
+        self.starts_in_order = bool(system.join_arguments) if system.starts_in_order is None else system.starts_in_order
         self.start_timeout = seconds(str(system.start_timeout)) or None
         self.failover_time = seconds(str(system.failover_time)) or None
         self.status_is_atomic = system.status is not None and system.status.atomic
@@ -206,13 +217,17 @@ class TomlDriver(Driver):
         ports = dict.fromkeys(["peer", *self.ports], at)
         node = Node(id=1, ports=ports, peers={1: at}, reached={port: {1: at} for port in ports})
         status, health = system.status or StatusQuery(), system.health
-        plain = Placeholders(self._here, self._words.constants, type(system.peers)(), per_link=False)
-        yield from problems_in([system.peers.format, status.leader_format], plain.of_peer(node, 1), later)
+        plain = Placeholders(self._here, self._words.constants, Peers(), {}, per_link=False)
+        formats = [style.format for style in (system.peers, *system.lists.values())]
+        yield from problems_in([*formats, status.leader_format], plain.of_peer(node, 1), later)
         yield from problems_in(
             [*([system.image] if system.image else system.command[:1]), *system.version_command], plain.constants
         )
         words = dict(plain.of_node(node))
-        texts: list[object] = [*system.command, *system.first_command, *system.join_arguments, *system.join_command]
+        yield from (f"[lists] {{{name}}} is already a placeholder" for name in system.lists if name in words)
+        words |= dict.fromkeys(system.lists, "")
+        texts: list[object] = [word for word in (*system.command, *system.first_command) if word not in ARGUMENT_SLOTS]
+        texts += [*system.bootstrap_arguments, *system.join_arguments, *system.join_command]
         texts += [*system.form_command, status.url, *status.command, *((health.url, *health.command) if health else ())]
         texts += [*system.environment.values(), *self._files.values(), *system.endpoints.values()]
         yield from problems_in(map(str, texts), words, later)
@@ -247,9 +262,17 @@ class TomlDriver(Driver):
             path = node.directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(fill(content, words))
-        command = (is_first and system.first_command) or system.command
-        template = [*command, *(system.join_arguments if node.id > 1 else ())]
+        template = self._with_own_arguments((is_first and system.first_command) or system.command, node)
         return self._words.command(template, words) if template else ()
+
+    def _with_own_arguments(self, command: Sequence[str], node: Node) -> list[str]:
+        """Insert the arguments that bootstrap or join. They are appended if no command has a slot for them."""
+        system = self._system
+        slot, own = (JOIN_SLOT, system.join_arguments) if node.id > 1 else (BOOTSTRAP_SLOT, system.bootstrap_arguments)
+        if slot not in (*system.command, *system.first_command):
+            command = [*command, slot]
+        slots = dict.fromkeys(ARGUMENT_SLOTS, ()) | {slot: own}
+        return [part for word in command for part in slots.get(word, (word,))]
 
     def environment(self, node: Node) -> Mapping[str, str]:
         words = self._words.of_node(node)

@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from string import Formatter
@@ -17,12 +18,16 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 Words: TypeAlias = Mapping[str, str]
 _SPREAD: Final = re.compile(r"\{\*(\w+)\}")
+_NAME: Final = r"\*?[\w-]+(?:\[\d+\])?"
+_PLACEHOLDER_OR_BRACE: Final = re.compile(rf"(\{{\{{\w+\}}\}}|\{{{_NAME}(?::[\w<>^]+)?\}})|[{{}}]")
 
 
 class Placeholders:
     """The values of the placeholders of one file, which is in the directory `here`."""
 
-    def __init__(self, here: Path, options: Mapping[str, object], style: Peers, *, per_link: bool) -> None:
+    def __init__(
+        self, here: Path, options: Mapping[str, object], style: Peers, lists: Mapping[str, Peers], *, per_link: bool
+    ) -> None:
         self.constants = {
             name: str(one).lower() if isinstance(one, bool) else str(one) for name, one in options.items()
         }
@@ -30,27 +35,32 @@ class Placeholders:
         self.of_node = cache(self._of_node)
         self._here = here
         self._style = style
+        self._lists = lists
         self._per_link = per_link
 
     def _of_node(self, node: Node) -> Words:
         """Return the placeholders of a node's commands, files and URLs."""
-        words = {**self.constants, "node": str(node.id), "nodes": str(len(node.peers)), "data_dir": str(node.directory)}
+        words = self._numbered(node.id) | {"nodes": str(len(node.peers)), "data_dir": str(node.directory)}
         for port, address in node.ports.items():
             words |= _parts(f"{port}_", address)
         for port, reached in {"peer": node.peers, **node.reached}.items():
             own = Address.of(node.clients[port]) if port in node.clients else reached.get(node.id, node.ports.get(port))
-            listed = self._style.separator.join(
-                fill(self._style.format, self.of_peer(node, peer, port))
-                for peer in sorted(reached)
-                if self._style.include_self or peer != node.id
-            )
+            listed = self._listed(self._style, node, reached, port)
             for prefix in ("", "peer_") if port == "peer" else (f"{port}_",):
                 words |= {f"{prefix}peers": listed, **(_parts(f"{prefix}advertised_", own) if own else {})}
+        words |= {name: self._listed(style, node, node.peers, "peer") for name, style in self._lists.items()}
         return words | {f"first_{name}": value for name, value in self.of_peer(node, min(node.peers)).items()}
+
+    def _numbered(self, node: int) -> dict[str, str]:
+        return {"index": str(node - 1), **self.constants, "node": str(node)}
+
+    def _listed(self, style: Peers, node: Node, peers: Iterable[int], port: str) -> str:
+        listed = [peer for peer in sorted(peers) if style.include_self or peer != node.id]
+        return style.separator.join(fill(style.format, self.of_peer(node, peer, port)) for peer in listed)
 
     def of_peer(self, node: Node, peer: int, port: str = "peer") -> dict[str, str]:
         """Return the placeholders of `peer` as `node` reaches it. {address}, {host} and {port} refer to `port`."""
-        words = {**self.constants, "node": str(peer)}
+        words = self._numbered(peer)
         for name, reached in {"peer": node.peers, **node.reached}.items():
             is_direct = self._per_link and peer == node.id and name in node.ports
             if address := node.ports[name] if is_direct else reached.get(peer, node.ports.get(name)):
@@ -69,8 +79,11 @@ class Placeholders:
         arguments: list[str] = []
         for word in template[1:]:
             spread = _SPREAD.fullmatch(word)
-            filled = fill(f"{{{spread[1]}}}" if spread else word, words)
-            arguments += filter(None, filled.split(self._style.separator or None)) if spread else [filled]
+            if spread is None:
+                arguments.append(fill(word, words))
+                continue
+            separator = self._lists.get(spread[1], self._style).separator
+            arguments += filter(None, fill(f"{{{spread[1]}}}", words).split(separator or None))
         script = next((at for at, word in enumerate(arguments) if not word.startswith("-")), None)
         for at, word in enumerate(arguments):
             if (word.startswith(("./", "../")) or (at == script and "." in word)) and _is_file(self._here / word):
@@ -89,10 +102,21 @@ def _parts(prefix: str, address: Address) -> dict[str, str]:
     return {f"{prefix}address": str(address), f"{prefix}host": address.host, f"{prefix}port": str(address.port)}
 
 
+def _format_string(template: str, words: Words) -> str:
+    """Return the text with its literal braces doubled, unless they already are. JSON and HCL then need no escapes."""
+    with suppress(ValueError):
+        fields = [(name, spec) for _, name, spec, _ in Formatter().parse(template) if name is not None]
+        if all(name in words or (re.fullmatch(_NAME, name) and not spec) for name, spec in fields):
+            return template
+    if template.count("{") != template.count("}"):
+        return template
+    return _PLACEHOLDER_OR_BRACE.sub(lambda match: match[1] or match[0] * 2, template)
+
+
 def fill(template: str, words: Words) -> str:
     """Replace the placeholders in a text. Raises ValueError."""
     try:
-        return template.format_map(words)
+        return _format_string(template, words).format_map(words)
     except (KeyError, ValueError, IndexError, AttributeError, TypeError) as error:
         raise ValueError(next(problems_in([template], words), f"cannot fill in {template!r}: {error}")) from error
 
@@ -100,13 +124,14 @@ def fill(template: str, words: Words) -> str:
 def problems_in(templates: Iterable[str], words: Words, later: tuple[str, ...] = ()) -> Iterator[str]:
     """Yield an error for each unknown placeholder, except those that start with one of the prefixes `later`."""
     for template in templates:
+        text = _format_string(template, words)
         try:
-            names = [name.lstrip("*") for _, name, _, _ in Formatter().parse(template) if name is not None]
+            names = [name.lstrip("*") for _, name, _, _ in Formatter().parse(text) if name is not None]
         except ValueError:
             names = [""]
         for name in dict.fromkeys(names):
-            if not re.fullmatch(r"[\w-]+(\[\d+\])?", name):
-                yield f"cannot fill in {template!r:.80}; write a literal brace twice, as {{{{ or }}}}"
+            if not re.fullmatch(_NAME, name):
+                yield f"cannot fill in {template!r:.80}; write an unpaired literal brace twice, as {{{{ or }}}}"
             elif name.partition("[")[0] not in words and not name.startswith(later):
                 known = [f"{{{word}}}" for word in sorted(words)]
                 message = unknown_name_message("placeholder", f"{{{name}}}", known)

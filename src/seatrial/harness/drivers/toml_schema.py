@@ -26,6 +26,7 @@ Name = Annotated[str, Meta(min_length=1, description="text in quotes")]
 Flag = Annotated[bool, Meta(description="true or false")]
 Names = Annotated[tuple[Name, ...], Meta(description="a list of names")]
 Command = Annotated[tuple[str, ...], Meta(min_length=1, description="a list of strings, program first")]
+Arguments = Annotated[tuple[str, ...], Meta(description="a list of strings")]
 Action = Annotated[Name | Command, Meta(description="a URL in quotes or a command as a list of strings")]
 Duration = Annotated[str | float, Meta(description='a duration, such as "30s"')]
 Port = Annotated[
@@ -67,7 +68,9 @@ class ClientTable(Table, frozen=True):
     write: HttpRequest | None = None
     headers: dict[str, Text] = {}
     value: Text = ""
+    encoding: Annotated[Literal["", "base64", "hex"], Meta(description="base64 or hex")] = ""
     error: Text = ""
+    acknowledged: Text = ""
     missing: Text = ""
     refused: Text = ""
     timeout: Duration = 0
@@ -122,7 +125,9 @@ class SystemFile(Table, frozen=True):
     ] = None
     ports: dict[str, Port] = {}
     first_command: Command = ()
-    join_arguments: Annotated[tuple[str, ...], Meta(description="a list of strings")] = ()
+    bootstrap_arguments: Arguments = ()
+    join_arguments: Arguments = ()
+    starts_in_order: Annotated[bool | None, Meta(description="true or false")] = None
     join_command: Command = ()
     form_command: Command = ()
     env: Annotated[Literal["netns"] | None, Meta(description='"netns"')] = None
@@ -142,6 +147,7 @@ class SystemFile(Table, frozen=True):
     serves: Annotated[Literal["all", "leader"] | None, Meta(description='"all" or "leader"')] = None
     sessions_span_nodes: Flag = False
     rolls_back: Flag = False
+    leaders_share_terms: Flag = False
     allows_downgrade: Flag = False
     connects_to_itself: Flag = False
     restart_needs_all_nodes: Flag = False
@@ -151,6 +157,7 @@ class SystemFile(Table, frozen=True):
     search_workloads: Names = ()
     environment: dict[str, Any] = {}
     peers: Peers = Peers()
+    lists: dict[str, Peers] = {}
     files: dict[str, Content] = {}
     health: Health | None = None
     status: StatusQuery | None = None

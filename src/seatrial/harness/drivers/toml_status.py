@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
+from decimal import Decimal
 from typing import Final
 
 from seatrial.harness.cluster.driver import NoAnswer, Status
@@ -15,6 +17,7 @@ from seatrial.inputs.json_paths import value_at
 # The numbers with which systems say that there is no leader: zero, -1 and the largest unsigned integers.
 NO_LEADER: Final = frozenset({"0", "-1", *(str((1 << bits) - 1) for bits in (16, 32, 64))})
 _FIELD: Final = re.compile(r"^[ \t]*([\w. -]+?)[ \t]*[:=\t][ \t]*(.*?)[ \t\r]*$", re.MULTILINE)
+_METRIC: Final = re.compile(r"^(\w+(?:\{.*\})?) ([-+\d.e]+)\r?$", re.MULTILINE)  # in Prometheus's text format
 
 
 class StatusReader:
@@ -33,7 +36,7 @@ class StatusReader:
             answer = json.loads(text)
         except ValueError:  # Without a path, the whole text is the leader's name.
             has_paths = query.leader.strip(".") or query.role or query.last_applied or query.digest
-            answer = (dict(_FIELD.findall(text)) or text) if has_paths else text.strip()
+            answer = (_metrics(text) | dict(_FIELD.findall(text)) or text) if has_paths else text.strip()
         if query.shards is None:
             return [self._status(answer, node, names, None)]
         shards = find(answer, query.shards)
@@ -79,6 +82,16 @@ class StatusReader:
                 "correct leader_format under [status]"
             )
         return None
+
+
+def _metrics(text: str) -> dict[str, object]:
+    """Return each metric that is a whole number, by its name with its labels, and by its name alone."""
+    metrics: dict[str, object] = {}
+    for series, number in _METRIC.findall(text):
+        with suppress(ValueError):  # It only resembles a number.
+            if float(number).is_integer():
+                metrics[series] = metrics[series.partition("{")[0]] = int(Decimal(number))
+    return metrics
 
 
 def find(answer: object, path: str) -> object:

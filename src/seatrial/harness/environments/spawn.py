@@ -23,6 +23,7 @@ from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suf
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.cluster.ports import CLIENT_SLOT, AddressLease, claim_for_clients, lease_addresses, split_address
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.cluster.status import REPLICA
 from seatrial.harness.drivers import registry
 from seatrial.harness.drivers.companions import members_of
 from seatrial.harness.drivers.packages import installer
@@ -36,7 +37,7 @@ from seatrial.harness.environments.local.projects import ProjectCluster, Project
 from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
 
 # The last byte of each address in the cluster's subnet: i for node i, 100 + i for its peer proxies, 150 + i for its
 # client proxies, and 250 for the proxy API.
@@ -44,6 +45,7 @@ PROXY_SLOT = 100
 FURTHER_PORTS = 20_000
 API_SLOT = 250
 API_PORT = 8474
+JOIN_S = 10.0
 PROXY_START_TIMEOUT_S = 30.0  # The proxy normally starts within a second, but the host may be busy.
 
 
@@ -148,9 +150,40 @@ async def _boot_with_diagnosis(cluster: ProcessCluster) -> None:
 
 
 async def _boot(cluster: ProcessCluster) -> None:
-    await cluster.unless_exited(cluster.start_all())
+    await cluster.unless_exited(_start_in_order(cluster) if cluster.driver.starts_in_order else cluster.start_all())
     if cluster.driver.implements("form"):
         await cluster.unless_exited(_formed(cluster))
+
+
+async def _start_in_order(cluster: ProcessCluster) -> None:
+    """Start each node when the one before it has joined. If one cannot join yet, start the others at once."""
+    starts: list[asyncio.Future[None]] = []
+    is_waiting = True
+    try:
+        for node in cluster.nodes:
+            starts.append(asyncio.ensure_future(cluster.start(node)))
+            if is_waiting and node != cluster.nodes[-1]:
+                is_waiting = await _joins(cluster, node, starts[-1])
+        await asyncio.gather(*starts)
+    finally:
+        await cancel_and_wait(starts)
+
+
+async def _joins(cluster: ProcessCluster, node: int, start: asyncio.Future[None]) -> bool:
+    """Return whether a starting node becomes ready, and knows a leader if the system reports one, within `JOIN_S`."""
+    now = asyncio.get_running_loop().time
+    deadline = now() + JOIN_S
+    await asyncio.wait([start], timeout=JOIN_S)
+    while start.done() and now() < deadline:
+        start.result()
+        if not cluster.driver.tells_leader:
+            return True
+        statuses = await cluster.status(node)
+        # A replica reports only its own role, so it shows no leader even when it has joined.
+        if any(status.leader or (status.role == REPLICA and node != cluster.nodes[0]) for status in statuses):
+            return True
+        await asyncio.sleep(0.1)
+    return False
 
 
 async def _start_companion(main: ProcessCluster, name: str, stack: AsyncExitStack) -> None:

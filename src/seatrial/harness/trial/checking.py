@@ -158,7 +158,9 @@ def status_checkers(driver: Driver) -> list[Checker]:
 
 
 def raft_invariants(traits: StatusTraits) -> RaftInvariants:
-    return RaftInvariants(atomic=traits.is_atomic, rolls_back=traits.rolls_back)
+    return RaftInvariants(
+        atomic=traits.is_atomic, rolls_back=traits.rolls_back, leaders_share_terms=traits.leaders_share_terms
+    )
 
 
 def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:

@@ -28,6 +28,7 @@ class StatusTraits:
     is_atomic: bool = False
     gives_digests: bool = False
     rolls_back: bool = False
+    leaders_share_terms: bool = False
 
     @classmethod
     def of(cls, driver: Driver) -> StatusTraits:
@@ -36,6 +37,7 @@ class StatusTraits:
             is_atomic=bool(driver.status_is_atomic),
             gives_digests=bool(driver.gives_digests),
             rolls_back=bool(driver.rolls_back),
+            leaders_share_terms=bool(driver.leaders_share_terms),
         )
 
 

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from hashlib import sha256
 from typing import Any, ClassVar, Final
 from urllib.parse import quote
 
@@ -20,7 +23,18 @@ from seatrial.inputs.json_paths import value_at
 from seatrial.inputs.plugins import PlainError
 
 ERROR_FIELDS: Final = ("error", "errors", "err", "Error", "Err")
-PLACEHOLDER: Final = re.compile(r"\{(key|value|number)\}")
+SUCCESS_FIELDS: Final = ("ok", "success")
+# The other forms of a key or a value, as in {key:hex}.
+FORMS: Final[Mapping[str, Callable[[bytes], object]]] = {
+    "hex": bytes.hex,
+    "base64": lambda data: b64encode(data).decode(),
+    "hash": lambda data: int.from_bytes(sha256(data).digest()) >> (256 - 53),  # A JSON number holds 53 bits exactly.
+}
+PLACEHOLDER: Final = re.compile(r"\{(key|value|number)(?::(\w+))?\}")
+_DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
+    "hex": bytes.fromhex,
+    "base64": partial(b64decode, validate=True),
+}
 _NO_ERROR: Final[tuple[object, ...]] = (None, False, "", [], {})
 
 
@@ -42,16 +56,20 @@ class DescribedClient(Client):
 
     Attributes:
         value: The path of the value in the JSON response to a read. If it is empty, the body is the value.
-        error: The path of a field that is set if a request has failed. By default, it is any of `ERROR_FIELDS`.
-        missing, refused: Patterns of the responses which mean that a key has no value, and that a request had no
-            effect. A response is matched as its status, a space and its body.
+        encoding: "hex" or "base64", if that value is encoded.
+        error: The path of a field that is set if a request has failed. By default, it is any of `ERROR_FIELDS`, and a
+            request has also failed if one of `SUCCESS_FIELDS` is false.
+        acknowledged, missing, refused: Patterns of the responses which mean that a write has succeeded, that a key has
+            no value, and that a request had no effect. A response is matched as its status, a space and its body.
     """
 
     read_request: ClassVar[RequestTemplate]
     write_request: ClassVar[RequestTemplate]
     headers: ClassVar[Mapping[str, str]] = {}
     value: ClassVar[str] = ""
+    encoding: ClassVar[str] = ""
     error: ClassVar[str] = ""
+    acknowledged: ClassVar[str] = ""
     missing: ClassVar[str] = ""
     refused: ClassVar[str] = ""
 
@@ -60,16 +78,19 @@ class DescribedClient(Client):
         if re.search(self.missing or "^404 ", _text_of(response)):
             return None
         self._require_success(response)
-        if not self.value:
-            return response.content.decode(errors="replace").strip().strip('"') or None
-        value = value_at(response.json(), _fill(self.value, {"key": key}))
+        value: object = response.content.decode(errors="replace").strip().strip('"')
+        if self.value:
+            value = value_at(response.json(), _fill(self.value, {"key": key}))
+        if self.encoding and value is not None:
+            value = _DECODERS[self.encoding](str(value)).decode(errors="replace")
         return None if value == "" else value
 
     async def write(self, key: str, value: int) -> None:
-        self._require_success(await self._send(self.write_request, {"key": key, "value": value, "number": value}))
+        response = await self._send(self.write_request, {"key": key, "value": value, "number": value})
+        self._require_success(response, self.acknowledged)
 
     async def _send(self, template: RequestTemplate, words: Mapping[str, object]) -> Any:
-        path = _fill(template.path, {name: quote(str(word), safe="") for name, word in words.items()})
+        path = _fill(template.path, words, partial(quote, safe=""))
         headers, content = {name.lower(): text for name, text in self.headers.items()}, None
         if template.json is not None:
             headers.setdefault("content-type", "application/json")
@@ -81,34 +102,49 @@ class DescribedClient(Client):
         except NEVER_SENT as error:
             raise Failed(f"not connected: {error}", reconnect=True) from error
 
-    def _require_success(self, response: Any) -> None:
+    def _require_success(self, response: Any, pattern: str = "") -> None:
         text = _text_of(response)
         message = f"HTTP {' '.join(text.split()):.200}"
         if self.refused and re.search(self.refused, text):
             raise Failed(message, reconnect=True)
-        if not 200 <= response.status_code < 300 or self._reports_error(response):
+        if not 200 <= response.status_code < 300 or self._reports_error(response) or not re.search(pattern, text):
             raise PlainError(message)
 
     def _reports_error(self, response: Any) -> bool:
-        for path in (self.error,) if self.error else ERROR_FIELDS:
-            with suppress(LookupError, ValueError):  # The body has no such field, or is not JSON.
-                if value_at(response.json(), path) not in _NO_ERROR:
-                    return True
-        return False
+        try:
+            answer = response.json()
+        except ValueError:  # Plain text has no fields.
+            return False
+        if self.error:
+            return _field(answer, self.error) not in _NO_ERROR
+        has_error = any(_field(answer, name) not in _NO_ERROR for name in ERROR_FIELDS)
+        return has_error or any(_field(answer, name) is False for name in SUCCESS_FIELDS)
+
+
+def _field(answer: object, path: str) -> object:
+    with suppress(LookupError):
+        return value_at(answer, path)
+    return None
 
 
 def _text_of(response: Any) -> str:
     return f"{response.status_code} {response.content.decode(errors='replace')}"
 
 
-def _fill(text: str, words: Mapping[str, object]) -> str:
-    return PLACEHOLDER.sub(lambda match: str(words[match[1]]), text)
+def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] = str) -> str:
+    def replacement(match: re.Match[str]) -> str:
+        word, form = str(words[match[1]]), match[2]
+        return escape(str(FORMS[form](word.encode())) if form else word)
+
+    return PLACEHOLDER.sub(replacement, text)
 
 
 def _fill_json(template: object, words: Mapping[str, Any]) -> object:
     match template:
         case "{number}":
             return int(words["number"])
+        case "{key:hash}":
+            return int(_fill("{key:hash}", words))
         case str():
             return _fill(template, words)
         case list():
