@@ -35,9 +35,8 @@ def test_the_page_lists_the_requests_that_are_served() -> None:
 
 def test_the_page_names_settings_and_bounds_as_they_are() -> None:
     page = PAGE.read_text() + (PAGE.parents[2] / "docs/server/limits.md").read_text()
-    named = {
-        line.split("`")[1] for line in page.split("## Settings")[1].split("## Limits")[0].splitlines() if "| `" in line
-    }
+    settings = page.split("## Settings")[1].split("\n## ")[0]
+    named = {line.split("`")[1] for line in settings.splitlines() if "| `" in line}
     assert named <= set(TOPIC_CONFIGS)
     effective = [name for name in DYNAMIC_BROKER_CONFIGS if "throttled" not in name and "alter" not in name]
     assert all(f"`{name}`" in page for name in effective)
