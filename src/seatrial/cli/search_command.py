@@ -202,7 +202,7 @@ class _Search:
 
     def _shrink(self, finding: Finding) -> None:
         """Replace the finding's example by smaller runs with the same cause, and then group it with the others."""
-        _note(f"shrinking {finding.failure.symptom.name} from {finding.example.faults} faults")
+        _note(f"shrinking {finding.failure.symptom.name} from {plural(finding.example.faults, 'fault')}")
         tried: list[Trial] = []
         while (trial := self._next_candidate(finding, tried)) and self._may_shrink(len(tried)):
             tried.append(trial)
@@ -224,7 +224,7 @@ class _Search:
         trial, rounds = finding.example.trial, finding.failure.rounds
         cause = self._campaign.cause_of(finding)
         line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
-        direct = [] if line is None else without_storm(finding.failure, line)
+        direct = without_storm(finding.failure, line)
         plans = [plan_of(one) for one in (*direct, *candidates(rounds, may_kill=Kill.name in self._space.kinds))]
         seeds = [trial.seed] if is_short(rounds) and not has_storm(rounds) else [trial.seed, trial.seed + 1]
         smaller = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)

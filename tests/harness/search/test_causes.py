@@ -258,6 +258,14 @@ def test_a_storm_that_fails_only_in_its_third_execution_is_shrunk_in_rules_and_l
     assert {(fault.kinds, fault.duration_us) for one in rounds for fault in one.faults} == {(("cut", "reset"), 4000000)}
 
 
+@pytest.mark.parametrize(
+    ("name", "kinds", "tried"),
+    [("no-recovery", "cut " * 9 + "kill kill", ["kill", "cut"]), ("lost", "cut " * 9, []), ("lost", "cut", ["cut"])],
+)
+def test_the_last_faults_of_a_storm_are_tried_alone_unless_the_damage_may_be_much_older(name, kinds, tried):
+    assert [episode.faults[0].kind for (episode,) in without_storm(storm_failure(kinds, name=name), None)] == tried
+
+
 def test_the_story_of_a_storm_has_each_kind_of_fault_and_those_nearest_to_the_lost_write():
     found = storm_failure("latency " + "cut " * 30, name="lost-write", written_ns=15)
     faults = ["latency at 1", *(f"cut at {time}" for time in range(13, 18))]

@@ -18,7 +18,7 @@ from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.search.findings import Failure
+from seatrial.harness.search.findings import Failure, Harm
 from seatrial.harness.search.log_lines import LogLine
 from seatrial.inputs.fault_traits import Trait
 
@@ -26,6 +26,8 @@ REPEATS: Final = 4  # A race may need several attempts.
 STORM_REPEATS: Final = 3
 STORM_FAILOVERS_MIN: Final = 2  # A shorter storm has no time for its reactions.
 FEW_ROUNDS: Final = 3
+FEW_FAULTS: Final = 4
+SUSPECTS: Final = 2
 FEW_RULES: Final = 4
 FAULTS_PER_RULE: Final = 10
 
@@ -92,25 +94,34 @@ def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
     return [plan for plan in plans if plan and size_of(plan) < size_of(rounds)]
 
 
-def without_storm(failure: Failure, line: LogLine) -> list[Rounds]:
-    """Return a plan with only the storm's last fault on a node before it logged this line, if there was one."""
+def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
+    """Return plans with only one of the storm's faults.
+
+    If a node logged an unusual `line`, that is its last fault before the line. Otherwise the last faults are tried if
+    the storm had few, or if the failure is a crash or an outage, which show at once.
+    """
     if not failure.rounds:
         return []
     rules = {by_name(rule["kind"]).name: rule for fault in failure.rounds[-1].faults for rule in reactions_of(fault)}
-    before = [event for event in failure.events[-1] if event.fault in rules and event.time_ns <= line.time_ns]
-    on_node = [event for event in before if line.node in map(str, event.targets)]
-    if not on_node:
+    events = [event for event in failure.events[-1] if event.fault in rules]
+    if line is not None:
+        events = [one for one in events if one.time_ns <= line.time_ns and line.node in map(str, one.targets)][-1:]
+    elif failure.symptom.harm is Harm.DATA and len(events) > FEW_FAULTS:
         return []
-    rule = rules[on_node[-1].fault]
+    suspects = list(dict.fromkeys((event.fault, event.targets) for event in reversed(events)))[:SUSPECTS]
+    upgrades = [episode for episode in failure.rounds if episode.required]
+    return [[*upgrades, _single_fault(rules[kind], targets)] for kind, targets in suspects]
+
+
+def _single_fault(rule: Mapping[str, Any], targets: tuple[int, ...]) -> Episode:
     fault = PlannedFault(
         at_us=0,
         duration_us=round(max(rule["duration_ms"]) * 1000),
         kind=rule["kind"],
-        target=on_node[-1].targets,
+        target=targets,
         settings=rule.get("settings", {}),
     )
-    upgrades = [episode for episode in failure.rounds if episode.required]
-    return [[*upgrades, Episode(name="single fault", faults=[beyond_budget(fault)])]]
+    return Episode(name="single fault", faults=[beyond_budget(fault)])
 
 
 def is_short(rounds: Rounds) -> bool:
