@@ -71,6 +71,17 @@ def test_a_resumed_search_has_new_seeds_and_uses_only_the_rounds_that_suit_it(sp
         load_memory(file, space)
 
 
+@pytest.mark.slow
+def test_concurrent_trials_have_distinct_seeds_and_may_end_in_any_order(space):
+    memory = Memory(system="etcd")
+    searched(space, memory, 5)
+    schedule = Schedule(space, Campaign(kinds=space.kinds), memory)
+    running = [schedule.next_trial() for _ in range(8)]
+    for trial in reversed(running):
+        schedule.learn(trial, Examination(visits=[Visit(None, ["log always"])]))
+    assert (len({trial.seed for trial in running}), schedule.varied, memory.hits["log always"]) == (8, 2, 6)
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [("[", "learned.json"), ('{"system": "nats"}', "search of nats"), ('{"format": 2, "system": "etcd"}', "upgrade")],
@@ -143,8 +154,8 @@ def test_blocks_belong_to_the_round_that_reached_them_and_a_failed_round_is_not_
 @pytest.mark.slow
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
-def test_a_search_with_several_jobs_varies_what_an_earlier_one_has_learned(ledger, result_of, tmp_path):
-    options = *ledger("sound"), "--faults", "kill", "--jobs", 2
+def test_a_resumed_search_varies_what_an_earlier_one_has_learned(ledger, result_of, tmp_path):
+    options = *ledger("sound"), "--faults", "kill"
     first = result_of("search", *options, "--repeat", 1, "--out", "first")
     assert first["kept_rounds"] and not first["varied_trials"]
     file = tmp_path / "first/learned.json"
