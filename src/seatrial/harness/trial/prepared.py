@@ -54,8 +54,8 @@ class Prepared:
             _set_load(workloads, trial, plan)
             if plan.is_from_catalogue and trial.environment != "sim":
                 enable_probes(workloads, trial)
-            if trial.load_shape == "bursts" and plan.episodes() and _has_digests(driver):
-                _sample_reads(workloads)
+            if plan.episodes() and _has_digests(driver):
+                _rely_on_digests(workloads, trial)
             options = options_of(trial, plan)
             if options != trial.options:
                 driver = systems.by_name(trial.system, trial.version, options)
@@ -127,11 +127,12 @@ def _has_digests(driver: Driver) -> bool:
     return driver.gives_digests or (isinstance(driver, TomlDriver) and driver.status_has_digest)
 
 
-def _sample_reads(workloads: tuple[Workload, ...]) -> None:
+def _rely_on_digests(workloads: tuple[Workload, ...], trial: Trial) -> None:
     """Read less, because the digests are compared and the last writes are read back after each round."""
     for workload in workloads:
         if isinstance(workload, KvWorkload):
-            workload.samples = True
+            workload.has_digests = trial.environment != "sim"  # A seed of the simulator must keep its history.
+            workload.samples = trial.load_shape == "bursts"
 
 
 def lacks(trial: Trial, driver: Driver, need: str) -> str | None:

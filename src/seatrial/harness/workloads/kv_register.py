@@ -39,7 +39,7 @@ from seatrial.history import Json, OpType
 PREFIX = "kv."
 READS_PER_HIDDEN_NODE = 3
 SAMPLE_KEYS = 600
-FOLLOWER_KEYS = 50
+LAST_KEYS = 200
 SESSION_LEVELS = ("sessions", "sequential")
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
@@ -60,6 +60,7 @@ class KvWorkload:
         tours: Whether the last of several clients reads from each node in turn. It then keeps reading from a node
             that is cut off.
         samples: Whether linearizable registers are read back from one node each, and at the end only some of them.
+        has_digests: Whether the run compares the replicas by their digests.
         single_writes: The most writes that get a key of their own.
         retry_pause_s: The wait before a write is sent again in its session.
         has_spares: Whether further clients send the requests that the others miss while they wait for responses.
@@ -81,6 +82,7 @@ class KvWorkload:
     creates_schema: bool = True
     tours: bool = True
     samples: bool = False
+    has_digests: bool = False
     single_writes: int = 0
     retry_pause_s: float = 0.0
     has_spares: bool = False
@@ -187,9 +189,9 @@ class KvWorkload:
         if self._is_sampled:
             written = [key for key in keys if self.registers.last_written(key) is not None] or keys
             keys = tuple(written[:: 1 + len(written) // SAMPLE_KEYS])
-        elif self.is_leader_only and not self.needs_quiet:
-            # The leader answers them all. The last keys are enough to show that the followers still refuse.
-            older, last = keys[:-FOLLOWER_KEYS], keys[-FOLLOWER_KEYS:]
+        elif (self.is_leader_only or self.has_digests) and not self.needs_quiet:
+            # Further reads of the older keys would also reach the leader, or show only what the digests show.
+            older, last = keys[:-LAST_KEYS], keys[-LAST_KEYS:]
             return [*self._one_read_of_each(older, endpoints), *self.reads_of(last, endpoints)]
         return self.reads_back(keys, endpoints)
 
