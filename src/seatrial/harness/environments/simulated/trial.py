@@ -24,6 +24,7 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.simulated.cluster import SimulatedCluster
 from seatrial.harness.environments.simulated.hosts import TrialHosts
 from seatrial.harness.environments.simulated.preload import warm
+from seatrial.harness.output.report import html  # noqa: F401 (A simulation must not import it late.)
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import CannotRecord, RunDirectory, client_log_of
 from seatrial.harness.trial.model import Trial
