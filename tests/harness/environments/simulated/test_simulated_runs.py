@@ -132,3 +132,11 @@ class Registers(Client):
 def test_what_cannot_be_simulated_is_refused_before_anything_is_run(changes: dict[str, Any], says: str) -> None:
     with pytest.raises(BadTrial, match=says):
         Prepared.of(Trial(environment="sim", **{"workloads": ("kv",), **changes}))
+
+
+def test_a_fault_that_fell_into_a_silence_of_the_clients_is_repeated_under_load(tmp_path: Path) -> None:
+    pause = {"kind": "pause", "target": [2], "at_us": 0, "duration_us": 8_000_000, "ordered": True, "episode": 0}
+    load = {"workloads": ("kv",), "load_shape": "bursts", "rate": 20.0}
+    trial = resolve({"environment": "sim", "plan": (pause,), "duration_s": 1.0, "seed": 1, **load}, None)
+    verdict = run_simulated(Prepared.of(trial), RunDirectory(tmp_path / "run"), quiet=True)
+    assert (verdict["validity"], verdict["faults"]["bit"]) == ("VALID", {"pause": 2})
