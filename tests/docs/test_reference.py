@@ -33,6 +33,7 @@ from seatrial.harness.cluster.machine_faults import NEEDS, FileCall
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers import toml_driver
 from seatrial.harness.drivers.own_server import OwnDriver
+from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.storm import Aim, Reaction
@@ -41,8 +42,7 @@ from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.output import rundir
 from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.scripted.run_records import HistoryHandle, Operation
-from seatrial.harness.trial.model import ENVIRONMENTS, Trial
-from seatrial.harness.trial.prepared import lacks
+from seatrial.harness.trial.model import Trial
 from seatrial.harness.workloads import http_outcomes
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes
@@ -219,7 +219,7 @@ def systems_page() -> Iterator[str]:
     yield descriptions("System", {entry.name: entry.summary for entry in systems.systems()})
     yield "## Environments"
     yield "`--env` selects [the environment](../start/choose.md#environments)."
-    yield descriptions("Environment", ENVIRONMENTS)
+    yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})
     yield "## System file"
     yield "To test [your own system](../guides/your-own-system.md), describe it in a TOML file."
     yield f"```toml\n{after_first_paragraph(toml_driver)}\n```"
@@ -271,7 +271,7 @@ def on_processes(need: str) -> str:
 
 def simulated(need: str) -> str:
     """Return whether the simulator supports a fault with this need."""
-    return "no" if lacks(Trial(environment="sim"), OwnDriver(None, {}), need) else "yes"
+    return "no" if ENVIRONMENTS["sim"].lacks(OwnDriver(None, {}), need) else "yes"
 
 
 def faults_page() -> Iterator[str]:
@@ -318,12 +318,12 @@ def faults_page() -> Iterator[str]:
 
 
 def support() -> Iterator[str]:
-    scripted = {"`run`": ENVIRONMENTS, "pytest": plugin_options.ENVIRONMENTS, "`up`": spec.ENVIRONMENTS}
+    scripted = {"`run`": ENVIRONMENTS, "pytest": plugin_options.ENVIRONMENT_NAMES, "`up`": spec.ENVIRONMENTS}
 
     def commands(environment: str, need: str) -> str:
         # Namespaces support every fault, so a reason that also applies there concerns the system or the host.
-        reason = lacks(Trial(environment=environment), OwnDriver(None, {}), need)
-        if reason and (environment == "sim" or reason != lacks(Trial(environment="netns"), OwnDriver(None, {}), need)):
+        reason = ENVIRONMENTS[environment].lacks(OwnDriver(None, {}), need)
+        if reason and (environment == "sim" or reason != ENVIRONMENTS["netns"].lacks(OwnDriver(None, {}), need)):
             return "no"
         able = [name for name, its in scripted.items() if environment in its and (name, need) != ("`up`", "images")]
         return ", ".join(able)

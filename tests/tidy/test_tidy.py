@@ -63,9 +63,10 @@ MAY_IMPORT = {
     "harness.environments.local": "harness.output.assertion_files harness.cluster harness.proxy "
     "harness.output.rundir harness.environments.containers harness.environments.local.subreaper harness.drivers",
     "harness.environments.local.subreaper": "",
+    "harness.environments.registry": "harness.cluster harness.drivers.registry harness.environments",
     "harness.environments.simulated": "harness.cluster harness.proxy harness.drivers harness.workloads server sim",
     "harness.environments.simulated.trial": "harness.environments.simulated harness.trial "
-    "harness.drivers.registry harness.output.report harness.output.rundir checkers sim",
+    "harness.environments.registry harness.output.report harness.output.rundir checkers sim",
     "harness.environments.spawn": "harness.cluster harness.environments.local harness.drivers.packages "
     "harness.proxy harness.drivers.registry harness.output.rundir harness.drivers",
     "harness.explore": "harness.cluster harness.environments.local harness.output.report harness.output.rundir "
@@ -75,16 +76,17 @@ MAY_IMPORT = {
     "harness.output.assertion_files": "harness.output.rundir",
     "harness.output.explain": "harness.cluster.status harness.faults.base harness.output.report.summary checkers",
     "harness.output.record_file": "",
-    "harness.output.report": "harness.output.record_file harness.output.rundir harness.workloads.kv_api checkers",
+    "harness.output.report": "harness.environments.registry harness.output.record_file harness.output.rundir "
+    "harness.workloads.kv_api checkers",
     "harness.output.rundir": "",
     "harness.output.view": "harness.output.report harness.output.rundir",
     "harness.proxy": "harness.environments.local.subreaper",
     "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
     "harness.search": "harness.cluster harness.environments.exact harness.faults harness.output.record_file "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
-    "harness.trial.shrink harness.trial.repeat",
+    "harness.environments.registry",
     "harness.trial": "harness.output.assertion_files harness.cluster harness.environments.exact "
-    "harness.drivers.registry harness.environments.spawn harness.output.explain harness.faults "
+    "harness.drivers.registry harness.environments.registry harness.output.explain harness.faults "
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
     "harness.environments.simulated harness.drivers harness.workloads checkers sim",
     "harness.trial.repeat": "harness checkers",
@@ -229,6 +231,18 @@ def test_the_import_table_applies_inside_the_server_and_the_harness():
     assert not may_import("server.kafka.handlers.fetch", "server.node")
     assert not may_import("harness.environments.local.cluster", "server.node")
     assert not may_import("sim.world", "server.raft")
+
+
+def test_code_asks_for_the_traits_of_an_environment_and_not_for_its_name():
+    def offences():
+        for path in MODULES:
+            if name_of(path) == "harness.cluster.spec":  # It is below the environments, and defines its own trait.
+                continue
+            for number, line in enumerate(path.read_text().splitlines(), 1):
+                if re.search(r'env\w*"?\)? (==|!=|in|not in) \(?"(local|sim|netns|exact)"', line):
+                    yield f"{path}:{number}: use a trait from harness/environments/registry.py, as in `trial.runs_in`"
+
+    nowhere(offences())
 
 
 def test_every_name_in_the_tables_exists():

@@ -74,7 +74,7 @@ def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Seq
     """
     if any(others):
         raise BadTrial("--until stops one replay and gives no verdict; only --out can be added")
-    if trial.environment != "exact" or trial.recording is None:
+    if not trial.runs_in.has_engine or trial.recording is None:
         raise BadTrial("--until needs the trial.toml of a finished run with --env exact")
     try:
         with new_output(out, fresh_directory(trial)) as root:

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import json as json_library
-import platform
-import shutil
 from collections.abc import Callable, Mapping
 
 from seatrial import checkers
-from seatrial.exit_status import without_linux
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.local.machine_faults import machine_lacks
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
-from seatrial.harness.trial.model import ENVIRONMENTS, BadTrial
+from seatrial.harness.trial.model import BadTrial
 from seatrial.harness.workloads import registry as workloads
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -32,15 +30,8 @@ def _faults() -> dict[str, str]:
     return found
 
 
-def environment_lacks(name: str) -> str | None:
-    """Return why this environment does not work here, or None."""
-    if name == "exact" and (platform.machine() != "x86_64" or not any(map(shutil.which, ("cc", "gcc", "clang")))):
-        return "it requires Linux on x86-64 and a C compiler"
-    return without_linux("a cluster") or (without_namespaces() if name in ("netns", "exact") else None)
-
-
 def _environments() -> dict[str, str]:
-    return {name: _line(line, environment_lacks(name)) for name, line in ENVIRONMENTS.items()}
+    return {name: _line(environment.summary, environment.unavailable()) for name, environment in ENVIRONMENTS.items()}
 
 
 def _line(summary: str, unavailable: str | None) -> str:

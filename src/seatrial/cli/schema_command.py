@@ -9,11 +9,12 @@ import msgspec
 
 from seatrial.harness.drivers.packages.installer import Packages
 from seatrial.harness.drivers.toml_schema import SystemFile
+from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults.plan import PLANNED_KEYS, PlannedFault
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.trial.model import ENVIRONMENTS, BadTrial, Trial
+from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.settings import SETTINGS
 from seatrial.inputs.suggestions import unknown_name_message
 

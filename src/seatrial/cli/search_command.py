@@ -178,7 +178,7 @@ class _Search:
                 self._memory.save(file)
             self._add(job.trial, verdict)
             if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
-                remedy = "; try --env local" if job.trial.environment == "exact" else ""
+                remedy = "; try --env local" if job.trial.runs_in.has_engine else ""
                 return f"none of the first trials could be completed{remedy}"
         return ""
 

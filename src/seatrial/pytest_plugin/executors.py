@@ -78,7 +78,7 @@ def open_executor(wanted: ClusterRequest, directory: Path) -> Executor:
     Real processes are started immediately. A simulated cluster starts when the executor runs its first coroutine.
     Raises ValueError or ClusterError.
     """
-    return SimulatedExecutor(wanted) if wanted.environment == "sim" else LocalExecutor(wanted, directory)
+    return SimulatedExecutor(wanted) if wanted.runs_in.is_simulated else LocalExecutor(wanted, directory)
 
 
 class SimulatedExecutor(Executor):

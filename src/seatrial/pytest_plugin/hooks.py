@@ -75,7 +75,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         else:
             item.stash[WANTED] = wanted
             shared.append((item, wanted))
-    if any(wanted.scope != "function" and wanted.environment != "sim" for _, wanted in shared):
+    if any(wanted.scope != "function" and not wanted.runs_in.is_simulated for _, wanted in shared):
         from seatrial.pytest_plugin.shared_cluster import share
 
         share(shared, _is_our_fixture)
@@ -124,7 +124,7 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
     from seatrial.pytest_plugin.runner import TIMER, WANTED
 
     item.stash[TIMER] = settings
-    return True if WANTED in item.stash and item.stash[WANTED].environment == "sim" else None
+    return True if WANTED in item.stash and item.stash[WANTED].runs_in.is_simulated else None
 
 
 def _something_runs() -> bool:

@@ -121,7 +121,7 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         escaped.add_note(REAL)
         raise
     except Exception as error:
-        if running.wanted.environment == "sim" and item.obj is function and _is_of_the_system(error):
+        if running.wanted.runs_in.is_simulated and item.obj is function and _is_of_the_system(error):
             error.add_note(BESIDE)
         raise
     finally:

@@ -17,10 +17,10 @@ def _system_name(text: str) -> str:
     return system_name(text)
 
 
-ENVIRONMENTS: Final = ("sim", "local", "netns", "exact")
+ENVIRONMENT_NAMES: Final = ("sim", "local", "netns", "exact")  # in order of preference
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--cluster-env": {
-        "choices": ENVIRONMENTS,
+        "choices": ENVIRONMENT_NAMES,
         "help": "run clusters simulated (sim), as real processes (local), in network namespaces (netns) or with exact "
         "replay (exact) (default: the first environment that each test supports)",
     },

@@ -119,7 +119,7 @@ class ClusterTestRunner:
     def _run_once(self, item: pytest.Item, nextitem: Any, wanted: ClusterRequest) -> list[pytest.TestReport]:
         directory = self._root / f"{file_name(item.nodeid)}-{wanted.setting()}-{wanted.seed}"
         keep = self._config.option.cluster_keep
-        if wanted.environment != "sim":
+        if not wanted.runs_in.is_simulated:
             from seatrial.pytest_plugin.items import run_protocol  # late, because simulated tests do not need it here
 
             try:
@@ -127,7 +127,7 @@ class ClusterTestRunner:
             except OSError as error:
                 return [_error(item, f"{error.filename}: {error.strerror}; choose another --cluster-directory")]
             run = partial(run_protocol, item, nextitem, wanted=wanted, directory=directory, keep=keep)
-            if wanted.environment != "exact":
+            if not wanted.runs_in.has_engine:
                 return run()
             from seatrial.pytest_plugin import exact_runner
 
@@ -183,7 +183,7 @@ class ClusterTestRunner:
             properties += [("runs", len(runs.seeds)), ("failing_seeds", " ".join(map(str, runs.failing)))]
             report.duration = runs.durations.get(report.when, report.duration)
         report.user_properties = [*report.user_properties, *properties]
-        if report.failed and self._config.option.usepdb and wanted.environment == "sim":
+        if report.failed and self._config.option.usepdb and wanted.runs_in.is_simulated:
             report.sections.append(("--pdb", f"the simulated test's process has already exited: {REAL}"))
         if report.failed and len(runs.seeds) > 1:
             summary = f"{len(runs.failing)} of {len(runs.seeds)} runs failed"

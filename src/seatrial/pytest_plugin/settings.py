@@ -23,11 +23,11 @@ from typing import Any
 
 import pytest
 
-from seatrial.exit_status import without_linux
+from seatrial.harness.environments.registry import ENVIRONMENTS, LOCAL, NETNS, SIMULATED, Environment
 from seatrial.inputs.system_names import system_name
-from seatrial.pytest_plugin.options import ENVIRONMENTS, collisions
+from seatrial.pytest_plugin.options import ENVIRONMENT_NAMES, collisions
 
-USUAL = ENVIRONMENTS[:2]  # The environments of a test without the `environments` mark.
+USUAL = (SIMULATED.name, LOCAL.name)  # The environments of a test without the `environments` mark.
 TEST_TIMEOUT_S = 60.0
 SEED_MAX = (1 << 32) - 1
 MARK_SETTINGS = ("nodes", "system", "options", "boot", "timeout", "version", "needs", "scope")
@@ -51,6 +51,10 @@ class ClusterRequest:
     seed: int
     mutant: str | None = None
     skip: str | None = None
+
+    @property
+    def runs_in(self) -> Environment:
+        return ENVIRONMENTS[self.environment]
 
     def setting(self) -> str:
         """Return the environment, system, version and mutant as one string for use in a directory name.
@@ -78,9 +82,9 @@ def check_options(config: pytest.Config) -> None:
         raise pytest.UsageError(f"a conftest or another plugin also defines {taken[0]}; rename it to use `cluster`")
     option = config.option
     environment = option.cluster_env
-    if environment == "netns" and (reason := _without_namespaces()):
+    if environment == NETNS.name and (reason := NETNS.unavailable()):
         raise pytest.UsageError(f"--cluster-env=netns: {reason}")
-    if option.cluster_system not in (None, "own") and environment == "sim":
+    if option.cluster_system not in (None, "own") and environment == SIMULATED.name:
         raise pytest.UsageError(
             f"--cluster-system={option.cluster_system} cannot be simulated, because it is an external "
             "program; use --cluster-env=local"
@@ -101,7 +105,7 @@ def _check_mutant(name: str, environment: str | None, system: str | None) -> Non
 
     if name not in MUTANTS:
         raise pytest.UsageError(f"--cluster-mutant={name}: there is no such mutant; see `seatrial docs mutants`")
-    if environment in ENVIRONMENTS[1:] or system not in (None, "own"):
+    if environment not in (None, SIMULATED.name) or system not in (None, "own"):
         raise pytest.UsageError(
             "--cluster-mutant applies only to simulated nodes; omit --cluster-env and --cluster-system"
         )
@@ -115,13 +119,13 @@ def wanted_by(item: pytest.Item) -> ClusterRequest:
     """
     option, asked, can = item.config.option, _asked(item), _environments(item)
     system = option.cluster_system or asked.get("system", "own")
-    environment = option.cluster_env if option.cluster_mutant is None else "sim"
+    environment = option.cluster_env if option.cluster_mutant is None else SIMULATED.name
     if environment is None:
         # Synchronous tests, shared clusters and certificates need real processes.
         is_real = asked["scope"] != "function" or not _is_coroutine(item) or _is_secured(asked)
         is_real |= "upgrade_from" in asked.get("options", {})
         can_simulate = system == "own" and not is_real
-        able = [name for name in can if name != "sim" or can_simulate]
+        able = [name for name in can if can_simulate or not ENVIRONMENTS[name].is_simulated]
         environment = able[0] if able else can[0]
     return ClusterRequest(
         environment=environment,
@@ -136,7 +140,7 @@ def wanted_by(item: pytest.Item) -> ClusterRequest:
         timeout_s=option.cluster_timeout or asked.get("timeout", TEST_TIMEOUT_S),
         seed=seed_of(item.nodeid) if option.cluster_seed is None else option.cluster_seed,
         mutant=option.cluster_mutant,
-        skip=_why_not(item, asked, can, environment, system),
+        skip=_why_not(item, asked, can, ENVIRONMENTS[environment], system),
     )
 
 
@@ -184,35 +188,31 @@ def _environments(item: pytest.Item) -> tuple[str, ...]:
     mark = item.get_closest_marker("environments")
     if mark is None:
         return USUAL
-    wrong = [name for name in mark.args if name not in ENVIRONMENTS]
+    wrong = [name for name in mark.args if name not in ENVIRONMENT_NAMES]
     if wrong or not mark.args or mark.kwargs.keys() - {"reason"}:
         raise pytest.UsageError(
-            f"{item.nodeid}: @pytest.mark.environments accepts only {', '.join(ENVIRONMENTS)}"
+            f"{item.nodeid}: @pytest.mark.environments accepts only {', '.join(ENVIRONMENT_NAMES)}"
             + (f", not {wrong[0]!r}" if wrong else "")
         )
-    return tuple(name for name in ENVIRONMENTS if name in mark.args)
+    return tuple(name for name in ENVIRONMENT_NAMES if name in mark.args)
 
 
 def _why_not(
-    item: pytest.Item, asked: Mapping[str, Any], can: tuple[str, ...], environment: str, system: str
+    item: pytest.Item, asked: Mapping[str, Any], can: tuple[str, ...], environment: Environment, system: str
 ) -> str | None:
     # A test that runs on local processes can also run in network namespaces, and under the engine.
-    if environment not in can and not (environment in ("netns", "exact") and "local" in can):
+    is_like_local = LOCAL.name in can and not environment.is_simulated
+    if environment.name not in can and not is_like_local:
         mark = item.get_closest_marker("environments")
         reason = mark.kwargs.get("reason") if mark is not None else None
-        message = f"this test requires the environment {' or '.join(can)}, not {environment}"
+        message = f"this test requires the environment {' or '.join(can)}, not {environment.name}"
         return f"{message}: {reason}" if reason else message
     demanded = asked.get("system")
     if demanded is not None and demanded != system:
         return f"this test requires the system {demanded}, not {system}"
-    if environment == "sim" and _is_secured(asked):
+    if environment.is_simulated and _is_secured(asked):
         return "simulated nodes do not support TLS or a users file; use --cluster-env=local"
-    if environment == "sim" and system != "own":
+    if environment.is_simulated and system != "own":
         return f"{system} cannot be simulated, because it is an external program; use --cluster-env=local"
-    return without_linux("a cluster") or (_without_namespaces() if environment == "netns" else None)
-
-
-def _without_namespaces() -> str | None:
-    from seatrial.harness.environments.local.netns.client import unavailable  # simulated tests do not need this import
-
-    return unavailable()
+    # Where the engine is unavailable, a test fails with the cause instead of being skipped.
+    return LOCAL.unavailable() if environment.has_engine else environment.unavailable()

@@ -80,7 +80,7 @@ def share(items: Iterable[tuple[pytest.Function, ClusterRequest]], is_ours: Call
     """
     found: dict[object, Shared] = {}
     for item, wanted in items:
-        if wanted.scope == "function" or wanted.environment == "sim":
+        if wanted.scope == "function" or wanted.runs_in.is_simulated:
             continue
         holder = item.getparent(COLLECTORS[wanted.scope]) or item
         info = item._fixtureinfo

@@ -25,6 +25,7 @@ from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
+from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults.base import Fault, Injection
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault, build_fault
@@ -147,7 +148,7 @@ class ScenarioCluster(RecordedCluster):
             if wanted:
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
         registry.check_at_level(workloads, consistency)
-        is_real = self.env != "sim"  # A seed of the simulator must keep its history.
+        is_real = not ENVIRONMENTS[self.env].is_simulated  # A seed of the simulator must keep its history.
         traffic = Traffic(
             workloads, self.endpoints, self.records, rng, self.assertions, self.node_checks if is_real else None
         )
@@ -164,17 +165,18 @@ class ScenarioCluster(RecordedCluster):
 
     def _workload(self, name: str | UserWorkload, scope: str, rate: float) -> Workload:
         """Create a workload. If it can choose its keys, they begin with `scope`."""
+        is_simulated = ENVIRONMENTS[self.env].is_simulated
         arguments: dict[str, Any] = {}
         if name in ("kv", "set"):
             dialect = {"own": Dialect.SEATRIAL, "etcd": Dialect.ETCD}.get(self.system)
-            arguments = {"prefix": f"{scope}.", "dialect": dialect, "has_spares": self.env != "sim"}
+            arguments = {"prefix": f"{scope}.", "dialect": dialect, "has_spares": not is_simulated}
         elif name == "log":
             arguments = {"topic": scope}
         elif name in self._fixed_keys:
             raise ValueError(f"the workload {name} already ran on this cluster, and its keys would collide")
         open_http, clients = self._surroundings.open_load_http, self.driver.clients
         settings = registry.Settings(
-            use="test", simulated=self.env == "sim", clients=clients, open_http=open_http, driver=self.driver
+            use="test", simulated=is_simulated, clients=clients, open_http=open_http, driver=self.driver
         )
         workload = registry.create(name, settings, rate=rate, **arguments)
         if not arguments and isinstance(name, str) and name in registry.names():

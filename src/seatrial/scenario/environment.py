@@ -9,7 +9,7 @@ from typing import Any, Literal, Protocol
 
 from seatrial.env import Clock, Rng
 
-Environment = Literal["sim", "local"]
+EnvironmentName = Literal["sim", "local"]
 DAMAGES = ("torn-tail", "truncate", "bit-flip")
 
 
@@ -20,7 +20,7 @@ OWN_OPTIONS = {"auto_create_topics": "true"}
 class EnvironmentOps(Protocol):
     """The cluster operations that are implemented differently for real processes and for the simulator."""
 
-    env: Environment
+    env: EnvironmentName
     clock: Clock  # of the test and its clients
 
     def open_load_http(self) -> Any:

@@ -17,16 +17,15 @@ import httpx
 from seatrial.env import Clock, RealClock, Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.environments.exact.cluster import spawn_exact
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.primary import connection_strings
-from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.environments.registry import of_processes
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.inputs.system_names import system_name
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
-from seatrial.scenario.environment import OWN_OPTIONS, Environment
+from seatrial.scenario.environment import OWN_OPTIONS, EnvironmentName
 
 
 @contextlib.asynccontextmanager
@@ -70,7 +69,6 @@ async def local(
             system=system,
             nodes=nodes,
             version=version,
-            environment="local" if environment == "exact" else environment,
             options=given,
             seed=seed,
             directory=directory,
@@ -78,8 +76,7 @@ async def local(
             clients=True,
             well_known=well_known,
         )
-        spawn = spawn_exact if environment == "exact" else spawn_cluster
-        inner = await stack.enter_async_context(spawn(spec, boot=boot))
+        inner = await stack.enter_async_context(of_processes(environment).start(spec, boot=boot))
         inner.survival.begin()
         cluster = ScenarioCluster(inner, LocalOps(inner), seed=seed, journal=journal)
         stack.push_async_callback(cluster.close)
@@ -91,7 +88,7 @@ async def local(
 class LocalOps:
     """The clock, node logs, data corruption and node creation for a cluster of local processes."""
 
-    env: Environment = "local"
+    env: EnvironmentName = "local"
 
     def __init__(self, cluster: ProcessCluster) -> None:
         self._cluster = cluster

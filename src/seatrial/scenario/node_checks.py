@@ -17,6 +17,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.trial.checking import Checks, cause_outside, judge, node_checkers
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.run_record import Observations, RunRecord, StatusTraits, Wait
@@ -57,7 +58,7 @@ class NodeChecks:
         return [exited for exited in self._unexcused_exits() if not exited.starting]
 
     def _unexcused_exits(self) -> list[NodeExited]:
-        if self._cluster.env == "sim":  # The simulator itself reports a server that fails.
+        if ENVIRONMENTS[self._cluster.env].is_simulated:  # The simulator itself reports a server that fails.
             return []
         return [exited for exited in self._inner.crashes() if not self._is_excused(exited)]
 

@@ -31,7 +31,7 @@ from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.scripted.faults import FaultLog, RecordedLinks
 from seatrial.harness.scripted.run_records import Records
 from seatrial.history import StatusSample
-from seatrial.scenario.environment import DAMAGES, Environment, EnvironmentOps
+from seatrial.scenario.environment import DAMAGES, EnvironmentName, EnvironmentOps
 from seatrial.scenario.messages import Direction, by_rule, on_links
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -89,7 +89,7 @@ class RecordedCluster(Cluster):
     # -- identity and addresses
 
     @property
-    def env(self) -> Environment:
+    def env(self) -> EnvironmentName:
         return self._surroundings.env
 
     @property

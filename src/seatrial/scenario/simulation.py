@@ -17,14 +17,14 @@ from typing import Any, TypeVar
 
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
-from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.environments.simulated.cluster import SimulatedCluster
 from seatrial.harness.environments.simulated.hosts import TrialHosts, TrialServer
 from seatrial.harness.scripted.errors import InvariantViolation
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, is_log_file, newest, torn_write
-from seatrial.scenario.environment import DAMAGES, OWN_OPTIONS, Environment
+from seatrial.scenario.environment import DAMAGES, OWN_OPTIONS, EnvironmentName
 from seatrial.sim.net.network import run as run_world
 
 T = TypeVar("T")
@@ -46,9 +46,8 @@ class Simulation:
         self, *, seed: int, nodes: int = 3, options: Mapping[str, Any] | None = None, boot: bool = True
     ) -> None:
         given = OWN_OPTIONS | {name: _text(value) for name, value in (options or {}).items()}
-        self.hosts = TrialHosts(seed=seed, nodes=nodes, duration_s=VIRTUAL_S, options=given)
-        driver = systems.by_name("own", None, {**given, "test_hooks": "true"})
-        inner = SimulatedCluster(self.hosts, driver, Rng(seed).child("simulated"))
+        inner = SIMULATED.start(seed=seed, nodes=nodes, options=given, duration_s=VIRTUAL_S)
+        self.hosts = inner.hosts
         self.cluster = ScenarioCluster(inner, SimulatedOps(self.hosts, inner), seed=seed)
         self._boot = boot
         self._overdue: asyncio.Task[Any] | None = None  # The task that timed out, which stays suspended for inspection.
@@ -152,7 +151,7 @@ def simulated(
 class SimulatedOps:
     """The clock, node logs, data corruption and node creation for a simulated cluster."""
 
-    env: Environment = "sim"
+    env: EnvironmentName = "sim"
 
     def __init__(self, hosts: TrialHosts, cluster: SimulatedCluster) -> None:
         self._hosts = hosts

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.cli.list_command import environment_lacks
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.cluster.driver import NoAnswer, Status
 from seatrial.harness.cluster.driver_calls import node_status
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.drivers.toml_schema import StatusQuery
 from seatrial.harness.drivers.toml_status import StatusReader
+from seatrial.harness.environments.registry import EXACT
 
 pytest_plugins = ["pytester"]
 STORE = Path(__file__).with_name("habits.py")
@@ -150,7 +150,7 @@ def test_doctor_tells_a_stale_read_after_a_restart_from_a_lost_write(tmp_path, c
 @pytest.mark.slow
 @pytest.mark.full
 def test_doctor_runs_its_trial_under_exact_replay(tmp_path, capsys):
-    if reason := environment_lacks("exact"):
+    if reason := EXACT.unavailable():
         pytest.skip(reason)
     status, report = doctor(describe(tmp_path, more=CLIENTS["python"]), capsys, "--nodes", "1", "--env", "exact")
     assert status == 0 and "--env exact, is VALID" in report["trial"][0], report

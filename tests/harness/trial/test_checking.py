@@ -11,7 +11,7 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.trial.checking import Checks, judge, node_checkers, status_checkers, verdict_of_exits
 from seatrial.harness.trial.earned import Claims
-from seatrial.harness.trial.run_record import Environment, Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Assertion, FaultEvent, History, Op, OpType, StatusSample
 
@@ -112,7 +112,7 @@ def test_a_warning_about_the_host_is_added_only_to_an_unknown_result():
 
 def test_everything_that_was_observed_has_a_verdict():
     audit, engine = (Verdict(checker=name, validity=Validity.VALID) for name in ("audit", "engine"))
-    observed = Observations(claims=Claims(audit=audit), environment=Environment(verdicts=[engine]))
+    observed = Observations(claims=Claims(audit=audit), environment=EnvironmentRecord(verdicts=[engine]))
     result = judge(RunRecord(SOUND, [NodeExited("node 1", 1, "")], observed), Checks())
     assert [verdict.checker for verdict in result.verdicts] == ["processes", "engine", "audit", "assumptions"]
     assert result.validity is Validity.INVALID

@@ -21,7 +21,7 @@ from seatrial.harness.trial.online_check import Watch
 from seatrial.harness.trial.phases import Collected, files_of
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
-from seatrial.harness.trial.run_record import Environment
+from seatrial.harness.trial.run_record import EnvironmentRecord
 from seatrial.harness.trial.stored_run import check_run, checkers_of
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
@@ -153,7 +153,7 @@ def test_check_knows_what_only_the_live_cluster_showed(refused, validity, tmp_pa
     trial = Trial(system=f"{tmp_path}/mine.py:Strict", nodes=1, workloads=("kv",))
     audit = Verdict(checker="recovery-audit", validity=Validity.UNKNOWN, reason="refused")
     live = {"crashes": [NodeExited("node 1", 3, "panic")], "observed": Claims(audit=audit), "unfinished": ["late"]}
-    run, verdict = conclude_with(trial, tmp_path, Environment(departures=Departures(refused)), **live)
+    run, verdict = conclude_with(trial, tmp_path, EnvironmentRecord(departures=Departures(refused)), **live)
     assert verdict["validity"] == validity
     assert check_run(run, allow_code=True)["checkers"] == verdict["checkers"]
     run.observations.unlink()  # as in a run of release 0.4.0

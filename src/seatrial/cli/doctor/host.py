@@ -10,25 +10,24 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Iterator
 
-from seatrial.cli.list_command import environment_lacks
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.drivers.packages import package_managers
 from seatrial.harness.environments.local.machine_faults import host_lacks
+from seatrial.harness.environments.registry import ENVIRONMENTS, LOCAL, NETNS
 from seatrial.harness.faults import registry as faults
-from seatrial.harness.trial.model import ENVIRONMENTS
 
 
 def fault_lacks(need: str) -> str | None:
     """Return why the faults with this requirement cannot be injected into real processes here, or None."""
-    if reason := environment_lacks("netns" if need == "packets" else "local"):
+    if reason := (NETNS if need == "packets" else LOCAL).unavailable():
         return reason
     return host_lacks(need) if need in NEEDS else None
 
 
 def findings() -> Iterator[tuple[str, str, str | None]]:
     """Yield the topic and name of each feature, and its problem with the fix, or None if it works."""
-    for name in ENVIRONMENTS:
-        yield "environments", name, environment_lacks(name)
+    for name, environment in ENVIRONMENTS.items():
+        yield "environments", name, environment.unavailable()
     for entry in faults.entries():
         yield "faults", entry.name, fault_lacks(entry.needs)
     yield "commands", "explore", fault_lacks("disks")

@@ -38,6 +38,7 @@ from seatrial.harness.environments.local.diagnosis import (
     strongest,
 )
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
@@ -91,18 +92,18 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
 
     Raises BadTrial if the description or an option is invalid.
     """
-    if options.get("environment") == "sim":
+    if options.get("environment") == SIMULATED.name:
         raise BadTrial("doctor examines real processes: use --env local, netns or exact")
     trial = resolve({"seed": 1, **options, "faults": (), "duration_s": TRIAL_S, "bundle": False})
     report = Report(quiet=json)
     prepared = Prepared.of(trial)
-    if trial.environment == "exact":  # Its processes cannot be examined from outside.
+    if trial.runs_in.has_engine:  # Its processes cannot be examined from outside.
         prepared = Prepared.of(replace(trial, environment=prepared.driver.required_environment or "local"))
     directory = Path(tempfile.mkdtemp(prefix="doctor-seatrial-"))
     directory.chmod(0o711)  # A node may run as another user.
     examined = directory / prepared.trial.environment
     problems = cancellation.run(_examine(prepared, examined, report, observes=True))
-    if report.may_need_namespaces and prepared.trial.environment == "local" and trial.nodes > 1:
+    if report.may_need_namespaces and not prepared.trial.runs_in.has_namespaces and trial.nodes > 1:
         problems = _try_namespaces(trial, directory / "netns", problems, report)
     if not problems:
         examined = directory / "trial"

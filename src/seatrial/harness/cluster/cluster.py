@@ -27,7 +27,7 @@ from seatrial.harness.cluster.driver_calls import encodable
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import SHARE, LinkFault, Message
 from seatrial.harness.cluster.log_tail import LogTail, emit_rare_lines
-from seatrial.harness.cluster.machine_faults import Machines
+from seatrial.harness.cluster.machine_faults import WITHOUT_PACKETS, Machines, simulation_lacks
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import NodeGroup
@@ -90,7 +90,7 @@ class RoutedDriver(Driver):
 class Cluster(NodeGroup):
     """A running cluster: its nodes, the links between them, and their status.
 
-    `local.spawn.spawn_cluster` creates a cluster of real processes. `answers_at_once` means that status queries return
+    An environment (`environments.registry`) starts one. `answers_at_once` means that status queries return
     without waiting, as in the simulator. They then need no timeout, and consecutive queries see the same instant.
     """
 
@@ -124,9 +124,10 @@ class Cluster(NodeGroup):
         `need` is "links", "packets", "clients", "messages", "logs", "leaders", "companions", or a key of
         `machine_faults.NEEDS`.
         """
-        if need in (*DRIVER_NEEDS, "packets", "logs", "companions"):
-            environment = "sim" if self.answers_at_once else "netns" if self.has_packets else "local"
-            return driver_lacks(self.driver, need, environment)
+        if need in (*DRIVER_NEEDS, "logs", "companions"):
+            return driver_lacks(self.driver, need)
+        if need == "packets":
+            return None if self.has_packets else WITHOUT_PACKETS
         if need == "links":
             return None if self.has_links else "the cluster was started without links (ClusterSpec.links)"
         if need == "clients":
@@ -206,14 +207,14 @@ class Cluster(NodeGroup):
 
     async def maintain(self, operation: str, node: int) -> None:
         """Run one of the driver's maintenance operations on a node. Raises NoAnswer if it fails."""
-        raise CannotRunHere(driver_lacks(self.driver, "maintenance", "sim"))
+        raise CannotRunHere(simulation_lacks("maintenance"))
 
     async def operate(self, operation: str, *nodes: int) -> None:
         """Call an optional method of the driver, such as "transfer_leadership", with these nodes as arguments.
 
         `driver.OPERATIONS` lists the valid names. Raises NoAnswer if the operation fails.
         """
-        raise CannotRunHere(driver_lacks(self.driver, "maintenance", "sim"))
+        raise CannotRunHere(simulation_lacks("maintenance"))
 
     # -- for the clients of tests and faults
 

@@ -442,13 +442,8 @@ class Driver:
         return None
 
 
-def driver_lacks(driver: Driver, need: str, environment: str = "local") -> str | None:
-    """Return why a system lacks a capability in an environment, or None. This does not examine the host."""
-    if environment == "sim" and need != "leaders" and need in (*DRIVER_NEEDS, "logs"):
-        what = "a log trigger requires" if need == "logs" else "a driver's operations require"
-        return f"{what} real processes: use --env local, or --cluster-env=local in pytest"
-    if need == "packets" and environment != "netns":
-        return "packet faults require network namespaces: use --env netns, or --cluster-env=netns in pytest"
+def driver_lacks(driver: Driver, need: str) -> str | None:
+    """Return why a system lacks a capability, or None. This examines neither the environment nor the host."""
     if need == "companions" and all(companion.start == "once" for companion in driver.companions.values()):
         return f"{driver.name} has no companion service"
     if need == "failpoints":

@@ -14,6 +14,7 @@ from typing import Final, Literal, TypeAlias
 
 from seatrial.env import Rng
 from seatrial.former_names import sync_renamed_methods
+from seatrial.harness.cluster.driver import DRIVER_NEEDS
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.file_corruption import Damage
 
@@ -28,6 +29,7 @@ NEEDS: Final = {
     "images": "an ext4 image for each node",
 }
 WITHOUT_SITES: Final = "a `site` trigger requires --env exact"
+WITHOUT_PACKETS: Final = "packet faults require network namespaces: use --env netns, or --cluster-env=netns in pytest"
 NO_RINGS: Final = "no-rings"  # Not a capability: a cluster with this need starts its nodes without io_uring.
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
@@ -45,9 +47,14 @@ WRITTEN_BACK_S: Final = 1.0
 
 def simulation_lacks(need: str) -> str | None:
     """Return why simulated nodes lack this capability, or None if they have it."""
-    if need not in ("limits", "calls", "files", "output", "images"):
-        return None
-    return f"{NEEDS[need]} requires real processes: use --env local, or --cluster-env=local in pytest"
+    remedy = "use --env local, or --cluster-env=local in pytest"
+    if need in ("limits", "calls", "files", "output", "images"):
+        return f"{NEEDS[need]} requires real processes: {remedy}"
+    if need == "logs":
+        return f"a log trigger requires real processes: {remedy}"
+    if need in DRIVER_NEEDS and need != "leaders":
+        return f"a driver's operations require real processes: {remedy}"
+    return None
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,3 +57,8 @@ class ClusterSpec:
         for need in self.needs:
             if need not in (*NEEDS, NO_RINGS):
                 raise ValueError(unknown_name_message("need", need, NEEDS))
+
+    @property
+    def has_namespaces(self) -> bool:
+        """Whether each node has its own network namespace."""
+        return self.environment == "netns"

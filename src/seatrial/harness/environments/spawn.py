@@ -84,7 +84,7 @@ async def spawn_cluster(
         raise CannotRunHere(
             f"the companion {late[0]} starts after the nodes, so the cluster cannot begin with stopped nodes"
         )
-    if spec.environment == "netns" and (reason := await asyncio.to_thread(without_namespaces)):
+    if spec.has_namespaces and (reason := await asyncio.to_thread(without_namespaces)):
         raise CannotRunHere(reason)
     if kind is ProcessCluster:
         await installer.interruptibly(partial(registry.prepare, driver))
@@ -124,7 +124,7 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
     """Put a router, network namespaces or proxies between the nodes."""
     spec, driver = cluster.spec, cluster.driver
     if isinstance(driver, RoutedDriver):
-        if spec.environment == "netns":
+        if spec.has_namespaces:
             raise CannotRunHere(f"the nodes of {driver.name} send no packets; use --env local")
         if spec.well_known:
             raise CannotRunHere(
@@ -132,11 +132,11 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
             )
         cluster.attach_router(await stack.enter_async_context(driver.routing(cluster.places, spec.seed)))
         return
-    if spec.environment == "netns":
+    if spec.has_namespaces:
         await _network(cluster, lease)
     elif (spec.clients and not spec.forwards_clients) or (spec.links and spec.nodes > 1):
         cluster.attach(await _links(cluster, lease))
-    if spec.links or spec.environment == "netns":
+    if spec.links or spec.has_namespaces:
         cluster.make_place = partial(_newcomer, cluster, lease)
 
 
@@ -276,7 +276,7 @@ def _peer_address(
 ) -> Address:
     """Return the address at which a node reaches this port of a peer."""
     port = port_number(driver, name, peer)
-    if not spec.links or spec.nodes == 1 or spec.environment == "netns" or name not in driver.linked_ports:
+    if not spec.links or spec.nodes == 1 or spec.has_namespaces or name not in driver.linked_ports:
         return Address.of(lease.address(peer, port))
     if driver.links == "per_destination":
         return Address.of(lease.address(PROXY_SLOT + peer, port))

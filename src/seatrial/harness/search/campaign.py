@@ -346,7 +346,7 @@ class Campaign:
         example, failure, cause = finding.example, finding.failure, self.cause_of(finding)
         stored = self.stored_as(finding)
         group = Group(first_cpu_s=finding.first_cpu_s, seeds=finding.seeds, symptom=failure.symptom, example=example)
-        can_debug = example.has_anomaly and example.trial.environment == "exact"
+        can_debug = example.has_anomaly and example.trial.runs_in.has_engine
         return group.to_data() | {
             "title": self.title_of(finding),
             "harm": str(cause.harm),

@@ -22,6 +22,7 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact.execution import Settings as EngineSettings
 from seatrial.harness.environments.exact.execution import execute
+from seatrial.harness.environments.registry import EXACT, SIMULATED
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import FAILOVERS
@@ -34,7 +35,7 @@ from seatrial.harness.search.cover import covering
 from seatrial.harness.search.extremes import Extreme, absence
 from seatrial.harness.search.rounds import draw_rounds, plan_of
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared, lacks
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.settings import option_text
 from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, takes_value_size, workloads_of
@@ -99,7 +100,7 @@ class Space:
     @classmethod
     def of(cls, options: Mapping[str, Any], binary: Path | None = None, upgrade_from: str | None = None) -> Self:
         """Fill in the defaults of a search. `options` holds fields of `Trial`. Raises BadTrial."""
-        if options.get("environment") == "sim":
+        if options.get("environment") == SIMULATED.name:
             raise BadTrial("--env sim: use `seatrial sim` to search the simulation of the built-in server")
         fixed = {name for name, value in options.items() if (name, value) != ("faults", (ALL_KINDS,))}
         request = {"faults": (ALL_KINDS,), **options}
@@ -111,7 +112,7 @@ class Space:
             base = resolve(request | {"environment": "exact"}, None, binary, upgrade_from)
         if not base.faults:
             raise BadTrial("a search requires faults; omit --faults to use all that suit the system")
-        if "faults" not in fixed and base.nodes >= 3 and lacks(base, driver, "membership") is None:
+        if "faults" not in fixed and base.nodes >= 3 and base.runs_in.lacks(driver, "membership") is None:
             base = replace(base, faults=(*base.faults, "replace-node"))
         if "faults" not in fixed and Latency.name in base.faults:
             base = replace(base, faults=(*base.faults, Reorder.name))
@@ -141,7 +142,9 @@ class Space:
         """The same search on real processes, with those of its faults that work there."""
         base = replace(self.base, environment=self.driver.required_environment or "local")
         choices = zip(base.faults, self.choices, strict=True)
-        faults = tuple(name for name, choice in choices if not lacks(base, self.driver, by_name(choice.kind).needs))
+        faults = tuple(
+            name for name, choice in choices if not base.runs_in.lacks(self.driver, by_name(choice.kind).needs)
+        )
         return Space(base=replace(base, faults=faults), driver=self.driver, fixed=self.fixed) if faults else self
 
     def trial(
@@ -165,7 +168,7 @@ class Space:
             longest_s = max(SHORTEST_S, FAILOVERS * self.driver.failover_time)
             trial = replace(trial, fault_duration_s=(SHORTEST_S, longest_s))
         setting = setting_of(trial, self.driver)
-        has_sites = trial.environment == "exact"
+        has_sites = trial.runs_in.has_engine
         choices = self._choices_for(nodes)
         choices = [choice for choice in choices if by_name(choice.kind).name not in avoided] or choices
         catalogue = Catalogue(choices, setting)
@@ -213,7 +216,7 @@ class Space:
         """Yield the settings of one trial after another."""
         tunables = {name: values for name, values in self.driver.tunables.items() if name not in self.base.options}
         extremes = dict(EXTREMES)
-        if self.base.environment != "exact":  # Minutes are cheap only in virtual time.
+        if not self.base.runs_in.is_deterministic:  # Minutes are cheap only in virtual time.
             del extremes[Extreme.LONG_OUTAGE]
         sizes = self._sizes()
         factors: list[Mapping[Any, float]] = [sizes, STORMS, extremes, self._workloads(), SMALL_LIMITS]
@@ -294,7 +297,7 @@ def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> s
     if any(each.container for each in (driver, *driver.companion_drivers.values())):
         return "the system runs in containers"
     for choice in parse_kinds(",".join(trial.faults)) if has_named_faults else ():
-        if reason := lacks(replace(trial, environment="exact"), driver, by_name(choice.kind).needs):
+        if reason := EXACT.lacks(driver, by_name(choice.kind).needs):
             return f"{choice.kind}: {reason}"
     try:
         return execute(["/bin/true"], EngineSettings(seed=0)).failure or ""

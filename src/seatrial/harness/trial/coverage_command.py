@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from seatrial.exit_status import print_error
 from seatrial.harness.environments.exact.blocks.elf import MALFORMED
 from seatrial.harness.environments.exact.coverage import COVERAGE, Coverage
+from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.trial.settings import BadTrial
 from seatrial.inputs.terminal import printable_line
 from seatrial.inputs.wording import plural
@@ -52,7 +53,7 @@ def require_coverage(lcov: Path | None, environment: str) -> None:
     """Raise BadTrial if a run could not write this file, so that this is noticed before it starts."""
     if lcov is None:
         return
-    if environment != "exact":
+    if not ENVIRONMENTS[environment].has_engine:
         raise BadTrial(f"--lcov requires --env exact, but the nodes would run with --env {environment}")
     if not lcov.parent.is_dir():
         raise BadTrial(f"--lcov {lcov}: there is no directory {lcov.parent}")

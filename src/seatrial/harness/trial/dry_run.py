@@ -8,7 +8,6 @@ import msgspec
 
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.faults.plan import SECOND_US, PlannedFault
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.obstacles import obstacles
@@ -25,7 +24,7 @@ def dry_run_command(trial: Trial, *, json: bool) -> int:
         raise BadTrial(reason)
     if reason := systems.unavailable(prepared.driver):
         return print_error(reason)
-    if trial.environment == "netns" and (reason := without_namespaces()):
+    if trial.recording is None and (reason := trial.runs_in.unavailable()):  # A bundle needs no compiler.
         return print_error(reason)
     if json:
         print(json_library.dumps({"trial": msgspec.to_builtins(trial), "plan": prepared.plan.to_data()}))

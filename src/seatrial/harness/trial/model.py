@@ -15,7 +15,7 @@ from typing import Any, Literal, Self
 
 import msgspec
 
-from seatrial.harness.cluster.node import NODES_MAX
+from seatrial.harness.environments.registry import ENVIRONMENTS, Environment
 from seatrial.harness.trial.checkout import relocation, store_places
 from seatrial.harness.trial.settings import SETTINGS, parse_fields
 from seatrial.harness.trial.settings import BadTrial as BadTrial
@@ -28,12 +28,6 @@ from seatrial.inputs.plugins import file_of, local_imports
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import invalid_choice_message
 
-ENVIRONMENTS = {
-    "local": "processes on loopback, one proxy per directed link",
-    "sim": "one process, virtual time, exact replay: a minute takes seconds",
-    "netns": "processes in separate network namespaces, with packet-level faults (requires root or user namespaces)",
-    "exact": "unmodified programs in virtual time, with exact replay (requires x86-64 and user namespaces)",
-}
 FORMAT = 2
 RECORDING = "exact.json"
 LOAD_SHAPES = ("steady", "varied", "bursts")
@@ -97,7 +91,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     bundle: bool | None = None  # False: a run with `--env exact` neither stores a bundle nor replays from one
 
     def __post_init__(self) -> None:
-        most = 9 if self.environment == "sim" else NODES_MAX
+        if self.environment not in ENVIRONMENTS:
+            raise BadTrial(f"environment: {invalid_choice_message(self.environment, ENVIRONMENTS)}")
+        most = self.runs_in.nodes_max
         if not 1 <= self.nodes <= most:
             raise BadTrial(f"nodes = {self.nodes}: a cluster has 1 to {most} nodes")
         if not 0 < self.duration_s <= 24 * 3600:
@@ -107,8 +103,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(
                 f"fault duration {shortest:g}s-{longest:g}s: give an ascending range between 1ms and 1h, such as 2s-20s"
             )
-        if self.environment not in ENVIRONMENTS:
-            raise BadTrial(f"environment: {invalid_choice_message(self.environment, ENVIRONMENTS)}")
         if not self.workloads:
             raise BadTrial("no workload was given: name at least one from `seatrial list workloads`")
         if self.read_from not in ("leader", "followers"):
@@ -130,6 +124,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"--value-size {self.value_size}: give a size from 1 byte to {VALUE_SIZE_MAX >> 10}KiB")
         if self.load_shape not in (None, *LOAD_SHAPES):
             raise BadTrial(f"--load-shape: {invalid_choice_message(self.load_shape, LOAD_SHAPES)}")
+
+    @property
+    def runs_in(self) -> Environment:
+        return ENVIRONMENTS[self.environment]
 
     @property
     def plan_inputs(self) -> str:
@@ -241,7 +239,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
         trial file `stored`.
         """
-        if self.plan or self.stored_plan or self.environment == "exact":  # Its recording is beside the file.
+        if self.plan or self.stored_plan or self.runs_in.has_engine:  # Its recording is beside the file.
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))

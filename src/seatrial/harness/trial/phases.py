@@ -145,7 +145,7 @@ async def carry_out(
         collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch, in_files=sinks.are_only_copy)
         collected.recovery.audited = [workload.name for workload in auditable(workloads)]
         begun(collected)
-        background = [asyncio.ensure_future(poll.run(trial.environment))]
+        background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
         background.append(asyncio.ensure_future(_write_messages(cluster, recorder, sinks.messages)))
         if sinks.standstills is not None:

@@ -7,13 +7,11 @@ from functools import partial
 from typing import Self
 
 from seatrial.checkers.registry import by_model
-from seatrial.harness.cluster.driver import Driver, driver_lacks
-from seatrial.harness.cluster.machine_faults import NEEDS, WITHOUT_SITES, simulation_lacks
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.toml_driver import TomlDriver
-from seatrial.harness.environments.exact.machines import exact_lacks
-from seatrial.harness.environments.local.machine_faults import machine_lacks
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.roles import unknown_service
@@ -42,7 +40,7 @@ class Prepared:
     def of(cls, trial: Trial, *, with_workloads: bool = True) -> Self:
         """Validate the trial and resolve its names, without starting anything. Raises BadTrial."""
         try:
-            if trial.environment == "sim":
+            if trial.runs_in.is_simulated:
                 _require_simulated_system(trial)
             driver = systems.by_name(trial.system, trial.version, trial.options)
             for name in trial.checkers:
@@ -52,7 +50,7 @@ class Prepared:
             plan = FaultPlan.from_data([*generated.to_data(), *trial.plan]) if trial.plan else generated
             _require_possible(plan, trial, driver)
             _set_load(workloads, trial, plan)
-            if plan.is_from_catalogue and trial.environment != "sim":
+            if plan.is_from_catalogue and not trial.runs_in.is_simulated:
                 enable_probes(workloads, trial)
             if plan.episodes() and _has_digests(driver):
                 _rely_on_digests(workloads, trial)
@@ -89,7 +87,7 @@ def _require_simulated_system(trial: Trial) -> None:
 
 
 def _workloads(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
-    if trial.environment != "sim":
+    if not trial.runs_in.is_simulated:
         return workloads_of(trial, driver)
     names = ",".join(trial.workloads)
     workloads = by_names(names, simulated=True, open_http=LeanHttp, read_from=trial.read_from, client=trial.client)
@@ -99,13 +97,13 @@ def _workloads(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
 
 def _require_possible(plan: FaultPlan, trial: Trial, driver: Driver) -> None:
     for fault in plan.faults:
-        if trial.environment != "exact" and any(trigger.site for trigger in fault.triggers):
+        if not trial.runs_in.has_engine and any(trigger.site for trigger in fault.triggers):
             raise BadTrial(f"{fault.kind}: {WITHOUT_SITES}")
         role, _, name = str(fault.target).partition(":")
         if role == "service" and (reason := unknown_service(name, driver)):
             raise BadTrial(f"{fault.kind}: {reason}")
         for need in sorted(fault.requirements):
-            if reason := lacks(trial, driver, need):
+            if reason := trial.runs_in.lacks(driver, need):
                 raise BadTrial(f"{fault.kind}: {reason}")
     # A user-defined fault may add nodes, so the node numbers cannot be checked if the plan has one.
     if not any(plugins.is_reference(fault.kind) for fault in plan.faults):
@@ -116,11 +114,11 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     # Faults between clients and nodes can duplicate a response, so connections must not be reused under them.
     may_duplicate = any(by_name(fault.kind).needs == "clients" for fault in plan.faults)
     reuse = trial.rate is not None and not may_duplicate
-    fast_http = None if trial.environment == "sim" else partial(LeanHttp, reuse=reuse)
+    fast_http = None if trial.runs_in.is_simulated else partial(LeanHttp, reuse=reuse)
     set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
     for workload in workloads:
         if isinstance(workload, KvWorkload):  # A seed of the simulator must keep its history.
-            workload.has_spares = trial.clients is None and trial.environment != "sim"
+            workload.has_spares = trial.clients is None and not trial.runs_in.is_simulated
 
 
 def _has_digests(driver: Driver) -> bool:
@@ -133,22 +131,6 @@ def _rely_on_digests(workloads: tuple[Workload, ...], trial: Trial) -> None:
         if isinstance(workload, KvWorkload):
             workload.has_digests = trial.environment != "sim"  # A seed of the simulator must keep its history.
             workload.samples = trial.load_shape == "bursts"
-
-
-def lacks(trial: Trial, driver: Driver, need: str) -> str | None:
-    """Return why the trial's system or environment lacks a capability that a fault requires, or None if it has it.
-
-    `need` names the capability, such as "packets" or "logs".
-    """
-    if trial.environment == "exact" and need in NEEDS:
-        return exact_lacks(need)
-    if need == "clients" and trial.environment == "sim":
-        return "clients reach simulated nodes directly: run it on processes (--env local)"
-    if need not in NEEDS:
-        if need == "clients" and not driver.proxied_ports:
-            return f"{trial.system} has no port that clients alone use"
-        return driver_lacks(driver, need, trial.environment)
-    return simulation_lacks(need) if trial.environment == "sim" else machine_lacks(need)
 
 
 def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:

@@ -23,7 +23,7 @@ from seatrial.harness.faults.registry import by_name as fault_by_name
 from seatrial.harness.faults.targets import qualified
 from seatrial.harness.trial.earlier_releases import upgraded
 from seatrial.harness.trial.model import FORMAT, BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared, lacks
+from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.sizing import setting_of, sized, tuned
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_traits import Trait
@@ -83,8 +83,8 @@ def _with_defaults(trial: Trial, request: Mapping[str, Any], file: Trial) -> Tri
     """Fill in what `request` leaves open. `file` is the trial before the options were applied."""
     driver = systems.by_name(trial.system, trial.version, trial.options)
     trial = _with_defaults_of(driver, trial, request)
-    has_stored_rate = file.format is not None and file.environment == "exact"
-    if trial.environment == "exact" and trial.rate is None and not has_stored_rate:
+    has_stored_rate = file.format is not None and file.runs_in.has_engine
+    if trial.runs_in.has_engine and trial.rate is None and not has_stored_rate:
         trial = replace(trial, rate=EXACT_RATE)
     if not _is_sized(trial, file):
         trial = _with_load_shape(sized(trial, driver, may_grow="duration_s" not in request))
@@ -115,7 +115,7 @@ def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) 
             raise BadTrial(f"{trial.system} has {driver.node_count} replicas; omit --nodes")
         trial = replace(trial, nodes=driver.node_count)
     if needed := driver.required_environment:
-        if request.get("environment", needed) not in (needed, "exact"):
+        if request.get("environment", needed) != needed and not trial.runs_in.has_engine:
             raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
         trial = replace(trial, environment=request.get("environment", needed))
     if trial.version is None and not driver.is_user_build and trial.system in systems.BUILT_IN:
@@ -180,9 +180,9 @@ def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
         return tuple(kind + colon + qualified(target, driver.named_nodes) for kind, colon, target in parts)
     # Packet faults are excluded, so that a seed has the same plan in every environment with real processes.
     has = {"links", *({"messages"} if trial.system == "own" else ())}
-    has |= {need for need in (*NEEDS, "clients", "companions") if lacks(trial, driver, need) is None}
+    has |= {need for need in (*NEEDS, "clients", "companions") if trial.runs_in.lacks(driver, need) is None}
     if trial.system != "own":  # The plans of the built-in server stay the same in every release.
-        has |= {need for need in DRIVER_NEEDS if lacks(trial, driver, need) is None}
+        has |= {need for need in DRIVER_NEEDS if trial.runs_in.lacks(driver, need) is None}
     kinds = every_kind(nodes=trial.nodes + sum(map(len, setting_of(trial, driver).service_groups)), has=has)
     left_out = [fault_by_name(name.removeprefix("-")) for name in omitted]
     return tuple(kind for kind in kinds if fault_by_name(kind) not in left_out)

@@ -6,8 +6,8 @@ is UNKNOWN, never VALID.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -23,7 +23,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import with_diagnosis
 from seatrial.harness.environments.local.machine_faults import needed_at_start
-from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.environments.registry import of_processes
 from seatrial.harness.faults.clients import CutClients, SlowClients
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
@@ -42,7 +42,7 @@ from seatrial.harness.trial.prepared import Prepared, options_of
 from seatrial.harness.trial.probes import Probes
 from seatrial.harness.trial.quiet_check import convergence_timeout
 from seatrial.harness.trial.recovery import LONGER_WAIT
-from seatrial.harness.trial.run_record import Environment, Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.sanitizers import with_sanitizers
 from seatrial.harness.trial.sizing import omitted_obligations, with_generated
 from seatrial.harness.trial.verdict import (
@@ -74,18 +74,15 @@ def run_trial(prepared: Prepared, run: RunDirectory, *, console: Console, keep_g
 
 
 async def on_processes(
-    prepared: Prepared,
-    run: RunDirectory,
-    console: Console,
-    keep_going: bool,
-    spawn: Callable[..., AbstractAsyncContextManager[ProcessCluster]] = spawn_cluster,
+    prepared: Prepared, run: RunDirectory, console: Console, keep_going: bool
 ) -> tuple[Collected, Cluster]:
     """Start the processes, run the trial, and stop them."""
     async with AsyncExitStack() as stack:
         console.phase("starting the cluster")
         spec = _spec(prepared.trial, run, prepared.plan)
+        environment = of_processes(prepared.trial.environment)
         try:
-            cluster = await stack.enter_async_context(spawn(spec, driver=prepared.driver))
+            cluster = await stack.enter_async_context(environment.start(spec, driver=prepared.driver))
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error
         # The watchdog does not cover the start, because a driver may need a long time to build its system.
@@ -138,11 +135,10 @@ def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
         system=trial.system,
         nodes=trial.nodes,
         version=trial.version,
-        environment="local" if trial.environment == "exact" else trial.environment,
         options=options_of(trial, plan),
         clients="clients" in needs or ("messages" in needs and trial.system != "own"),
-        forwards_clients=trial.environment == "exact" and not any(map(_reads_requests, plan.faults)),
-        needs=() if trial.environment == "exact" else needed_at_start(needs) | tracked,
+        forwards_clients=trial.runs_in.has_engine and not any(map(_reads_requests, plan.faults)),
+        needs=() if trial.runs_in.has_engine else needed_at_start(needs) | tracked,
         seed=trial.seed,
         directory=run.root,
     )
@@ -172,7 +168,7 @@ def conclude(
     collected: Collected,
     cluster: Tested,
     started: str,
-    environment: Environment | None = None,
+    environment: EnvironmentRecord | None = None,
 ) -> dict[str, Json]:
     """Store and judge the record of a finished run, and return the content of verdict.json.
 
@@ -190,7 +186,7 @@ def conclude(
         claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
         unfinished=collected.unfinished,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
-        environment=with_sanitizers(environment or Environment(), run, cluster.nodes),
+        environment=with_sanitizers(environment or EnvironmentRecord(), run, cluster.nodes),
         host_warning=nearly_full(run) or "",
     )
     if collected.crashes or run.crashes.exists():

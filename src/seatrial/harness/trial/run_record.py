@@ -50,7 +50,7 @@ class Wait:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Environment:
+class EnvironmentRecord:
     """An environment's own observations.
 
     Attributes:
@@ -83,7 +83,7 @@ class Observations:
     claims: Claims | None = None
     unfinished: Sequence[str] = ()
     wait: Wait | None = None
-    environment: Environment = field(default_factory=Environment)
+    environment: EnvironmentRecord = field(default_factory=EnvironmentRecord)
     host_warning: str = ""
 
     def store(self, run: RunDirectory) -> None:

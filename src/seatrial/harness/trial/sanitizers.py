@@ -11,7 +11,7 @@ from typing import Final
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.run_record import Environment
+from seatrial.harness.trial.run_record import EnvironmentRecord
 
 SANITIZERS: Final = "sanitizers"
 LOGS: Final = ("stderr.log", "stdout.log")
@@ -29,7 +29,7 @@ REPORT_BYTES: Final = 8000
 REPORTS_READ: Final = 1000
 
 
-def with_sanitizers(environment: Environment, run: RunDirectory, nodes: Sequence[int]) -> Environment:
+def with_sanitizers(environment: EnvironmentRecord, run: RunDirectory, nodes: Sequence[int]) -> EnvironmentRecord:
     return replace(environment, verdicts=[*environment.verdicts, *verdicts_of_sanitizers(run, nodes)])
 
 

@@ -29,9 +29,9 @@ from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run_command import run_in_environment
 
-# By environment: the runs before a candidate is discarded, and the final runs of the smallest trial.
-TRIES: Final = {"sim": 1, "exact": 1, "local": 3, "netns": 3}
-MEASURED: Final = {"sim": 1, "exact": 1, "local": 5, "netns": 5}
+# Unless runs are deterministic: the runs before a candidate is discarded, and the final runs of the smallest trial.
+TRIES: Final = 3
+MEASURED: Final = 5
 STEPS_BACK: Final = 2
 AFTER_US: Final = 2_000_000  # how long a shortened run continues after its last fault
 PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
@@ -54,7 +54,7 @@ def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
     `plan`, instead of generating them from its seed.
     """
     tried: list[Trial] = []
-    tries = TRIES[trial.environment]
+    tries = 1 if trial.runs_in.is_deterministic else TRIES
 
     def next_smaller(trial: Trial) -> Trial | None:
         candidates = list(_candidates(trial))
@@ -184,7 +184,7 @@ def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) ->
     The smallest failing trial so far is saved as smallest.toml in the run directory after each step.
     """
     stored = replace(Trial.load(run.trial), recording=None)
-    if stored.environment == "exact":
+    if stored.runs_in.has_engine:
         from seatrial.harness.environments.exact.trial.replay import report_inevitable
 
         report_inevitable(run, lambda other: bool(found_in(other) & found_in(verdict)), out)
@@ -196,7 +196,7 @@ def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) ->
     for trial in smaller_trials(steps[0], attempt):
         steps.append(trial)
         trial.save(smallest)
-    runs = MEASURED[stored.environment]
+    runs = 1 if stored.runs_in.is_deterministic else MEASURED
     trial, failed = most_useful(steps, attempt, runs)
     trial.save(smallest)
     print(f"smallest  {len(trial.plan)} of {len(plan)} faults, found again in {failed} of {runs} runs", file=out)

@@ -117,7 +117,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         snapshot_transfer=driver.log_events.get("snapshot-transfer", ""),
         survives_on_all_nodes=driver.survives_on_all_nodes,
         service_groups=driver.service_groups() if isinstance(driver, ProjectDriver) else (),
-        has_engine=trial.environment == "exact",
+        has_engine=trial.runs_in.has_engine,
     )
 
 

@@ -57,12 +57,12 @@ class StatusPoll:
         if cue.node is not None and cue.kind is CueKind.LOG:
             self._cued[cue.node].set()
 
-    async def run(self, environment: str = "local") -> None:
+    async def run(self) -> None:
         """Poll until cancelled.
 
         Each node is polled separately, so that an unresponsive one does not slow the others.
         """
-        interval_s = EXACT_INTERVAL_S if environment == "exact" else INTERVAL_S
+        interval_s = EXACT_INTERVAL_S if self._cluster.has_engine else INTERVAL_S
         with self._cluster.cues.listening(self._on_cue):
             await asyncio.gather(*(self._follow(node, interval_s) for node in self._cluster.nodes))
 

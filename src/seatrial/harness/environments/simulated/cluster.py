@@ -21,6 +21,7 @@ from seatrial.harness.cluster.driver import Driver, NoAnswer
 from seatrial.harness.cluster.driver_calls import node_status
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut
 from seatrial.harness.cluster.links import Message, message_of
+from seatrial.harness.cluster.machine_faults import simulation_lacks
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeState
@@ -53,7 +54,7 @@ class SimulatedCluster(Cluster):
         super().__init__()
         self.driver = driver
         self.nodes = tuple(hosts.servers)
-        self._hosts = hosts
+        self.hosts = hosts
         self._links = SimulatedLinks(hosts, rng)
         self.machines = SimulatedMachines(hosts)
         self._server = hosts.server
@@ -64,7 +65,10 @@ class SimulatedCluster(Cluster):
     @property
     def clock(self) -> Clock:
         """The clock of the harness's simulated host, which advances with the simulation's virtual time."""
-        return self._hosts.harness.clock
+        return self.hosts.harness.clock
+
+    def unsupported_reason(self, need: str) -> str | None:
+        return simulation_lacks(need) or super().unsupported_reason(need)
 
     async def sent_messages(self) -> list[Message]:
         self._last_segment, segments = self._segments.since(self._last_segment)
@@ -73,14 +77,14 @@ class SimulatedCluster(Cluster):
     def _follow(self) -> None:
         """Start recording the traffic between nodes, with timestamps from the harness's clock."""
         names = {f"{host_name(a)}>{host_name(b)}": f"{a}-{b}" for a, b in self.all_links()}
-        world, ahead_us = self._hosts.world, self.clock.now_us() - self._hosts.world.now_us
+        world, ahead_us = self.hosts.world, self.clock.now_us() - self.hosts.world.now_us
 
         def delivered(link: str, sent_us: int, size: int) -> None:
             if link in names:
                 came_us, went_us = sent_us + ahead_us, world.now_us + ahead_us
                 self._segments.add(names[link], "upstream", None, came_us, went_us, size)
 
-        self._hosts.network.on_delivery = delivered
+        self.hosts.network.on_delivery = delivered
 
     @property
     def unexpected_exits(self) -> list[NodeExited]:  # type: ignore[override]
@@ -113,8 +117,8 @@ class SimulatedCluster(Cluster):
     def addresses(self, node: int) -> Node:
         return Node(
             id=node,
-            kafka=self._hosts.kafka_address(node),
-            http=self._hosts.http_address(node),
+            kafka=self.hosts.kafka_address(node),
+            http=self.hosts.http_address(node),
             sessions=True,
             rack=f"node-{node}",
         )
@@ -124,9 +128,9 @@ class SimulatedCluster(Cluster):
 
     def add_node(self, node: int) -> dict[str, str]:
         """Add a stopped node with an empty disk that will wait to be made a member, and return its addresses."""
-        if node in self._hosts.servers:
+        if node in self.hosts.servers:
             raise ClusterError(f"node {node} already exists; the cluster has {list(self.nodes)}")
-        server = self._hosts.add_server(node)
+        server = self.hosts.add_server(node)
         server.enabled = True
         self.nodes = (*self.nodes, node)
         return server.addresses()

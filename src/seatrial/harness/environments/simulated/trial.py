@@ -18,9 +18,8 @@ from typing import Any
 import msgspec
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
-from seatrial.env import Rng
 from seatrial.exit_status import explain
-from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.environments.simulated.cluster import SimulatedCluster
 from seatrial.harness.environments.simulated.hosts import TrialHosts
 from seatrial.harness.environments.simulated.preload import warm
@@ -31,7 +30,7 @@ from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import Audience, Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
-from seatrial.harness.trial.run_record import Environment
+from seatrial.harness.trial.run_record import EnvironmentRecord
 from seatrial.history import Json
 from seatrial.sim.net.network import run as run_world
 from seatrial.sim.sandbox import SimEscape
@@ -81,9 +80,8 @@ def in_replayable_process(order: Order) -> dict[str, Json]:
 def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Json]:
     prepared = Prepared.of(trial)
     started = begin(prepared, run)
-    hosts = TrialHosts(seed=trial.seed, nodes=trial.nodes, duration_s=trial.duration_s, options=trial.options)
-    driver = systems.by_name(trial.system, None, {**trial.options, "test_hooks": "true"})
-    cluster = SimulatedCluster(hosts, driver, Rng(trial.seed).child("simulated"))
+    cluster = SIMULATED.start(seed=trial.seed, nodes=trial.nodes, options=trial.options, duration_s=trial.duration_s)
+    hosts = cluster.hosts
     progress_log = ProgressLog()
     console.phase("simulating")
     with client_log_of(run), files_of(run) as sinks:
@@ -98,7 +96,7 @@ def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Js
         collected.unfinished.append(_unfinished(task))
     collected.unfinished.extend(failures)
     console.phase("checking")
-    return conclude(prepared, run, collected, cluster, started, Environment(verdicts=[_verdict_of(hosts)]))
+    return conclude(prepared, run, collected, cluster, started, EnvironmentRecord(verdicts=[_verdict_of(hosts)]))
 
 
 class ProgressLog:

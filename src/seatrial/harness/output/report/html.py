@@ -22,6 +22,7 @@ import msgspec
 
 from seatrial.checkers import verdict_text
 from seatrial.checkers.availability import PAUSE_NS_MAX
+from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.output.report.charts import (
     WAITS_FOR_DATA,
     WIDTH,
@@ -215,7 +216,7 @@ def _commands(records: RunRecords) -> list[tuple[str, str]]:
     """Return the commands of the page's header, each after its label."""
     summary = records.summary
     commands = [("Replay", replay_command(summary))] if summary.replay else []
-    if summary.environment == "exact" and summary.anomalies and summary.run_directory:
+    if summary.environment == EXACT.name and summary.anomalies and summary.run_directory:
         commands.insert(0, ("Debug", shlex.join(["seatrial", "debug", summary.run_directory])))
     return commands
 

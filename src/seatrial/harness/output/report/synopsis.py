@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.checkers import verdict_text
+from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.output.report.summary import (
     NOT_CHECKED,
     AnomalySummary,
@@ -60,7 +61,7 @@ def bare_synopsis(verdict: Mapping[str, Json], error: Exception) -> list[Paragra
 def _subject(summary: RunSummary) -> str:
     parts = [Path(summary.tested).name if Path(summary.tested).is_absolute() else summary.tested]
     parts += [plural(summary.nodes, "node")] if summary.nodes else []
-    parts += ["simulated"] if summary.environment == "sim" else []
+    parts += ["simulated"] if summary.environment == SIMULATED.name else []
     parts += [f"workload {','.join(Path(name).name for name in summary.workloads)}"] if summary.workloads else []
     return ", ".join(filter(None, parts))
 

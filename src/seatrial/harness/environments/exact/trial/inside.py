@@ -14,7 +14,6 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from seatrial.exit_status import explain
-from seatrial.harness.environments.exact.cluster import spawn_exact
 from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.event_loop import new_event_loop
 from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY
@@ -77,7 +76,7 @@ def _carry_out(order: Order, run: RunDirectory) -> Outcome:
     prepared = Prepared.of(order.trial)
     relay = _Relay(sys.stderr, quiet=True)
     with client_log_of(run):
-        collected, cluster = cancellation.run(on_processes(prepared, run, relay, True, spawn_exact), new_event_loop)
+        collected, cluster = cancellation.run(on_processes(prepared, run, relay, keep_going=True), new_event_loop)
     if collected.crashes:
         store_crashes(run, collected.crashes)
     observed = collected.observed

@@ -20,6 +20,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.exact import cluster as exact_cluster
 from seatrial.harness.environments.exact import messages
 from seatrial.harness.environments.exact.bundle import Bundle, can_trap_cpuid
 from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
@@ -38,7 +39,7 @@ from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.phases import Collected, CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
-from seatrial.harness.trial.run_record import Environment
+from seatrial.harness.trial.run_record import EnvironmentRecord
 from seatrial.harness.trial.verdict import amended, write_with_report
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
@@ -95,7 +96,7 @@ class ExactRun:
         return Launcher(
             self._driver,
             msgspec.json.encode(order).decode(),
-            modules=[exact_inside.__name__],
+            modules=[exact_inside.__name__, exact_cluster.__name__],
             texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
             own_paths=[Path(order.directory), *_users_files(order.trial)],
             recorded=self.recorded,
@@ -172,7 +173,7 @@ class ExactRun:
             faults_ns=outcome.faults_ns,
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
-        environment = Environment(verdicts=more, departures=execution.departures)
+        environment = EnvironmentRecord(verdicts=more, departures=execution.departures)
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
     def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
