@@ -35,7 +35,5 @@ def test_check_imports_no_client_and_no_page(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.full
 def test_scenarios_and_trials_load_librdkafka_only_for_a_workload_that_takes_it() -> None:
-    program = (
-        "import sys, seatrial.scenario, seatrial.harness.trial.run_command; sys.exit('confluent_kafka' in sys.modules)"
-    )
+    program = "import sys, seatrial.scenario, seatrial.cli.run_command; sys.exit('confluent_kafka' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], timeout=60, check=True)

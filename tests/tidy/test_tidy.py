@@ -90,8 +90,8 @@ MAY_IMPORT = {
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
     "harness.environments.simulated harness.drivers harness.workloads checkers sim",
     "harness.trial.repeat": "harness checkers",
-    "harness.trial.run_command": "harness.trial harness.environments.exact.trial "
-    "harness.environments.simulated.trial harness.faults harness.output.report harness.output.rundir",
+    "harness.trial.dispatch": "harness.trial harness.environments.exact.trial "
+    "harness.environments.simulated.trial harness.output.report harness.output.rundir",
     "harness.trial.shrink": "harness",
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
     "harness.workloads.program": "harness.cluster.node",

@@ -30,11 +30,10 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import RECORDING, BadTrial, Trial, parse_duration
-from seatrial.harness.trial.output_directory import new_output
+from seatrial.harness.trial.output_directory import fresh_directory, new_output
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.run_command import fresh_directory
 from seatrial.history import OpType
 from seatrial.inputs.terminal import printable_line
 

@@ -48,8 +48,7 @@ from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import BadTrial
-from seatrial.harness.trial.output_directory import claimed, new_output
-from seatrial.harness.trial.run_command import require_place_for_junit
+from seatrial.harness.trial.output_directory import claimed, new_output, require_place_for_junit
 from seatrial.harness.workloads.base import Unsupported
 from seatrial.inputs import cancellation, plugins
 from seatrial.inputs.suggestions import unknown_name_message

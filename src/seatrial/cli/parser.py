@@ -239,10 +239,10 @@ def run(
         seatrial run --env sim --faults all --repeat 20
     """
     changes = parse_options(locals())
+    from seatrial.cli.run_command import read_plan
     from seatrial.harness.environments.exact.trial.stored import read_trial
     from seatrial.harness.trial.model import Trial
     from seatrial.harness.trial.resolver import compose_system, resolve
-    from seatrial.harness.trial.run_command import read_plan
 
     if etcd_version is not None and system not in (None, "etcd"):
         raise BadTrial(f"--etcd-version requires --system etcd, not {system}; use --system-version")
@@ -261,7 +261,7 @@ def run(
         return until_command(trial, parse_duration(until), out, others=others)
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     if dry_run:
-        from seatrial.harness.trial.dry_run import dry_run_command
+        from seatrial.cli.dry_run_command import dry_run_command
 
         return dry_run_command(trial, json=json)
     return command(trial, out=out, json=json, junit_file=junit, lcov=lcov, then=_shrinker(json) if shrink else None)
@@ -271,7 +271,7 @@ def _one_or_many(
     runs: int | None, budget: str | None, jobs: int, on: str | None, *, view: bool, keep_going: bool, verbose: bool
 ) -> Callable[..., int]:
     if (runs, budget, jobs, on) == (None, None, 1, None):
-        from seatrial.harness.trial.run_command import run_command
+        from seatrial.cli.run_command import run_command
 
         if view:
             from seatrial.harness.output.view.replay import shown

@@ -27,8 +27,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.output_directory import new_output
-from seatrial.harness.trial.run_command import require_place_for_junit
+from seatrial.harness.trial.output_directory import new_output, require_place_for_junit
 from seatrial.inputs import cancellation
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.terminal import printable_line

@@ -36,9 +36,8 @@ from seatrial.harness.search.trials import Space, with_plan
 from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.output_directory import new_output
+from seatrial.harness.trial.output_directory import fresh_directory, new_output, require_place_for_junit
 from seatrial.harness.trial.repeat import TRIES, Job, Repeats, Verdict, run_jobs
-from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.inputs.terminal import printable
 from seatrial.inputs.wording import plural
 

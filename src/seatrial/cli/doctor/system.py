@@ -43,12 +43,12 @@ from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.dispatch import run_in_environment
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.probes import Probes
 from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.run_command import run_in_environment
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.recorder import Recorder

@@ -1,4 +1,4 @@
-"""Gives a command the exclusive use of its output directory.
+"""Names a command's output directory, and gives the command its exclusive use.
 
 The claim is a lock on the directory itself, so it leaves no file behind and ends with the process.
 """
@@ -8,11 +8,14 @@ from __future__ import annotations
 import fcntl
 import itertools
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from pathlib import Path
 
 from seatrial.harness.output.rundir import RunDirectory, writing
+from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.settings import BadTrial
 
 # What runs write besides the files that `RunDirectory` names.
@@ -20,6 +23,19 @@ OTHER_RUN_FILES = (
     *("nodes", "companions", "disks", "network", "proxy", "paths.json", "exact.json", "bundle"),
     *("shrinking", "smallest.toml", "seed-*"),
 )
+
+
+def fresh_directory(trial: Trial) -> Path:
+    """Return the run directory to use without --out."""
+    stamp = datetime.now().strftime("%Y%m%d-%H%M%S")
+    system = re.sub(r"[^\w.-]+", "-", Path(trial.system).name)  # the system may be a file path
+    return Path("runs") / f"{stamp}-{system}-{trial.seed}"
+
+
+def require_place_for_junit(file: Path | None) -> None:
+    """Raise BadTrial if the JUnit file's directory is missing, so that this is noticed before the run."""
+    if file is not None and not file.parent.is_dir():
+        raise BadTrial(f"--junit {file}: there is no directory {file.parent}")
 
 
 @contextmanager

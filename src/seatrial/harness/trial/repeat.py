@@ -33,10 +33,9 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.output_directory import run_output
+from seatrial.harness.trial.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.process_pool import in_batches, init_worker
-from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.harness.trial.verdict import write_with_report
 from seatrial.inputs.terminal import printable
 

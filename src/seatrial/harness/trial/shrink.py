@@ -24,10 +24,10 @@ from seatrial.exit_status import explain
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import CannotRecord, RunDirectory
+from seatrial.harness.trial.dispatch import run_in_environment
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.run_command import run_in_environment
 
 # Unless runs are deterministic: the runs before a candidate is discarded, and the final runs of the smallest trial.
 TRIES: Final = 3

@@ -7,12 +7,10 @@ JSON object.
 from __future__ import annotations
 
 import json as json_library
-import re
 import shlex
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack
-from datetime import datetime
 from pathlib import Path
 
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
@@ -21,12 +19,12 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.coverage_command import require_coverage, write_lcov
+from seatrial.harness.trial.dispatch import run_in_environment
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.output_directory import run_output
+from seatrial.harness.trial.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import describe_plan
-from seatrial.harness.trial.run import run_trial
 from seatrial.harness.trial.verdict import nearly_full
 from seatrial.history import Json
 from seatrial.inputs.files import read_settings, text_of, toml_of
@@ -92,28 +90,6 @@ def run_command(
     return EXIT_STATUS[verdict["validity"]]
 
 
-def require_place_for_junit(file: Path | None) -> None:
-    """Raise BadTrial if the JUnit file's directory is missing, so that this is noticed before the run."""
-    if file is not None and not file.parent.is_dir():
-        raise BadTrial(f"--junit {file}: there is no directory {file.parent}")
-
-
-def run_in_environment(
-    prepared: Prepared, run: RunDirectory, console: Console, *, quiet: bool, keep_going: bool = False
-) -> dict[str, Json]:
-    """Run the trial in its environment and return the verdict. Raises CouldNotRun, CannotRecord or BadTrial."""
-    if prepared.trial.runs_in.is_simulated:
-        # Imported here, because the simulator is large and real processes do not need it.
-        from seatrial.harness.environments.simulated.trial import run_simulated
-
-        return run_simulated(prepared, run, quiet=quiet)
-    if prepared.trial.runs_in.has_engine:
-        from seatrial.harness.environments.exact.trial.run import run_exact
-
-        return run_exact(prepared, run, console)
-    return run_trial(prepared, run, console=console, keep_going=keep_going)
-
-
 def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool) -> int:
     """Report why there is no verdict, and where the records are."""
     if json:
@@ -145,10 +121,3 @@ def read_plan(path: Path) -> tuple[dict[str, Json], ...]:
         return tuple(FaultPlan.from_data(faults).to_data())
     except ValueError as error:
         raise BadTrial(f"{path}: {error}") from error
-
-
-def fresh_directory(trial: Trial) -> Path:
-    """Return the run directory to use without --out."""
-    stamp = datetime.now().strftime("%Y%m%d-%H%M%S")
-    system = re.sub(r"[^\w.-]+", "-", Path(trial.system).name)  # the system may be a file path
-    return Path("runs") / f"{stamp}-{system}-{trial.seed}"
