@@ -224,6 +224,16 @@ def test_the_packages_of_the_harness_form_no_cycle():
     assert sorted(chain, key=order.index) == chain
 
 
+def test_modules_form_no_cycle():
+    """An import for a type annotation counts too. The built-in server and the simulator are exempt."""
+    modules = {
+        f"seatrial.{name_of(path)}": path for path in MODULES if package_of(name_of(path)) not in ("sim", "server")
+    }
+    uses = {name: {module for module, _ in imports_of(path)} - {name} for name, path in modules.items()}
+    assert "seatrial.harness.proxy.connection" in uses["seatrial.harness.proxy.proxy"]
+    TopologicalSorter(uses).prepare()
+
+
 def test_the_import_table_applies_inside_the_server_and_the_harness():
     assert may_import("server.storage.group_log", "server.raft.log")
     assert not may_import("server.raft.node", "server.storage")

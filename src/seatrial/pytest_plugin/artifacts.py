@@ -25,8 +25,7 @@ from seatrial.inputs.screen import COLUMNS, ROWS, clipped, rows_of
 from seatrial.pytest_plugin.unawaited import NeverAwaited
 
 if TYPE_CHECKING:
-    from seatrial.pytest_plugin.executors import Executor
-    from seatrial.pytest_plugin.items import Running
+    from seatrial.pytest_plugin.executors import Executor, Running
     from seatrial.pytest_plugin.settings import ClusterRequest
     from seatrial.scenario import ScenarioCluster
 

@@ -19,6 +19,7 @@ import inspect
 import traceback
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -187,3 +188,14 @@ def _overdue(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> str:
         lines += traceback.format_list(traceback.extract_stack(frame, limit=1))
         waiting = getattr(waiting, "cr_await", None) or getattr(waiting, "ag_await", None)
     return f"timed out after {timeout_s:g} s while waiting at\n{''.join(lines[-FRAMES_SHOWN:])}"
+
+
+@dataclass(slots=True, kw_only=True)
+class Running:
+    """The state of a running test. `executor` is set when the `cluster` fixture is set up."""
+
+    wanted: ClusterRequest
+    directory: Path
+    keep: bool
+    executor: Executor | None = None
+    failed: bool = False

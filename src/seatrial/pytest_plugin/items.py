@@ -14,7 +14,6 @@ import shutil
 import unittest
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,7 +22,7 @@ from _pytest.runner import runtestprotocol
 
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.pytest_plugin.artifacts import leave_behind
-from seatrial.pytest_plugin.executors import Executor, TestDeadlineExceeded, open_executor
+from seatrial.pytest_plugin.executors import Executor, Running, TestDeadlineExceeded, open_executor
 from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
 from seatrial.pytest_plugin.hypothesis_support import examples_anew, is_given
 from seatrial.pytest_plugin.reruns import RAISED
@@ -34,17 +33,6 @@ from seatrial.scenario import NotSupported
 from seatrial.sim.sandbox import SimEscape
 
 FIXTURE_TIMEOUT_S: Final = 60.0
-
-
-@dataclass(slots=True, kw_only=True)
-class Running:
-    """The state of a running test. `executor` is set when the `cluster` fixture is set up."""
-
-    wanted: ClusterRequest
-    directory: Path
-    keep: bool
-    executor: Executor | None = None
-    failed: bool = False
 
 
 RUNNING: Final = pytest.StashKey[Running]()

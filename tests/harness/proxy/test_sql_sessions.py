@@ -8,7 +8,7 @@ import pytest
 from seatrial.harness.proxy import mysql, postgres
 from seatrial.harness.proxy.connection import PROTOCOLS
 from seatrial.harness.proxy.sql_text import Transaction, statements_of
-from seatrial.harness.proxy.toxic import toxic_from_json
+from seatrial.harness.proxy.toxic_types import toxic_from_json
 
 
 def pg(kind, body=b""):

@@ -15,7 +15,8 @@ from seatrial.env import Rng
 from seatrial.harness.proxy.counters import StreamCounters
 from seatrial.harness.proxy.link import Link
 from seatrial.harness.proxy.stages import End, Stage
-from seatrial.harness.proxy.toxic import TYPES, Toxic, toxic_from_json
+from seatrial.harness.proxy.toxic import Toxic
+from seatrial.harness.proxy.toxic_types import TYPES, stage_of, toxic_from_json, update_from_json
 
 
 class Call:
@@ -95,7 +96,7 @@ class Bench:
 
     def sync(self) -> None:
         def make(toxic: Toxic) -> Stage:
-            return toxic.stage(rng=self.rng, connection=1, host=self.link)
+            return stage_of(toxic, rng=self.rng, connection=1, host=self.link)
 
         self.link.sync(self.toxics, make)
 
@@ -109,7 +110,7 @@ class Bench:
         self.sync()
 
     def update(self, toxic: Toxic, **attributes: Any) -> None:
-        toxic.update({"attributes": attributes})
+        update_from_json(toxic, {"attributes": attributes})
         self.link.updated(toxic)
 
     def reset(self, cause: str) -> None:
@@ -491,7 +492,7 @@ def test_toxicity_is_rolled_once_and_an_update_does_not_roll_again() -> None:
     half = acting()
     assert 60 < len(half) < 140
     assert acting() == half
-    toxic.update({"toxicity": 0.6})
+    update_from_json(toxic, {"toxicity": 0.6})
     assert acting() > half
 
 

@@ -5,15 +5,12 @@ Invariant: a test that needs an assumption is made only if the assumption is dec
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 from seatrial.inputs.fault_traits import Trait
-
-if TYPE_CHECKING:
-    from seatrial.harness.cluster.cluster import Cluster
 
 NOT_TESTED: Final = "not_tested"  # the key in a fault's evidence that holds an objection
 SMALL_FILE_BYTES: Final = 64 << 10  # A larger file is data, even if it seems unchanged.
@@ -31,10 +28,20 @@ def declares_survival(driver: Driver) -> bool:
     return driver.survives_on_all_nodes is not TOTAL_CRASHES
 
 
+class NodesWithFiles(Protocol):
+    """The part of a cluster that `Survival` examines."""
+
+    driver: Driver
+    nodes: tuple[int, ...]
+    answers_at_once: bool
+
+    def log_files(self, node: int, pattern: str, /) -> Sequence[Path]: ...
+
+
 class Survival:
     """The assumptions about one cluster. `majority_assumed_by` names a check that may rely on a majority, or is ""."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: NodesWithFiles) -> None:
         self.majority_assumed_by = ""
         self._cluster = cluster
         self._files_before: dict[Path, bytes] = {}

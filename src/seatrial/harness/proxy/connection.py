@@ -15,21 +15,21 @@ import socket
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import Protocol, cast
 
+from seatrial.env import Rng
 from seatrial.harness.proxy.addresses import Address
-from seatrial.harness.proxy.counters import count_name
+from seatrial.harness.proxy.counters import ProxyCounters, count_name
 from seatrial.harness.proxy.database_session import DatabaseSession
+from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.link import Link
 from seatrial.harness.proxy.mysql import MysqlSession
 from seatrial.harness.proxy.postgres import PostgresSession
 from seatrial.harness.proxy.redis import RedisSession
 from seatrial.harness.proxy.stages import End
 from seatrial.harness.proxy.toxic import Toxic
-from seatrial.harness.proxy.traffic_log import FollowedLink
-
-if TYPE_CHECKING:
-    from seatrial.harness.proxy.proxy import Proxy
+from seatrial.harness.proxy.toxic_types import stage_of
+from seatrial.harness.proxy.traffic_log import FollowedLink, Segments
 
 CONNECT_TIMEOUT_SECONDS = 30.0
 WRITE_BUFFER_BYTES = 512 * 1024
@@ -98,13 +98,33 @@ class Endpoint(asyncio.Protocol):
         self.incoming.balance()
 
 
+class ConnectionOwner(Protocol):
+    """The part of a proxy that its connections use."""
+
+    name: str
+    protocol: str
+    rng: Rng
+    events: EventLog
+    segments: Segments
+    sources: Mapping[str, str]
+    counters: ProxyCounters
+    counts_commits: bool
+
+    @property
+    def upstream_address(self) -> Address: ...
+
+    def forget(self, connection: Connection) -> None: ...
+
+
 class Connection:
     """A proxied connection, from the moment it is accepted until both sockets are closed.
 
     `number` counts the proxy's connections from 1. `addresses` are the numeric addresses of the client and the proxy.
     """
 
-    def __init__(self, proxy: Proxy, *, number: int, addresses: tuple[Address, Address], caller: str | None) -> None:
+    def __init__(
+        self, proxy: ConnectionOwner, *, number: int, addresses: tuple[Address, Address], caller: str | None
+    ) -> None:
         self.proxy = proxy
         self.number = number
         self.addresses = addresses
@@ -161,7 +181,7 @@ class Connection:
         for link in (self.upstream, self.downstream):
             if self.over:
                 return
-            make = partial(Toxic.stage, rng=self.proxy.rng, connection=self.number, host=link)
+            make = partial(stage_of, rng=self.proxy.rng, connection=self.number, host=link)
             link.sync([t for t in acting if t.stream == link.stream], make)
 
     def updated(self, toxic: Toxic) -> None:

@@ -13,10 +13,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Generator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol, TypeAlias, TypeVar
 
-if TYPE_CHECKING:
-    from seatrial.harness.proxy.toxic import Toxic
+from seatrial.harness.proxy.toxic import Toxic
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[None, None, T]

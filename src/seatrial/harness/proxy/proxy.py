@@ -23,6 +23,7 @@ from seatrial.harness.proxy.counters import ProxyCounters, ToxicCounters
 from seatrial.harness.proxy.errors import ApiError
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.toxic import STREAMS, Toxic
+from seatrial.harness.proxy.toxic_types import update_from_json
 from seatrial.harness.proxy.traffic_log import Segments
 
 ACCEPT_SECONDS_PER_TURN = 0.005  # A storm of connections must not delay the traffic and the control API.
@@ -163,7 +164,7 @@ class Proxy:
         return toxic
 
     def update_toxic(self, toxic: Toxic, body: object) -> Toxic:
-        changed = toxic.update(body)
+        changed = update_from_json(toxic, body)
         self.events.add("toxic_updated", proxy=self.name, toxic=toxic.as_json())
         self._sync()
         if changed:

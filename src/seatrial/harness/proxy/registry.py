@@ -18,7 +18,8 @@ from seatrial.harness.proxy.errors import ApiError, bad_request_body
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_field
 from seatrial.harness.proxy.proxy import Proxy
-from seatrial.harness.proxy.toxic import Toxic, toxic_from_json
+from seatrial.harness.proxy.toxic import Toxic
+from seatrial.harness.proxy.toxic_types import toxic_from_json
 from seatrial.harness.proxy.traffic_log import Segments
 
 T = TypeVar("T")

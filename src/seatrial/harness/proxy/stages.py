@@ -14,13 +14,10 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from seatrial.env import Rng
-
-if TYPE_CHECKING:
-    from seatrial.harness.proxy.link import Link
-    from seatrial.harness.proxy.toxic import Toxic
+from seatrial.harness.proxy.toxic import Toxic
 
 # Event loops round timers to a millisecond. Anything due within half of one counts as due, or the loop would spin.
 TIMER_SLACK_SECONDS = 0.0005
@@ -55,6 +52,27 @@ class Receiver(Protocol):
     def end(self, how: End) -> None: ...
 
 
+class Resettable(Protocol):
+    def reset(self, cause: str) -> None: ...
+
+
+class StageHost(Protocol):
+    """The part of a link that its stages use."""
+
+    stream: str
+    timers: Timers
+
+    @property
+    def owner(self) -> Resettable: ...
+
+    @property
+    def is_connected(self) -> bool: ...
+
+    def when_connected(self, then: Callable[[], None]) -> None: ...
+
+    def balance(self) -> None: ...
+
+
 class Stage:
     """A stage that forwards everything. It is the `noop` toxic and the base class of the others.
 
@@ -68,7 +86,7 @@ class Stage:
     # Whether new connections are kept from reaching the server.
     holds_connects = False
 
-    def __init__(self, toxic: Toxic, host: Link, rng: Rng) -> None:
+    def __init__(self, toxic: Toxic, host: StageHost, rng: Rng) -> None:
         self.toxic = toxic
         self.host = host
         self.rng = rng
@@ -134,7 +152,7 @@ class QueueStage(Stage):
     passes_directly = True
     counter = "bytes_delayed"
 
-    def __init__(self, toxic: Toxic, host: Link, rng: Rng) -> None:
+    def __init__(self, toxic: Toxic, host: StageHost, rng: Rng) -> None:
         super().__init__(toxic, host, rng)
         self._items: deque[Item] = deque()
         self._timer: Timer | None = None

@@ -1,62 +1,15 @@
-"""The catalog of toxic types, the settings of one toxic, and their JSON parsing.
-
-The JSON formats and defaults are Toxiproxy's. There are two extensions: additional toxic types, and the field `caller`,
-which restricts a toxic to the connections of one node. Toxiproxy clients see them only if they use them. An unknown
-attribute is rejected, whereas Toxiproxy ignores it and reports success.
-"""
+"""The settings of one toxic, and the connections and commits to which it applies."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any
 
 from seatrial.env import Rng
-from seatrial.harness.proxy import toxics_delay, toxics_destructive
 from seatrial.harness.proxy.counters import ToxicCounters, count_name
-from seatrial.harness.proxy.database_session import DELAY_REQUEST, DROP_REQUEST, DROP_RESPONSE, REQUEST_ERROR
-from seatrial.harness.proxy.errors import ApiError, bad_request_body
-from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_field
-from seatrial.harness.proxy.stages import Stage
-from seatrial.inputs.suggestions import unknown_name_message
-
-if TYPE_CHECKING:
-    from seatrial.harness.proxy.link import Link
 
 STREAMS = ("upstream", "downstream")
-FIELDS = ("name", "type", "stream", "toxicity", "attributes", "caller")
-# The attributes that select the commits which a toxic hits. `Toxic.claims` explains them.
-_OF_COMMITS = {"count": 1, "each": 0, "skip": 0, "transaction": ""}
-
-
-class ToxicType(NamedTuple):
-    """A toxic's stage class and its attribute defaults. An integer default allows only integers."""
-
-    stage: type[Stage]
-    defaults: Mapping[str, Any]
-
-
-TYPES: Mapping[str, ToxicType] = {
-    "noop": ToxicType(Stage, {}),
-    "latency": ToxicType(toxics_delay.Latency, {"latency": 0, "jitter": 0}),
-    "bandwidth": ToxicType(toxics_delay.Bandwidth, {"rate": 0}),
-    "slow_close": ToxicType(toxics_delay.SlowClose, {"delay": 0}),
-    "timeout": ToxicType(toxics_destructive.Timeout, {"timeout": 0}),
-    "reset_peer": ToxicType(toxics_destructive.ResetPeer, {"timeout": 0}),
-    "slicer": ToxicType(toxics_delay.Slicer, {"average_size": 0, "size_variation": 0, "delay": 0}),
-    "limit_data": ToxicType(toxics_destructive.LimitData, {"bytes": 0}),
-    "hold": ToxicType(toxics_delay.Hold, {}),
-    "clog": ToxicType(toxics_delay.Clog, {"duration": 1000, "interval": 0}),
-    "stall": ToxicType(toxics_delay.Stall, {"probability": 0.0, "duration": 200}),
-    "corrupt": ToxicType(toxics_destructive.Corrupt, {"bytes": 0}),
-    "half_open": ToxicType(toxics_destructive.HalfOpen, {}),
-    # A connection's `DatabaseSession` applies these, because they need both of its directions.
-    DROP_RESPONSE: ToxicType(Stage, {**_OF_COMMITS, "delay": 0}),
-    DROP_REQUEST: ToxicType(Stage, {**_OF_COMMITS, "delay": 0}),
-    DELAY_REQUEST: ToxicType(Stage, {**_OF_COMMITS, "delay": 1000}),
-    REQUEST_ERROR: ToxicType(Stage, {**_OF_COMMITS, "error": 0}),
-}
 
 
 @dataclass(eq=False, kw_only=True)
@@ -86,7 +39,7 @@ class Toxic:
         if self.caller is not None and self.caller != caller:
             return False
         # Skip the random number for the usual toxicity of 1, because it costs a few microseconds.
-        return self.toxicity >= 1 or self._rng(rng, connection).child("toxicity").random() < self.toxicity
+        return self.toxicity >= 1 or self.rng_for(rng, connection).child("toxicity").random() < self.toxicity
 
     def waits_for(self, transaction: str) -> bool:
         """Return whether the toxic has yet to hit the transaction of this name."""
@@ -119,24 +72,8 @@ class Toxic:
         first = self.attributes["skip"]
         return range(first, first + step * self.attributes["count"], step)
 
-    def stage(self, *, rng: Rng, connection: int, host: Link) -> Stage:
-        return TYPES[self.type_name].stage(self, host, self._rng(rng, connection))
-
-    def _rng(self, rng: Rng, connection: int) -> Rng:
+    def rng_for(self, rng: Rng, connection: int) -> Rng:
         return rng.child(f"{self.name}/{self.ordinal}/{connection}")
-
-    def update(self, body: object) -> bool:
-        """Update `attributes` and `toxicity` from a JSON object, and return whether an attribute changed.
-
-        `name`, `type`, `stream` and `caller`, which clients also send, are ignored. Raises ApiError and changes nothing
-        if the body is invalid.
-        """
-        fields = toxic_fields(self.type_name, body)
-        before = self.attributes
-        attributes = read_attributes(self.type_name, fields, before)
-        self.toxicity = read_toxicity(fields, self.toxicity)
-        self.attributes = attributes
-        return attributes != before
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -147,58 +84,3 @@ class Toxic:
             "toxicity": self.toxicity,
             **({} if self.caller is None else {"caller": self.caller}),
         }
-
-
-def toxic_from_json(body: object) -> Toxic:
-    """Parse the body of `POST /proxies/{proxy}/toxics`. Raises ApiError that says what is wrong."""
-    type_name = next((value for key, value in json_object(body).items() if key.casefold() == "type"), None)
-    if not isinstance(type_name, str):
-        read_field(fields_of(body, FIELDS), "type", "")  # This raises an error for a wrong type or a misspelled key.
-        type_name = ""
-    if type_name not in TYPES:
-        raise ApiError(f"invalid toxic type: {unknown_name_message('toxic', type_name, TYPES)}", 400)
-    fields = toxic_fields(type_name, body)
-    stream = read_field(fields, "stream", "downstream").lower()
-    if stream not in STREAMS:
-        raise ApiError("stream was invalid, can be either upstream or downstream", 400)
-    caller = read_field(fields, "caller", "") or None
-    toxicity = read_toxicity(fields, 1.0)
-    default_name = f"{type_name}_{stream}" if caller is None else f"{type_name}_{stream}_{caller}"
-    return Toxic(
-        name=read_field(fields, "name", "") or default_name,
-        type_name=type_name,
-        stream=stream,
-        toxicity=toxicity,
-        attributes=read_attributes(type_name, fields, TYPES[type_name].defaults),
-        caller=caller,
-    )
-
-
-def toxic_fields(type_name: str, body: object) -> dict[str, Any]:
-    """Return the fields of a toxic's JSON object.
-
-    The toxic's attributes are accepted at the top level of the object, as well as inside its `attributes` field.
-    """
-    return fields_of(body, (*FIELDS, *TYPES[type_name].defaults), f"a {type_name} toxic")
-
-
-def read_toxicity(fields: Mapping[str, Any], default: float) -> float:
-    value = fields.get("toxicity", default)
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise bad_request_body(f"toxicity must be a number from 0 to 1, not {describe(value)}")
-    return value
-
-
-def read_attributes(type_name: str, fields: Mapping[str, Any], current: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a copy of the attributes `current`, updated with the values in the toxic's JSON `fields`."""
-    attributes, defaults = dict(current), TYPES[type_name].defaults
-    given = {key: value for key, value in fields.items() if key in defaults}
-    given |= fields_of(fields.get("attributes"), defaults, f"attributes of {type_name}")
-    for key, value in given.items():
-        default = defaults[key]
-        wanted = (int, float) if isinstance(default, float) else (type(default),)
-        if isinstance(value, bool) or not isinstance(value, wanted):
-            kind = {float: "a number", int: "an integer", str: "a string"}[type(default)]
-            raise bad_request_body(f"attributes.{key} of {type_name} must be {kind}, not {describe(value)}")
-        attributes[key] = value
-    return attributes

@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.errors import ClusterError
@@ -21,14 +21,12 @@ from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.cluster.ports import CLIENT_SLOT, AddressLease, ClientAddresses
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.compose.databases import Database
+from seatrial.harness.drivers.compose.layout import ComposeLayout
 from seatrial.harness.drivers.packages.installer import announce
 from seatrial.harness.environments.local.netns.client import Network
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.inputs.cancellation import cancel_and_wait
-
-if TYPE_CHECKING:
-    from seatrial.harness.drivers.compose.driver import ComposeDriver
 
 PIECE_BYTES: Final = 1 << 16
 
@@ -36,7 +34,7 @@ PIECE_BYTES: Final = 1 << 16
 class Access:
     """The ways into the services of one run. `places` holds their directories and their addresses on the host."""
 
-    def __init__(self, spec: ClusterSpec, driver: ComposeDriver, run: RunDirectory, lease: AddressLease) -> None:
+    def __init__(self, spec: ClusterSpec, driver: ComposeLayout, run: RunDirectory, lease: AddressLease) -> None:
         self._spec = spec
         self._driver = driver
         self._run = run

@@ -15,7 +15,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from seatrial.harness.cluster.connectivity import connected_majority
 from seatrial.harness.cluster.driver import Container, NoAnswer
@@ -26,6 +26,7 @@ from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.compose.access import Access
 from seatrial.harness.drivers.compose.groups import dependencies_of
+from seatrial.harness.drivers.compose.layout import ComposeLayout
 from seatrial.harness.drivers.compose.readiness import PATIENCE_S, Readiness
 from seatrial.harness.drivers.compose.service import COMPLETED, HEALTHY, Service
 from seatrial.harness.drivers.compose.templates import Templates
@@ -42,9 +43,6 @@ from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.terminal import printable_line
 
-if TYPE_CHECKING:
-    from seatrial.harness.drivers.compose.driver import ComposeDriver
-
 POLL_S: Final = 0.05
 BACKOFF_S, BACKOFF_S_MAX = 0.1, 2.0
 RECENT_S: Final = 30.0  # A service may notice this late that it has lost a dependency.
@@ -53,10 +51,10 @@ RECENT_S: Final = 30.0  # A service may notice this late that it has lost a depe
 class ComposeCluster(ProjectCluster):
     """The containers of a project. `nodes` are the services that clients use, and `services` the other targets."""
 
-    driver: ComposeDriver
+    driver: ComposeLayout
     network: Network
 
-    def __init__(self, spec: ClusterSpec, driver: ComposeDriver, run: RunDirectory, lease: AddressLease) -> None:
+    def __init__(self, spec: ClusterSpec, driver: ComposeLayout, run: RunDirectory, lease: AddressLease) -> None:
         self._access = Access(spec, driver, run, lease)
         places = self._access.places
         super().__init__(spec, driver, run, places)
@@ -64,7 +62,7 @@ class ComposeCluster(ProjectCluster):
         self._groups = [self.nodes, *map(tuple, driver.service_groups())]
         self.services = tuple(node for group in self._groups[1:] for node in group)
         self.readiness = {node: self._readiness(place) for node, place in places.items()}
-        self.templates = Templates(self)
+        self.templates = Templates(self, driver)
         self._volumes = Volumes(driver, {driver.name_of(node): place.directory for node, place in places.items()}, run)
         self._is_booting = False
         self._completed: set[int] = set()
@@ -104,7 +102,6 @@ class ComposeCluster(ProjectCluster):
         return node in self._completed or (node not in self.nodes and self.driver.name_of(node) in self.driver.jobs)
 
     def started_container(self, node: int) -> NodeTree | None:
-        """Return the processes of a service if it is running and has become ready."""
         this = self._node(node)
         return this.process if self.node_state(node).state == "running" and not this.starting else None
 
@@ -153,7 +150,6 @@ class ComposeCluster(ProjectCluster):
         await (readiness.healthy() if condition == HEALTHY else readiness.started())
 
     async def until_passes(self, what: str, check: Callable[[], Awaitable[None]]) -> None:
-        """Repeat a check until it does not raise NoAnswer. Raises ClusterError after the start timeout."""
         last = "no answer"
         timeout = self.driver.start_timeout or 0
         try:

@@ -3,58 +3,36 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 import signal
 from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import NoAnswer
-from seatrial.harness.drivers.compose.service import Service
+from seatrial.harness.drivers.compose.layout import TEMPLATES, ComposeLayout
 from seatrial.harness.environments.containers.container import join_command
-from seatrial.harness.environments.containers.images import Image
 from seatrial.harness.environments.containers.runtime.spec import NOT_STARTED
 from seatrial.harness.environments.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.environments.local.nodes import clean_environment
 from seatrial.harness.environments.local.process import Processes
+from seatrial.harness.environments.local.projects import ProjectCluster
 from seatrial.harness.output import assertion_files
 from seatrial.harness.workloads.base import Completion, Unsupported
 from seatrial.harness.workloads.template import Command
 from seatrial.history import OpType
 from seatrial.inputs.suggestions import unknown_name_message
 
-if TYPE_CHECKING:
-    from seatrial.harness.drivers.compose.cluster import ComposeCluster
-
-TEMPLATES: Final = "/opt/antithesis/test/v1"
 CONTAINER_EXIT_S: Final = 2.0  # A container is seen to exit only after its commands have.
-
-
-def commands_in(name: str, service: Service, image: Image) -> list[Command]:
-    """Return the commands of all templates in a service's image and bind mounts."""
-    binds = {Path(mount.target): Path(mount.source) for mount in service.volumes if mount.type == "bind"}
-
-    def on_host(path: Path) -> Path:
-        target = next((target for target in (path, *path.parents) if target in binds), None)
-        return image.file(str(path)) if target is None else binds[target] / path.relative_to(target)
-
-    def listed(path: Path) -> list[Path]:
-        names = {child.name for child in on_host(path).iterdir()} if on_host(path).is_dir() else set()
-        names |= {target.relative_to(path).parts[0] for target in binds if path in target.parents}
-        return [path / child for child in sorted(names) if not child.startswith("helper_")]
-
-    paths = [path for template in listed(Path(TEMPLATES)) for path in listed(template)]
-    return [Command(name, path.name, str(path)) for path in paths if shutil.which(on_host(path))]
 
 
 class Templates:
     """The test templates of a running project. It implements `workloads.template.Project`."""
 
-    def __init__(self, cluster: ComposeCluster) -> None:
+    def __init__(self, cluster: ProjectCluster, driver: ComposeLayout) -> None:
         self._cluster = cluster
-        self._driver = cluster.driver
+        self._driver = driver
         self._processes = Processes(lambda process: None)
         self.rng = Rng(cluster.spec.seed).child("template")
 

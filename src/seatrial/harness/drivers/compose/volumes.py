@@ -10,17 +10,15 @@ import os
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from seatrial.harness.drivers.compose.layout import ComposeLayout
 from seatrial.harness.drivers.compose.service import Mount
 from seatrial.harness.environments.containers.container import ServiceContainer, volume_of
 from seatrial.harness.output.rundir import RunDirectory
-
-if TYPE_CHECKING:
-    from seatrial.harness.drivers.compose.driver import ComposeDriver
 
 COPY_BYTES_MAX: Final = 4 << 30
 KERNEL_FILES: Final = ("/proc", "/sys", "/dev")
@@ -29,7 +27,7 @@ KERNEL_FILES: Final = ("/proc", "/sys", "/dev")
 class Volumes:
     """The volumes of one run. `directories` holds the data directory of each service."""
 
-    def __init__(self, driver: ComposeDriver, directories: Mapping[str, Path], run: RunDirectory) -> None:
+    def __init__(self, driver: ComposeLayout, directories: Mapping[str, Path], run: RunDirectory) -> None:
         self._driver = driver
         self._services = driver.services
         self._directories = directories

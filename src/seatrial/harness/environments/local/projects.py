@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.node_tree import NodeTree
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import FaultEvent
 
@@ -23,6 +24,14 @@ class ProjectCluster(ProcessCluster):
     @abstractmethod
     async def boot(self, *, with_nodes: bool) -> None:
         """Start all services, or only those that the nodes depend on. Raises ClusterError."""
+
+    @abstractmethod
+    def started_container(self, node: int) -> NodeTree | None:
+        """Return the processes of a service if it is running and has become ready."""
+
+    @abstractmethod
+    async def until_passes(self, what: str, check: Callable[[], Awaitable[None]]) -> None:
+        """Repeat a check until it does not raise NoAnswer. Raises ClusterError after the start timeout."""
 
 
 class ProjectDriver(Driver, ABC):
