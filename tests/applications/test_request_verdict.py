@@ -13,7 +13,7 @@ from uuid import UUID
 import pytest
 
 from seatrial.api import Failed
-from seatrial.applications.conditions import Coverage, missed_transactions, quoted
+from seatrial.applications.conditions import CommittedTransactions, missed_transactions, quoted
 from seatrial.applications.feed import Feed, number_in
 from seatrial.applications.requests import feed as request_feed
 from seatrial.applications.requests import results as request_results
@@ -22,13 +22,13 @@ from seatrial.applications.requests.feed import RequestFeed, Sent
 from seatrial.applications.requests.findings import (
     WAYS,
     Commit,
-    Experiment,
     ExplorationLog,
     Explored,
+    RequestExperiment,
     judge_exploration,
     ways_named,
 )
-from seatrial.applications.requests.results import Effects, Outcome
+from seatrial.applications.requests.results import Effects, ObservedEffects
 from seatrial.applications.requests.verdict import check_requests, judge_requests
 from seatrial.applications.shape import Shape
 from seatrial.env import RealClock
@@ -195,7 +195,9 @@ def test_the_check_waits_for_late_effects(readings, anomalies, attempts, monkeyp
     shape = Shape.of(None, None, None, results=lambda: left.pop(0)[1], pending=pending, settle_s=100)
     feed = RequestFeed(lambda: 0)
     feed.sent = requests("++", attempts)
-    verdict = asyncio.run(check_requests(SimpleNamespace(database_proxies=[]), feed, [], shape, (), Coverage([])))
+    verdict = asyncio.run(
+        check_requests(SimpleNamespace(database_proxies=[]), feed, [], shape, (), CommittedTransactions([]))
+    )
     assert [anomaly.name for anomaly in verdict.anomalies] == anomalies and not left and feed.is_checked
     assert verdict.stats["not_checked"] == ({"repeats": "`feed` has no `retries`"} if attempts == 1 else {})
     assert ("repeats were not tested" in verdict.reason) == (attempts == 1 and not anomalies)
@@ -223,12 +225,12 @@ def test_each_kind_of_commit_fault_must_hit_each_transaction(hits, ignore, misse
 
 
 PAY = Commit("INSERT INTO payments")
-EXPERIMENTS = {1: Experiment(PAY, WAYS[0]), 2: Experiment(PAY, WAYS[5])}
+EXPERIMENTS = {1: RequestExperiment(PAY, WAYS[0]), 2: RequestExperiment(PAY, WAYS[5])}
 
 
 def explored(effects, pending=None, sent=None, is_query=True, **observed):
     log = ExplorationLog(**{"commits": [PAY], "experiments": EXPERIMENTS, "left_work": [EXPERIMENTS[2]], **observed})
-    outcome = Outcome([Effects(Counter(map(str, effects)), is_query)], pending)
+    outcome = ObservedEffects([Effects(Counter(map(str, effects)), is_query)], pending)
     return judge_exploration(Explored(log, sent or requests("+++"), outcome), [])
 
 
@@ -262,7 +264,7 @@ def test_a_finding_names_the_statement_the_faults_and_the_fix():
     )
     assert (duplicated.detail["faults"], verdict.stats["notes"]) == (["drop-response", "kill-after"], ["missed"])
     assert verdict.stats["duplicated"] == 2
-    in_redis = explored([1, 1, 2, 3], experiments={1: Experiment(Commit("RPUSH a", 2, is_sql=False), WAYS[1])})
+    in_redis = explored([1, 1, 2, 3], experiments={1: RequestExperiment(Commit("RPUSH a", 2, is_sql=False), WAYS[1])})
     assert "`RPUSH a` (number 3)" in in_redis.anomalies[0].message and "script" in in_redis.anomalies[0].message
 
 
@@ -289,7 +291,7 @@ def test_only_the_commits_since_the_first_request_must_be_hit():
         server = Server({name: Proxy(name=name, protocol=name, **unused) for name in ("postgres", "redis")})
         server["postgres"].counters.commits["earlier"] = 1
         proxies = [DatabaseProxy(server=server, name=name, protocol=name) for name in server]
-        coverage = Coverage(proxies)
+        coverage = CommittedTransactions(proxies)
         await coverage.begin()
         for name, proxy in server.items():
             proxy.counters.commits[f"in {name}"] = int(proxy.counts_commits)
@@ -355,7 +357,9 @@ def test_the_check_of_a_feed_repeats_a_request_whose_repeat_was_refused(response
         feed = RequestFeed(Records(RealClock()).now_ns)
         await (await feed.sending(Feed(pay, count=2, rate=1000, retries=3)))
         shape = Shape.of(None, None, None, results=lambda: paid, settle_s=0)
-        return await check_requests(SimpleNamespace(database_proxies=[]), feed, [], shape, (), Coverage([]))
+        return await check_requests(
+            SimpleNamespace(database_proxies=[]), feed, [], shape, (), CommittedTransactions([])
+        )
 
     assert (asyncio.run(check()).validity.name, left) == (validity, [])
 
@@ -378,7 +382,7 @@ def test_a_broken_invariant_names_the_fault_after_which_it_never_held_again():
 
 
 def test_every_cause_of_a_missing_effect_is_named_with_the_way_to_decide_it():
-    experiments = {1: Experiment(PAY, WAYS[1]), 2: Experiment(Commit("DELETE FROM jobs"), WAYS[0])}
+    experiments = {1: RequestExperiment(PAY, WAYS[1]), 2: RequestExperiment(Commit("DELETE FROM jobs"), WAYS[0])}
     reason = explored([3], experiments=experiments, works_in_background=True, late_commits=["UPDATE a"]).reason
     assert "`INSERT INTO payments` did not reach" in reason and "`DELETE FROM jobs` was lost" in reason
     assert "`UPDATE a` commits after the response" in reason and reason.endswith("`--pending 0` if there are none")
@@ -393,7 +397,7 @@ def test_every_cause_of_a_missing_effect_is_named_with_the_way_to_decide_it():
     ],
 )
 def test_the_advice_fits_the_place_of_the_effect(way, is_query, fix):
-    (anomaly,) = explored([1, 1, 2, 3], is_query=is_query, experiments={1: Experiment(PAY, way)}).anomalies
+    (anomaly,) = explored([1, 1, 2, 3], is_query=is_query, experiments={1: RequestExperiment(PAY, way)}).anomalies
     assert re.search(fix, anomaly.detail["fix"])
 
 

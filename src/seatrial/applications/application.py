@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.applications.commit_watcher import CommitWatch
-from seatrial.applications.conditions import Coverage, faults_since, ineffective_faults, unless_untested
+from seatrial.applications.conditions import CommittedTransactions, faults_since, ineffective_faults, unless_untested
 from seatrial.applications.feed import Feed, producing, takes_requests
 from seatrial.applications.journal import Journal
 from seatrial.applications.process import Application, default_name
-from seatrial.applications.requests.bench import Bench
-from seatrial.applications.requests.exploration import Exploration
+from seatrial.applications.requests.bench import RequestBench
+from seatrial.applications.requests.exploration import RequestExploration
 from seatrial.applications.requests.feed import RequestFeed, open_http
 from seatrial.applications.requests.findings import Explored, Way
 from seatrial.applications.requests.login import Login
@@ -67,7 +67,7 @@ class Applications:
     ) -> None:
         self.watch = CommitWatch()
         self.requests = RequestFeed(records.now_ns)
-        self.coverage = Coverage(cluster.database_proxies)
+        self.coverage = CommittedTransactions(cluster.database_proxies)
         self.programs: dict[str, Application] = {}  # by name
         self._cluster = cluster
         self._records = records
@@ -130,7 +130,7 @@ class Applications:
         self.requests.sent = {}
         self.requests.is_checked = True
         async with open_http(feed, login) as http:
-            bench = Bench(
+            bench = RequestBench(
                 cluster=self._cluster,
                 programs=[program for program in self.programs.values() if program not in spared],
                 services=[self._cluster.driver.named_nodes[name] for name in services],
@@ -142,7 +142,7 @@ class Applications:
                 login=login,
                 last_number=last_number,
             )
-            explored = await Exploration(bench, ways, budget_s=budget_s, progress=progress).run()
+            explored = await RequestExploration(bench, ways, budget_s=budget_s, progress=progress).run()
         for program, earlier in exits.items():
             if len(program.exits) > earlier:
                 raise ClusterError(f"a mock may have lost its state, because {program.exits[-1]}")

@@ -58,7 +58,7 @@ def quoted(*names: str) -> str:
     return shown + (f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else "")
 
 
-class Coverage:
+class CommittedTransactions:
     """The transactions that an application has committed since its first request."""
 
     def __init__(self, proxies: Sequence[DatabaseProxy]) -> None:

@@ -29,7 +29,7 @@ from seatrial.harness.explore.bench import WorkloadFailed
 from seatrial.harness.explore.confirmation import LIVE, MODELLED, SECOND_TRIAL
 from seatrial.harness.explore.explorer import Checkpoint, Exploration, Limits, explore, replay
 from seatrial.harness.explore.findings import describe
-from seatrial.harness.explore.plan import Entry
+from seatrial.harness.explore.plan import PlannedExperiment
 from seatrial.harness.explore.programs import Commands
 from seatrial.harness.explore.records import (
     CORRUPTIONS,
@@ -37,8 +37,8 @@ from seatrial.harness.explore.records import (
     MODES,
     SINGLE_NODE_MODES,
     Experiment,
+    ExperimentResult,
     Harm,
-    Outcome,
 )
 from seatrial.harness.explore.results import RECIPE, Files, Recipe, format_finding, write_results
 from seatrial.harness.explore.subject import Subject
@@ -191,7 +191,7 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
     return _conclude(run, json=json, junit_file=junit_file)
 
 
-def _needs_exploring(recipe: Recipe, outcome: Outcome) -> bool:
+def _needs_exploring(recipe: Recipe, outcome: ExperimentResult) -> bool:
     """Return whether a replay that did not fail leaves it open whether the bug has only moved.
 
     For a cluster, whose exploration takes many minutes, a replay that injects its faults is taken as the answer.
@@ -220,7 +220,7 @@ def _explore_again(subject: Subject, recipe: Recipe, *, quiet: bool) -> dict[str
     return verdict_on_fix(result)
 
 
-def replay_verdict(recipe: Recipe, outcome: Outcome) -> dict[str, Any]:
+def replay_verdict(recipe: Recipe, outcome: ExperimentResult) -> dict[str, Any]:
     """Return the verdict for the outcome of a replay. Raises WorkloadFailed if its faults were not injected."""
     if outcome.error or not outcome.reached:
         raise WorkloadFailed(outcome.error or "the program no longer performs the operation of this finding")
@@ -304,7 +304,7 @@ def _format_verdict(verdict: Mapping[str, Any]) -> Iterator[str]:
 
 
 @contextmanager
-def _progress_bar(*, quiet: bool) -> Iterator[Callable[[str, Sequence[Entry]], None]]:
+def _progress_bar(*, quiet: bool) -> Iterator[Callable[[str, Sequence[PlannedExperiment]], None]]:
     """Provide a callback that draws a bar on a terminal, and prints an occasional line elsewhere."""
     console = rich.console.Console(file=sys.stderr, quiet=quiet)
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
@@ -312,7 +312,7 @@ def _progress_bar(*, quiet: bool) -> Iterator[Callable[[str, Sequence[Entry]], N
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
         task = bar.add_task("", total=None)
 
-        def show(phase: str, entries: Sequence[Entry]) -> None:
+        def show(phase: str, entries: Sequence[PlannedExperiment]) -> None:
             nonlocal printed
             outcomes = [entry.outcome for entry in entries if entry.outcome is not None]
             text = f"{phase}, {sum(bool(one.symptoms) for one in outcomes)} failed" if entries else phase

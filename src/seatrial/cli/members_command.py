@@ -37,7 +37,7 @@ class Usage(Exception):
     """The command line is invalid."""
 
 
-class Failed(Exception):
+class RequestFailed(Exception):
     """The node rejected the request or did not respond."""
 
 
@@ -56,7 +56,7 @@ class MembersOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class MembersRequest:
     """The HTTP request for a `seatrial members` action, and how to detect that the action has completed.
 
     To wait for completion, the path `watch` is polled until `done` returns True for its response.
@@ -77,7 +77,7 @@ def members_command(action: str, arguments: Sequence[str], options: MembersOptio
     except Usage as error:
         print_error(str(error))
         return USAGE
-    except Failed as error:
+    except RequestFailed as error:
         if options.json:
             print(json.dumps({"error": str(error), **error_object(str(error))}))
         print_error(str(error))
@@ -89,7 +89,7 @@ def members_command(action: str, arguments: Sequence[str], options: MembersOptio
 # ---- planning ------------------------------------------------------------------------------------------------------
 
 
-def plan_of(action: str, arguments: Sequence[str], options: MembersOptions) -> Plan:
+def plan_of(action: str, arguments: Sequence[str], options: MembersOptions) -> MembersRequest:
     """Build the request for an action. Raises Usage."""
     if action not in USAGES:
         raise Usage(f"unknown action `members {action}`; choose from: {', '.join(USAGES)}")
@@ -97,27 +97,27 @@ def plan_of(action: str, arguments: Sequence[str], options: MembersOptions) -> P
     if len(arguments) not in wanted:
         raise Usage(f"usage: seatrial {USAGES[action]}")
     if action == "list":
-        return Plan("GET", "/api/v1/members")
+        return MembersRequest("GET", "/api/v1/members")
     if action == "move":
         return _move(arguments[0], options)
     node = _node_id(arguments[0])
     if action == "add":
         body = {"node_id": node, "raft_addr": _address(arguments[1]), "learner": options.learner}
         state = "learner" if options.learner else "voter"
-        return Plan("POST", "/api/v1/members", body, done=lambda answer: _state(answer, node) == state)
+        return MembersRequest("POST", "/api/v1/members", body, done=lambda answer: _state(answer, node) == state)
     if action == "promote":
         path = f"/api/v1/members/{node}/promote"
-        return Plan("POST", path, done=lambda answer: _state(answer, node) == "voter")
+        return MembersRequest("POST", path, done=lambda answer: _state(answer, node) == "voter")
     if action == "remove":
-        return Plan("DELETE", f"/api/v1/members/{node}", done=lambda answer: _state(answer, node) is None)
+        return MembersRequest("DELETE", f"/api/v1/members/{node}", done=lambda answer: _state(answer, node) is None)
     body = {"node_id": _node_id(arguments[1])}
     if len(arguments) == 3:
         body["raft_addr"] = _address(arguments[2])
     path = f"/api/v1/members/{node}/replace"
-    return Plan("POST", path, body, done=lambda answer: _state(answer, node) is None)
+    return MembersRequest("POST", path, body, done=lambda answer: _state(answer, node) is None)
 
 
-def _move(name: str, options: MembersOptions) -> Plan:
+def _move(name: str, options: MembersOptions) -> MembersRequest:
     topic, slash, number = name.rpartition("/")
     if not slash or not topic or not number.isdigit():
         raise Usage(f"{name!r} is not TOPIC/PARTITION, such as orders/0")
@@ -125,7 +125,7 @@ def _move(name: str, options: MembersOptions) -> Plan:
     if not any(changes.values()):
         raise Usage(f"nothing to change; usage: seatrial {USAGES['move']}")
     path = f"/api/v1/raft/groups/{name}/members"
-    return Plan("POST", path, dict(changes), path, lambda answer: bool(answer["settled"]))
+    return MembersRequest("POST", path, dict(changes), path, lambda answer: bool(answer["settled"]))
 
 
 def _node_id(text: str) -> int:
@@ -148,7 +148,7 @@ def _state(answer: dict[str, Any], node: int) -> str | None:
 # ---- requests ------------------------------------------------------------------------------------------------------
 
 
-async def carry_out(plan: Plan, options: MembersOptions) -> dict[str, Any]:
+async def carry_out(plan: MembersRequest, options: MembersOptions) -> dict[str, Any]:
     """Send the HTTP request of `plan` and return the JSON response.
 
     If `options.wait_s` is not 0, also poll for up to that long until the change is complete. Raises Failed if the
@@ -171,14 +171,14 @@ async def carry_out(plan: Plan, options: MembersOptions) -> dict[str, Any]:
                     waits = (
                         answer.get("waiting_for") or "a step that only the leader reports (use its address for --http)"
                     )
-                    raise Failed(
+                    raise RequestFailed(
                         f"the change was accepted but did not complete within {options.wait_s:g} s; it is waiting "
                         f"for {waits}"
                     )
                 await asyncio.sleep(LOOK_AGAIN_S)
             return answer
     except httpx.InvalidURL as error:
-        raise Failed(f"--http {options.http}: {error}") from None
+        raise RequestFailed(f"--http {options.http}: {error}") from None
 
 
 async def _ask(client: httpx.AsyncClient, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:
@@ -186,11 +186,11 @@ async def _ask(client: httpx.AsyncClient, method: str, path: str, body: dict[str
         response = await client.request(method, path, json=body)
         answer: dict[str, Any] = response.json()
     except (httpx.HTTPError, ValueError) as error:
-        raise Failed(
+        raise RequestFailed(
             f"{client.base_url} did not respond like a Seatrial node: {error or type(error).__name__}"
         ) from None
     if response.status_code >= 400:
-        raise Failed(str(answer.get("error", f"{response.status_code} {response.reason_phrase}")))
+        raise RequestFailed(str(answer.get("error", f"{response.status_code} {response.reason_phrase}")))
     return answer
 
 

@@ -77,7 +77,7 @@ def run_arguments(arguments: list[str]) -> int:
     return result if isinstance(result, int) else 0
 
 
-class Commands(click.Group):
+class CommandGroup(click.Group):
     """A group whose help lists its commands under headings, in order of use."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -93,7 +93,7 @@ def command_line() -> click.Group:
     commands = [command_of(function) for function in (*plain, serve, members, sim)]
     commands += [command_of(run, sections=RUN_SECTIONS), command_of(catalogue, "list")]
     order = " ".join(COMMAND_SECTIONS.values()).split()
-    group = Commands(
+    group = CommandGroup(
         help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
         commands=sorted(commands, key=lambda command: order.index(str(command.name))),
     )

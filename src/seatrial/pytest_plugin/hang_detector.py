@@ -29,7 +29,7 @@ def of_test(stack: str) -> str:
     return "\n".join(line for line in lines[: ours[0] if ours else None] if line.startswith("  "))
 
 
-class Watch:
+class HangDetector:
     """Detects when the process `pid` hangs. `stacks` is the file to which that process dumps its stack on request."""
 
     def __init__(self, pid: int, stacks: Path) -> None:

@@ -27,7 +27,7 @@ from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
 from seatrial.pytest_plugin.hypothesis_support import examples_anew, is_given
 from seatrial.pytest_plugin.reruns import RAISED
 from seatrial.pytest_plugin.settings import SCOPES, ClusterRequest
-from seatrial.pytest_plugin.shared_cluster import SHARED, Shared
+from seatrial.pytest_plugin.shared_cluster import SHARED, SharedCluster
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
 from seatrial.sim.sandbox import SimEscape
@@ -63,7 +63,7 @@ def run_protocol(
     return reports
 
 
-def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
+def _set_up(item: pytest.Item, running: Running, shared: SharedCluster) -> None:
     """Set up a test that shares its cluster with other tests. This is installed in place of `item.setup`.
 
     The shared cluster is prepared and reseeded before pytest's usual setup runs.

@@ -24,7 +24,7 @@ from seatrial.pytest_plugin.hang_detector import REAL, of_test
 from seatrial.pytest_plugin.reruns import reruns_of
 from seatrial.pytest_plugin.settings import SEED_MAX, ClusterRequest
 from seatrial.pytest_plugin.sim_client import Lost, Zygotes
-from seatrial.pytest_plugin.sim_worker import Order, Warned
+from seatrial.pytest_plugin.sim_worker import Warned, WorkerOrder
 
 RUNS_DIRECTORY: Final = ".seatrial"
 NAME_LENGTH_MAX: Final = 100
@@ -140,7 +140,7 @@ class ClusterTestRunner:
         temporary: Path = self._config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
         timer = item.stash.get(TIMER, None)
         allowed_s = self._config.option.cluster_real_timeout
-        order = Order(
+        order = WorkerOrder(
             nodeid=item.nodeid,
             wanted=wanted,
             directory=directory,
@@ -155,7 +155,7 @@ class ClusterTestRunner:
         hook = self._config.hook
         return [hook.pytest_report_from_serializable(config=self._config, data=data) for data in result.reports]
 
-    def _without_result(self, item: pytest.Item, order: Order, lost: Lost) -> pytest.TestReport:
+    def _without_result(self, item: pytest.Item, order: WorkerOrder, lost: Lost) -> pytest.TestReport:
         """Build the pytest report for a simulated run whose process returned no result.
 
         pytest shows it as a failure if the test hung or exited the process, and as an error otherwise.

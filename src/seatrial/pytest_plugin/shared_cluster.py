@@ -29,7 +29,7 @@ COLLECTORS: Final[dict[str, type[pytest.Item | pytest.Collector]]] = {
 
 
 @dataclass(slots=True, eq=False)
-class Shared:
+class SharedCluster:
     """A cluster that several tests share.
 
     `is_over` is true if the cluster must be replaced before the next test. `has_failed` is true if one of its tests
@@ -70,7 +70,7 @@ class Shared:
         self.is_over, self.has_failed = False, has_failed
 
 
-SHARED: Final = pytest.StashKey[Shared]()
+SHARED: Final = pytest.StashKey[SharedCluster]()
 
 
 def share(items: Iterable[tuple[pytest.Function, ClusterRequest]], is_ours: Callable[[Any], bool]) -> None:
@@ -78,7 +78,7 @@ def share(items: Iterable[tuple[pytest.Function, ClusterRequest]], is_ours: Call
 
     `is_ours` returns whether a fixture definition is this plugin's `cluster` rather than a user's override.
     """
-    found: dict[object, Shared] = {}
+    found: dict[object, SharedCluster] = {}
     for item, wanted in items:
         if wanted.scope == "function" or wanted.runs_in.is_simulated:
             continue
@@ -90,7 +90,7 @@ def share(items: Iterable[tuple[pytest.Function, ClusterRequest]], is_ours: Call
         if key not in found:
             fixture = copy.copy(definitions[place])
             vars(fixture).update(_scope=Scope(wanted.scope), _finalizers=[], cached_result=None)
-            found[key] = Shared(fixture)
+            found[key] = SharedCluster(fixture)
         item.stash[SHARED] = found[key]
         ours = (*definitions[:place], found[key].fixture, *definitions[place + 1 :])
         item._fixtureinfo = replace(info, name2fixturedefs={**info.name2fixturedefs, "cluster": ours})

@@ -21,8 +21,8 @@ import pytest
 
 from seatrial.pytest_plugin import sim_worker
 from seatrial.pytest_plugin.coverage_support import VARIABLES as MEASURING
-from seatrial.pytest_plugin.hang_detector import LOOK_EVERY_S, REAL, Watch, of_test
-from seatrial.pytest_plugin.sim_worker import Order, Preparation, Ran
+from seatrial.pytest_plugin.hang_detector import LOOK_EVERY_S, REAL, HangDetector, of_test
+from seatrial.pytest_plugin.sim_worker import Preparation, Ran, WorkerOrder
 from seatrial.sim.zygote import Died, ParentGone, Zygote, ZygoteFailed
 
 # Options for test selection, output and reporting, which are reset in the per-file process.
@@ -101,7 +101,7 @@ class Zygotes:
         self._by_file: dict[Path, Zygote | str] = {}
         self._numbers = count()
 
-    def run(self, file: Path, order: Order) -> Ran | Lost:
+    def run(self, file: Path, order: WorkerOrder) -> Ran | Lost:
         """Run one test of `file` in that file's worker process."""
         zygote = self._of(file)
         if isinstance(zygote, str):
@@ -112,9 +112,9 @@ class Zygotes:
             self._close(file)  # the file's next test gets a new process
             return Lost(reason=str(failed))
 
-    def _result(self, zygote: Zygote, order: Order) -> Ran | Lost:
+    def _result(self, zygote: Zygote, order: WorkerOrder) -> Ran | Lost:
         job = zygote.start(sim_worker.run_item, order, timeout_s=order.real_timeout_s + DEADLINE_SLACK_S)
-        watch = Watch(job.pid, order.waits)
+        watch = HangDetector(job.pid, order.waits)
         waits = None
         while waits is None and time.monotonic() < job.deadline:
             if select.select([job.channel], [], [], LOOK_EVERY_S)[0]:

@@ -50,7 +50,7 @@ class Preparation:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Order:
+class WorkerOrder:
     """A request to a worker process to run one test with one seed.
 
     If the run takes more than `real_timeout_s` seconds of real time, its stack is dumped to the file `stacks`.
@@ -124,7 +124,7 @@ class _Collector:
         session.config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
         self._go_on()
 
-    def run(self, item: pytest.Item, order: Order) -> Ran:
+    def run(self, item: pytest.Item, order: WorkerOrder) -> Ran:
         """Run one test, with pytest's usual assertion introspection and warning filters."""
         plugins = item.config.pluginmanager
         left_out = [plugin for name, plugin in plugins.list_name_plugin() if plugin and name not in IN_PROTOCOL]
@@ -205,7 +205,7 @@ def _no_debugger(*_: object, **__: object) -> NoReturn:
     raise sandbox.escape("a simulated test cannot use a debugger; add print calls and replay the seed")
 
 
-def run_item(order: Order) -> Ran:
+def run_item(order: WorkerOrder) -> Ran:
     """Run one test in this process and return its reports. Call this only in a fork of the worker process."""
     (collector,) = _collected
     item = collector.items.get(order.nodeid)

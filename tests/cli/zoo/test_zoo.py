@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli.parser import run_arguments
-from seatrial.cli.zoo.entry import Entry, entries
+from seatrial.cli.zoo.entry import KnownBug, entries
 from seatrial.cli.zoo.page import Figures, write
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.installer import CannotInstall, Packages, environment
@@ -19,7 +19,7 @@ IN_CI = "redis-everysec"
 
 
 @pytest.mark.parametrize("entry", entries().values(), ids=lambda entry: entry.name)
-def test_the_control_differs_from_the_trial_and_both_can_be_built(entry: Entry) -> None:
+def test_the_control_differs_from_the_trial_and_both_can_be_built(entry: KnownBug) -> None:
     (bug, packages), (control, others) = entry.trials().values()
     assert (bug, packages) != (control, others)
     for trial in (bug, control):

@@ -7,17 +7,20 @@ from itertools import permutations
 import pytest
 
 from seatrial.harness.cluster.driver import LinkStyle
-from seatrial.harness.cluster.links import LinkFault, Place, count, places_of, proxy_names
+from seatrial.harness.cluster.links import LinkFault, ToxicPosition, count, places_of, proxy_names
 
 
 def test_bytes_between_two_nodes_pass_the_proxies_of_both_diallers() -> None:
-    assert places_of(LinkStyle.PER_LINK, (1, 2)) == (Place("1-2", "upstream"), Place("2-1", "downstream"))
+    assert places_of(LinkStyle.PER_LINK, (1, 2)) == (
+        ToxicPosition("1-2", "upstream"),
+        ToxicPosition("2-1", "downstream"),
+    )
 
 
 def test_with_one_address_a_node_the_dialler_is_told_by_its_name() -> None:
     assert places_of(LinkStyle.PER_DESTINATION, (1, 2)) == (
-        Place("to-2", "upstream", "n1"),
-        Place("to-1", "downstream", "n2"),
+        ToxicPosition("to-2", "upstream", "n1"),
+        ToxicPosition("to-1", "downstream", "n2"),
     )
 
 

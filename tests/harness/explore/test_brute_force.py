@@ -15,7 +15,7 @@ from seatrial.harness.environments.local.persistence import Operation, Tree
 from seatrial.harness.explore.coverage import coverage_of, gaps_in
 from seatrial.harness.explore.occurrences import ENDS_OF_COMMAND
 from seatrial.harness.explore.plan import NodePlan
-from seatrial.harness.explore.records import CRASHES, MODES, Incarnation, Outcome, Phase, Step
+from seatrial.harness.explore.records import CRASHES, MODES, ExperimentResult, Incarnation, Phase, Step
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
@@ -84,7 +84,7 @@ def test_a_result_is_incomplete_until_each_write_has_failed():
     plan = started(recording([("run", [("write", 1, 1)] * 5)], Phase.COMMAND), ["ENOSPC"])
     run(plan, 4)
     assert "at 1 place where" in gaps_in(coverage_of(plan, (), ()))[-1]
-    plan.complete(plan.pop_required(), Outcome())
+    plan.complete(plan.pop_required(), ExperimentResult())
     assert gaps_in(coverage_of(plan, (), ())) == []
 
 

@@ -9,8 +9,8 @@ from seatrial.harness.cluster.logs import complaint_in
 from seatrial.harness.environments.local.persistence import Operation, Tree
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.findings import group
-from seatrial.harness.explore.plan import Entry
-from seatrial.harness.explore.records import Experiment, Injection, Outcome, Point, Symptom
+from seatrial.harness.explore.plan import PlannedExperiment
+from seatrial.harness.explore.records import Experiment, ExperimentResult, Injection, Point, RecoverySymptom
 
 RECORDED = log_store(syncs=False)
 STEADY, COMPACTION = "steady state", "maintenance: compact"
@@ -23,9 +23,11 @@ def failure(mode, phase, label, *, lost="", log="", then=""):
         operations = [*state.before, Operation("open", error=5), Operation("unlink", then)]
         state = replace(state, operations=operations, before=operations)
     facts = frozenset((f"k{digit}", int(digit)) for digit in lost)
-    symptom = Symptom("lost-write" if lost else "does-not-start", ("detail",), facts)
+    symptom = RecoverySymptom("lost-write" if lost else "does-not-start", ("detail",), facts)
     experiment = Experiment(trail=(Injection(mode, Point(phase, label, 1)),))
-    return Entry(experiment, 0, outcome=Outcome(symptoms=[symptom], state=state, logs=[("start", log)]))
+    return PlannedExperiment(
+        experiment, 0, outcome=ExperimentResult(symptoms=[symptom], state=state, logs=[("start", log)])
+    )
 
 
 SAME = {

@@ -9,7 +9,7 @@ from seatrial.env import Rng
 from seatrial.harness.environments.local.persistence import PAGE, Mode, Operation, Tree, surviving
 from seatrial.harness.explore.orderings import losses
 from seatrial.harness.explore.plan import NodePlan
-from seatrial.harness.explore.records import CRASHES, Incarnation, Outcome
+from seatrial.harness.explore.records import CRASHES, ExperimentResult, Incarnation
 
 FILES = {"data": 1, "index": 2}
 PAGES, SLOTS = 3, 2  # A program writes whole slots, of which each page has several.
@@ -58,7 +58,7 @@ def recording(calls):
 def planned_states(calls, modes):
     plan = NodePlan(Incarnation(configuration={}, operations=recording(calls)), modes, {})
     for entry in iter(plan.pop, None):
-        plan.complete(entry, Outcome())
+        plan.complete(entry, ExperimentResult())
     trees = (Tree(entry.experiment.state.operations) for entry in plan.entries)
     return {tuple(b"".join(tree.content(name).ljust(PAGES * PAGE, b"\0")[::SLOT] for name in FILES)) for tree in trees}
 

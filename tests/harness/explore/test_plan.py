@@ -12,7 +12,7 @@ from seatrial.harness.explore.coverage import coverage_of, gaps_in
 from seatrial.harness.explore.explorer import Limits
 from seatrial.harness.explore.omissions import Omissions
 from seatrial.harness.explore.plan import NodePlan, unsynced_acknowledgement
-from seatrial.harness.explore.records import MODE_GROUPS, Injection, Outcome, Phase, Point
+from seatrial.harness.explore.records import MODE_GROUPS, ExperimentResult, Injection, Phase, Point
 
 ALL = MODE_GROUPS["all"]
 
@@ -20,14 +20,14 @@ ALL = MODE_GROUPS["all"]
 def started(recorded, modes=ALL, earlier=None):
     plan = NodePlan(recorded, modes, earlier or {})
     state = plan.baseline.experiment.state
-    plan.complete(plan.baseline, Outcome(state=state, recovery=recovery_from(state)))
+    plan.complete(plan.baseline, ExperimentResult(state=state, recovery=recovery_from(state)))
     return plan
 
 
 def run(plan, limit=None, **outcome):
     entries = []
     for entry in islice(iter(plan.pop, None), limit):
-        plan.complete(entry, Outcome(**outcome))
+        plan.complete(entry, ExperimentResult(**outcome))
         entries.append(entry)
     return entries
 

@@ -8,12 +8,12 @@ import pytest
 from seatrial.cli.explore_command import replay_verdict
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.explore import provenance
-from seatrial.harness.explore.records import Injection, Outcome, Point, Symptom
+from seatrial.harness.explore.records import ExperimentResult, Injection, Point, RecoverySymptom
 from seatrial.harness.explore.results import Recipe
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.trial.model import BadTrial
 
-LOSS = [Symptom("lost-write", ("k is missing",))]
+LOSS = [RecoverySymptom("lost-write", ("k is missing",))]
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ LOSS = [Symptom("lost-write", ("k is missing",))]
 def test_a_replay_passes_only_if_it_once_reproduced_the_finding(replays, symptoms, validity):
     trail = (Injection("kill", Point("steady state", "write log", 1)),)
     recipe = Recipe(subject=Subject(), trail=trail, symptom="lost-write", description="", replays=replays)
-    assert replay_verdict(recipe, Outcome(symptoms=symptoms))["validity"] == validity
+    assert replay_verdict(recipe, ExperimentResult(symptoms=symptoms))["validity"] == validity
 
 
 @pytest.fixture

@@ -14,26 +14,30 @@ from seatrial.harness.explore.confirmation import NO_FLUSH, Confirmation
 from seatrial.harness.explore.coverage import coverage_of
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import group
-from seatrial.harness.explore.plan import Entry, Plan
+from seatrial.harness.explore.plan import Plan, PlannedExperiment
 from seatrial.harness.explore.programs import Commands
-from seatrial.harness.explore.records import Experiment, Injection, Outcome, Point, Site, Symptom
+from seatrial.harness.explore.records import Experiment, ExperimentResult, Injection, Point, RecoverySymptom, Site
 from seatrial.harness.explore.severity import severity_of
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.explore.verdict import distinct_findings, verdict_of
 
 RECORDED = log_store(syncs=False)
-PASSES, MISSED = Outcome(seconds=3), Outcome(reached=False)
+PASSES, MISSED = ExperimentResult(seconds=3), ExperimentResult(reached=False)
 SUBJECT = Subject(system="edit", program=Commands(command="edit a", check="true"))
 
 
 def fails(kind="lost-write", position=7, mode="kill"):
-    return Outcome(symptoms=[Symptom(kind, ("detail",))], state=RECORDED.crash(position, mode), logs=[("", "")])
+    return ExperimentResult(
+        symptoms=[RecoverySymptom(kind, ("detail",))], state=RECORDED.crash(position, mode), logs=[("", "")]
+    )
 
 
 def entry(mode, file, outcome, **fields):
     fault = Injection(mode, Point("steady state", f"write {file}", 1))
     experiment = Experiment(trail=(fault,), pending=(fault,) * fault.is_error)
-    return Entry(experiment, 0, [(Site("steady state", "", fault.at.label), mode)], outcome=outcome, **fields)
+    return PlannedExperiment(
+        experiment, 0, [(Site("steady state", "", fault.at.label), mode)], outcome=outcome, **fields
+    )
 
 
 def exploration(plan, **fields):
@@ -64,7 +68,7 @@ def verdict(plan, findings=(), **fields):
         ([("kill", "b", PASSES), ("EIO", "b", None)], "no fault of these modes was injected: EIO"),
         ([("EIO", "a", PASSES), ("EIO", "b", MISSED)], ""),
         ([("EIO", "a", PASSES), ("EIO", "b", MISSED), ("EIO", "c", MISSED)], "most faults were not injected"),
-        ([("kill", "b", Outcome(error="no port"))], "no port"),
+        ([("kill", "b", ExperimentResult(error="no port"))], "no port"),
         ([("kill", "b", fails())], "no time to confirm: Acknowledged writes are lost"),
         ([("posix", "b", fails())], ""),
     ],
@@ -110,7 +114,7 @@ def test_an_incomplete_result_states_the_time_that_it_needs_and_how_to_resume():
 
 
 def test_the_map_shows_the_worst_result_of_each_cell():
-    outcomes = {"a": fails(), "b": Outcome(error="no port"), "c": MISSED, "d": None, "e": PASSES, "f": fails()}
+    outcomes = {"a": fails(), "b": ExperimentResult(error="no port"), "c": MISSED, "d": None, "e": PASSES, "f": fails()}
     entries = [entry("kill", file, outcome) for file, outcome in outcomes.items()]
     plan = plan_of(*entries, entry("kill", "a", PASSES), entry("posix", "a", None, skipped=True))
     plan.names["write a"] = "write a1"

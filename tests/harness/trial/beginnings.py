@@ -5,7 +5,7 @@ from __future__ import annotations
 from seatrial.checkers.online import KEPT
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.online_check import Watch
+from seatrial.harness.trial.online_check import RecentRecordsCheck
 
 PARTS = 25
 
@@ -15,7 +15,7 @@ def assert_no_violation_in_a_beginning(run: RunDirectory) -> None:
     ops, statuses = list(run.load_history()), run.load_statuses()
     assert ops
     for kept in (KEPT, 40):
-        watch = Watch(Trial.load(run.trial), kept)
+        watch = RecentRecordsCheck(Trial.load(run.trial), kept)
         assert watch.watched
         for part in range(PARTS):
             new = [whole[len(whole) * part // PARTS : len(whole) * (part + 1) // PARTS] for whole in (ops, statuses)]

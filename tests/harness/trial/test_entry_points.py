@@ -17,7 +17,7 @@ from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.online_check import Watch
+from seatrial.harness.trial.online_check import RecentRecordsCheck
 from seatrial.harness.trial.phases import Collected, files_of
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.run import begin, conclude
@@ -119,7 +119,7 @@ def test_the_verdict_does_not_depend_on_the_entry_point(entry_point, driver, rec
     (tmp_path / "mine.py").write_text(DRIVER)
     trial = Trial(system=f"{tmp_path}/mine.py:{driver}", nodes=1, workloads=("kv",))
     assert entry_point(trial, tmp_path, *records)["validity"] == expected.name
-    assert bool(Watch(trial).add_records(*records)) is (expected is Validity.INVALID)
+    assert bool(RecentRecordsCheck(trial).add_records(*records)) is (expected is Validity.INVALID)
 
 
 def test_a_stored_bank_run_is_checked_without_its_client(tmp_path):

@@ -13,7 +13,14 @@ from node_cluster import NodeCluster
 from server_processes import leased_network
 
 from seatrial import marks
-from seatrial.cli.members_command import Failed, MembersOptions, carry_out, format_members, members_command, plan_of
+from seatrial.cli.members_command import (
+    MembersOptions,
+    RequestFailed,
+    carry_out,
+    format_members,
+    members_command,
+    plan_of,
+)
 from seatrial.env import RealClock
 from seatrial.server.kafka.backend import BackendError
 from seatrial.server.partitions.partition import HostedPartition
@@ -294,9 +301,9 @@ def test_the_command_lists_waits_and_tells_refusals(run: Callable[..., None], ca
         assert "replicas [2, 4]" in text
         removed = await carry_out(plan_of("remove", ["1"], options), options)
         assert "permanently removed: 1" in format_members(removed)
-        with pytest.raises(Failed, match="node ids are never used again"):
+        with pytest.raises(RequestFailed, match="node ids are never used again"):
             await carry_out(plan_of("add", ["1", "127.0.0.1:1"], options), options)
-        with pytest.raises(Failed, match="--http-token"):
+        with pytest.raises(RequestFailed, match="--http-token"):
             wrong = MembersOptions(http=cluster.url(2), token="wrong")
             await carry_out(plan_of("list", [], wrong), wrong)
 

@@ -15,9 +15,9 @@ import httpx
 from seatrial.applications.feed import Feed
 from seatrial.applications.process import Application, until_serving
 from seatrial.applications.requests.feed import START_TIMEOUT_S, RequestFeed, Sent
-from seatrial.applications.requests.findings import Experiment, ExplorationLog
+from seatrial.applications.requests.findings import ExplorationLog, RequestExperiment
 from seatrial.applications.requests.login import Login
-from seatrial.applications.requests.results import Outcome, read_outcome
+from seatrial.applications.requests.results import ObservedEffects, read_outcome
 from seatrial.applications.shape import Shape
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.database_proxies import CommitToxic, commit_counts, commit_toxic
@@ -51,7 +51,7 @@ async def holds_within(timeout_s: float, condition: Callable[[], Awaitable[bool]
 
 
 @dataclass(eq=False, kw_only=True)
-class Bench:
+class RequestBench:
     """An application under exploration.
 
     Attributes:
@@ -75,7 +75,7 @@ class Bench:
     slowest_s: float = 0.0
     idle_names: set[str] = field(default_factory=set)
     log: ExplorationLog = field(default_factory=ExplorationLog)
-    outcome: Outcome = field(default_factory=Outcome)  # as last read
+    outcome: ObservedEffects = field(default_factory=ObservedEffects)  # as last read
 
     @property
     def last(self) -> Sent:
@@ -119,7 +119,7 @@ class Bench:
         if transaction not in {*self.log.late_commits, *self.idle_names}:
             self.log.late_commits.append(transaction)
 
-    async def run(self, experiment: Experiment) -> bool:
+    async def run(self, experiment: RequestExperiment) -> bool:
         """Send a request, or several if only some have the commit, and fail the commit. Return whether it was hit.
 
         The proxy cannot tell the request's commit from one that the application makes by itself with the same
@@ -172,7 +172,7 @@ class Bench:
             await self._until_finished(RECOVERY_S_MIN, 0)
             await self.send()
 
-    async def _follow_up(self, experiment: Experiment, toxic: CommitToxic, sending: asyncio.Task[None]) -> None:
+    async def _follow_up(self, experiment: RequestExperiment, toxic: CommitToxic, sending: asyncio.Task[None]) -> None:
         """Complete and record a fault whose toxic has hit the commit."""
         way = experiment.way
         began = self.faults.inject(way.name, f"{way.name} at {experiment.commit}", ())

@@ -14,9 +14,9 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.applications.conditions import IDLE_S, is_ignored, quoted
-from seatrial.applications.requests.bench import RECOVERY_S_MIN, Bench, holds_within
-from seatrial.applications.requests.findings import ATTEMPTS, Commit, Experiment, Explored, Way
-from seatrial.applications.requests.results import Outcome, read_outcome, violation_of
+from seatrial.applications.requests.bench import RECOVERY_S_MIN, RequestBench, holds_within
+from seatrial.applications.requests.findings import ATTEMPTS, Commit, Explored, RequestExperiment, Way
+from seatrial.applications.requests.results import ObservedEffects, read_outcome, violation_of
 from seatrial.applications.requests.verdict import COMPLETION_S_MIN, final_outcome, incomplete, undecided
 from seatrial.harness.cluster.database_proxies import commit_counts, watch_commits
 from seatrial.harness.cluster.errors import ClusterError
@@ -32,12 +32,12 @@ SURVEY_REQUESTS_MAX: Final = 24
 NUMBER_MAX: Final = 1 << 30
 
 
-class Exploration:
+class RequestExploration:
     """One exploration. `progress` receives a line for each commit."""
 
     def __init__(
         self,
-        bench: Bench,
+        bench: RequestBench,
         ways: Sequence[Way],
         *,
         budget_s: float,
@@ -139,12 +139,12 @@ class Exploration:
             self._log.violated_since = self._bench.last_number
         return not self._log.violation
 
-    def _strays(self, outcome: Outcome, earlier: Counter[str]) -> list[str]:
+    def _strays(self, outcome: ObservedEffects, earlier: Counter[str]) -> list[str]:
         """Return the new effects that belong to no request, unless the application also has such without a fault."""
         expected = self._own_effects | set(map(str, self._bench.requests.sent))
         return [effect for effect in outcome.total - earlier if self._can_tell_strays and effect not in expected]
 
-    async def _survey(self) -> tuple[Outcome, list[Commit]]:
+    async def _survey(self) -> tuple[ObservedEffects, list[Commit]]:
         """Send requests without a fault and wait for late effects. Also return the commits that need further faults."""
         bench = self._bench
         before = await bench.commits()
@@ -165,7 +165,7 @@ class Exploration:
 
     # -- with faults
 
-    async def _explore_all(self) -> Outcome:
+    async def _explore_all(self) -> ObservedEffects:
         bench = self._bench
         try:
             await self._explore([Commit(name, earlier) for name in self._usual for earlier in range(self._usual[name])])
@@ -181,7 +181,7 @@ class Exploration:
             return await read_outcome(bench.cluster, bench.shape)
         return outcome
 
-    async def _complete(self, outcome: Outcome) -> Outcome:
+    async def _complete(self, outcome: ObservedEffects) -> ObservedEffects:
         """Repeat the requests that the faults have left incomplete, and return the final outcome."""
         bench = self._bench
         sent = bench.requests.sent
@@ -213,7 +213,7 @@ class Exploration:
                 if time.monotonic() > self._deadline:
                     self._log.problems.append(f"the time ran out before {way.name} at {commit}: raise the budget")
                     return False
-                if not await self._run(Experiment(commit, way)):
+                if not await self._run(RequestExperiment(commit, way)):
                     self._log.problems.append(f"no {way.name} hit {commit}: if requests do not cause it, use `ignore`")
                     if position == 0:
                         break
@@ -227,7 +227,7 @@ class Exploration:
             elif can_conflict or way.toxic != REQUEST_ERROR:
                 yield way
 
-    async def _run(self, experiment: Experiment) -> bool:
+    async def _run(self, experiment: RequestExperiment) -> bool:
         """Run an experiment, again if it missed or may have hit an earlier request's job. Return whether it hit."""
         bench = self._bench
         misses = 0
@@ -259,7 +259,7 @@ class Exploration:
                 break
         return experiment in self._log.experiments.values()
 
-    async def _require_recovery(self, experiment: Experiment) -> None:
+    async def _require_recovery(self, experiment: RequestExperiment) -> None:
         bench = self._bench
         if bench.is_acknowledged():
             return
@@ -277,10 +277,10 @@ class Exploration:
 
     # -- results
 
-    def _note(self, difference: str, experiment: Experiment, detail: str = "") -> None:
+    def _note(self, difference: str, experiment: RequestExperiment, detail: str = "") -> None:
         self._log.notes.setdefault(difference, f"{difference}{detail} after {experiment}")
 
-    def _note_differences(self, commits: Counter[str], experiment: Experiment) -> None:
+    def _note_differences(self, commits: Counter[str], experiment: RequestExperiment) -> None:
         """Note other commits than usual for a request that `results` shows to be right."""
         bench = self._bench
         if set(bench.outcome.counts_of(bench.last_number)) != {1} or bench.outcome.pending:

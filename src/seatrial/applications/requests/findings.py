@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 from seatrial.applications.conditions import quoted, unless_untested
 from seatrial.applications.requests.feed import Sent
-from seatrial.applications.requests.results import Effects, Outcome
+from seatrial.applications.requests.results import Effects, ObservedEffects
 from seatrial.applications.requests.verdict import (
     NEVER_COMPLETES,
     fate_of,
@@ -104,7 +104,7 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
-class Experiment:
+class RequestExperiment:
     commit: Commit
     way: Way
 
@@ -132,8 +132,8 @@ class ExplorationLog:
     """
 
     commits: list[Commit] = field(default_factory=list)
-    experiments: dict[int, Experiment] = field(default_factory=dict)
-    left_work: list[Experiment] = field(default_factory=list)
+    experiments: dict[int, RequestExperiment] = field(default_factory=dict)
+    left_work: list[RequestExperiment] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     notes: dict[str, str] = field(default_factory=dict)
     untested: dict[str, str] = field(default_factory=dict)
@@ -151,7 +151,7 @@ class Explored:
 
     log: ExplorationLog
     sent: Mapping[int, Sent]
-    outcome: Outcome
+    outcome: ObservedEffects
     format: Literal[1] = 1
 
     def __post_init__(self) -> None:
@@ -205,7 +205,7 @@ def judge_exploration(explored: Explored, faults: Sequence[FaultEvent]) -> Verdi
 
 
 @dataclass(frozen=True, slots=True)
-class _Finding:
+class _DamageAtCommit:
     """One kind of damage, and the requests that had it after a fault at the same commit."""
 
     name: str
@@ -233,14 +233,14 @@ def _by_commit(numbers: Sequence[int], log: ExplorationLog) -> list[list[int]]:
     return [*groups.values()]
 
 
-def _wrong_requests(explored: Explored) -> Iterator[_Finding]:
+def _wrong_requests(explored: Explored) -> Iterator[_DamageAtCommit]:
     sources = explored.outcome.sources
     for position, source in enumerate(sources, 1):
         where = f"in results {position}, " if len(sources) > 1 else ""
         for name, numbers in wrong_requests(explored.sent, source.counts, exactly_once=True).items():
             for group in _by_commit(numbers, explored.log):
                 fate = fate_of(name, explored.sent[group[0]], source.counts.get(str(group[0]), 0))
-                yield _Finding(
+                yield _DamageAtCommit(
                     name, group, f"{where}request {group[0]} {fate}", _fix(name, group, source, explored.log)
                 )
 
@@ -258,7 +258,7 @@ def _fix(name: str, numbers: Sequence[int], source: Effects, log: ExplorationLog
     return fix if source.is_query else f"{fix} {FIXES_IF_OUTSIDE.get(name, '')}".strip()
 
 
-def _strays(explored: Explored) -> Iterator[_Finding]:
+def _strays(explored: Explored) -> Iterator[_DamageAtCommit]:
     """Yield the effects without a request that each attempt of an experiment produced."""
     log = explored.log
     effect_of = {number: effect for effect, number in log.strays if number in log.experiments and number is not None}
@@ -266,23 +266,23 @@ def _strays(explored: Explored) -> Iterator[_Finding]:
     reproduced = [number for number in effect_of if attempts.count(log.experiments[number]) >= ATTEMPTS]
     for group in _by_commit(reproduced, log):
         symptom = f"request {group[0]} left the effect {effect_of[group[0]][:80]!r}, which belongs to no request"
-        yield _Finding(STRAY, group, symptom, FIXES[STRAY])
+        yield _DamageAtCommit(STRAY, group, symptom, FIXES[STRAY])
 
 
-def _violation(explored: Explored) -> Iterator[_Finding]:
+def _violation(explored: Explored) -> Iterator[_DamageAtCommit]:
     log = explored.log
     if log.violation:
         number = log.violated_since or max(explored.sent)
         symptom = f"`check` has failed since request {number}: {log.violation}"
-        yield _Finding(BROKEN_INVARIANT, [number], symptom, FIXES[BROKEN_INVARIANT])
+        yield _DamageAtCommit(BROKEN_INVARIANT, [number], symptom, FIXES[BROKEN_INVARIANT])
 
 
-def _cause(finding: _Finding, log: ExplorationLog) -> str:
+def _cause(finding: _DamageAtCommit, log: ExplorationLog) -> str:
     experiment = log.experiments.get(finding.requests[0])
     return f"after {experiment}" if experiment else "without a fault of its own"
 
 
-def _describe_doubts(doubtful: Sequence[_Finding], explored: Explored) -> list[str]:
+def _describe_doubts(doubtful: Sequence[_DamageAtCommit], explored: Explored) -> list[str]:
     """Describe each finding that a job may still repair, and then how to decide them."""
     log = explored.log
     doubts = [f"{_cause(one, log)}, {one.symptom}{' yet' if one.name == 'lost' else ''}" for one in doubtful]
@@ -294,7 +294,7 @@ def _describe_doubts(doubtful: Sequence[_Finding], explored: Explored) -> list[s
     return doubts
 
 
-def _anomaly(finding: _Finding, explored: Explored) -> Anomaly:
+def _anomaly(finding: _DamageAtCommit, explored: Explored) -> Anomaly:
     log = explored.log
     first = finding.requests[0]
     experiments = [log.experiments[number] for number in finding.requests if number in log.experiments]

@@ -35,7 +35,7 @@ class Effects:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class ObservedEffects:
     """The effects in each source of results, and the amount of unfinished work if the test can tell."""
 
     sources: Sequence[Effects] = ()
@@ -50,7 +50,7 @@ class Outcome:
         return [source.counts.get(str(number), 0) for source in self.sources]
 
 
-async def read_outcome(cluster: Cluster, shape: Shape) -> Outcome:
+async def read_outcome(cluster: Cluster, shape: Shape) -> ObservedEffects:
     """Raises ValueError for an invalid query, and ClusterError if the database does not answer."""
     # In this order, a job that finishes in between is not taken for lost.
     pending = None if shape.pending is None else await _count_pending(cluster, shape.pending)
@@ -58,7 +58,7 @@ async def read_outcome(cluster: Cluster, shape: Shape) -> Outcome:
     for source in shape.sources:
         counts = Counter(number_in(as_id(effect)) for effect in await _evaluate(cluster, source))
         sources.append(Effects(counts, is_query=isinstance(source, str)))
-    return Outcome(sources, pending)
+    return ObservedEffects(sources, pending)
 
 
 async def violation_of(check: Callable[[], Any]) -> str:
@@ -72,7 +72,9 @@ async def violation_of(check: Callable[[], Any]) -> str:
     return "" if result is None or result else f"it returned {result!r}"
 
 
-async def settled_outcome(cluster: Cluster, shape: Shape, is_decided: Callable[[Outcome], bool]) -> Outcome:
+async def settled_outcome(
+    cluster: Cluster, shape: Shape, is_decided: Callable[[ObservedEffects], bool]
+) -> ObservedEffects:
     """Read until nothing has changed for `settle_s`, no work is pending, or waiting cannot change the verdict."""
     outcome = await read_outcome(cluster, shape)
     if shape.sources and not callable(shape.results) and not isinstance(shape.results, str):

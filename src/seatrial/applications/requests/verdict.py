@@ -11,14 +11,14 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.applications.conditions import (
-    Coverage,
+    CommittedTransactions,
     faults_since,
     hits_by_kind,
     ineffective_faults,
     unless_untested,
 )
 from seatrial.applications.requests.feed import RequestFeed, Sent
-from seatrial.applications.requests.results import Outcome, settled_outcome
+from seatrial.applications.requests.results import ObservedEffects, settled_outcome
 from seatrial.applications.shape import Shape
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.checkers.kafka.application import stood_still
@@ -38,7 +38,7 @@ async def check_requests(
     faults: Sequence[FaultEvent],
     shape: Shape,
     kinds: Sequence[str],
-    coverage: Coverage,
+    coverage: CommittedTransactions,
 ) -> Verdict:
     """Wait for the effects and return the verdict. `kinds` names faults that it requires.
 
@@ -77,7 +77,7 @@ def _was_repeat_refused(sent: Sent) -> bool:
     return sent.attempts > 1 and sent.is_refused
 
 
-def incomplete(sent: Mapping[int, Sent], outcome: Outcome) -> list[int]:
+def incomplete(sent: Mapping[int, Sent], outcome: ObservedEffects) -> list[int]:
     """Return the unacknowledged requests that are not known to have all of their effects, and are not already wrong."""
 
     def is_incomplete(request: Sent, counts: Sequence[int]) -> bool:
@@ -88,7 +88,7 @@ def incomplete(sent: Mapping[int, Sent], outcome: Outcome) -> list[int]:
     return [number for number, request in sent.items() if is_incomplete(request, outcome.counts_of(number))]
 
 
-def undecided(sent: Mapping[int, Sent], outcome: Outcome, repeated: Sequence[int]) -> str:
+def undecided(sent: Mapping[int, Sent], outcome: ObservedEffects, repeated: Sequence[int]) -> str:
     """Describe a request that was repeated after the faults and may still complete, or return ""."""
     for number in incomplete({number: sent[number] for number in repeated}, outcome):
         if not sent[number].is_abandoned:
@@ -97,10 +97,10 @@ def undecided(sent: Mapping[int, Sent], outcome: Outcome, repeated: Sequence[int
     return ""
 
 
-async def final_outcome(cluster: Cluster, shape: Shape, sent: Mapping[int, Sent]) -> Outcome:
+async def final_outcome(cluster: Cluster, shape: Shape, sent: Mapping[int, Sent]) -> ObservedEffects:
     """Wait for late effects, unless a request is already wrong and none is missing."""
 
-    def is_decided(outcome: Outcome) -> bool:
+    def is_decided(outcome: ObservedEffects) -> bool:
         found = [wrong_requests(sent, source.counts, exactly_once=shape.exactly_once) for source in outcome.sources]
         is_missing = any(wrong["lost"] or NEVER_COMPLETES in wrong for wrong in found)
         is_wrong = any(any(wrong.values()) for wrong in found)

@@ -23,7 +23,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.cli.zoo import page
-from seatrial.cli.zoo.entry import Entry, by_name, entries
+from seatrial.cli.zoo.entry import KnownBug, by_name, entries
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers.packages.installer import CannotInstall, Packages, environment
 from seatrial.harness.environments.local.process import die_with_parent
@@ -33,7 +33,7 @@ TRIES: Final = 5  # the default maximum number of seeds
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class TimedTrial:
     """The result and duration of one trial. `found` maps anomaly names to messages."""
 
     validity: str
@@ -63,7 +63,7 @@ def zoo_command(name: str | None, *, seeds: int | None, save: Path | None, json:
 
     say(f"{entry.name}: {entry.what}\n{entry.link}")
     root = Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-{entry.name}"
-    outcomes: dict[str, list[Outcome]] = {"bug": [], "control": []}
+    outcomes: dict[str, list[TimedTrial]] = {"bug": [], "control": []}
     for which, (trial, packages) in entry.trials().items():
         for seed in range(1, (seeds or TRIES) + 1):
             try:
@@ -95,7 +95,7 @@ def zoo_command(name: str | None, *, seeds: int | None, save: Path | None, json:
     return 0 if figures.found and figures.clean == figures.of_controls else 1
 
 
-def found(entry: Entry, outcome: Outcome) -> bool:
+def found(entry: KnownBug, outcome: TimedTrial) -> bool:
     """Return whether the run is INVALID with an anomaly that the entry names."""
     return outcome.validity == "INVALID" and not outcome.found.keys().isdisjoint(entry.shows)
 
@@ -110,7 +110,7 @@ def _list(*, json: bool) -> None:
         print(f"{name:{width}}  {what}")
 
 
-def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[str], None]) -> Outcome:
+def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[str], None]) -> TimedTrial:
     """Install `packages`, then run the trial with `seed` in a separate process and return its outcome.
 
     `out` is the run directory, and `say` prints progress messages. Raises CannotInstall.
@@ -132,8 +132,8 @@ def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[
     try:
         verdict: dict[str, Any] = json_library.loads(done.stdout)
     except ValueError:
-        return Outcome("UNKNOWN", done.stderr.strip()[-300:] or "no verdict", {}, seconds)
+        return TimedTrial("UNKNOWN", done.stderr.strip()[-300:] or "no verdict", {}, seconds)
     checkers = verdict.get("checkers", ())
     found = {each["name"]: each["message"] for one in checkers for each in one["anomalies"]}
     reasons = "; ".join(one["reason"] for one in checkers if one["validity"] == "UNKNOWN")
-    return Outcome(verdict["validity"], verdict.get("reason", reasons), found, seconds)
+    return TimedTrial(verdict["validity"], verdict.get("reason", reasons), found, seconds)

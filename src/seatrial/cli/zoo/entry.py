@@ -43,7 +43,7 @@ class Control(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     packages: Packages | None = None
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class KnownBug(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One known bug, as read from its TOML file.
 
     `documented` is true if the affected system's documentation describes the behaviour as intended.
@@ -79,12 +79,12 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 DIRECTORY = shipped("examples") / "zoo"
 
 
-def entries() -> dict[str, Entry]:
+def entries() -> dict[str, KnownBug]:
     """Return all entries by name."""
-    return {path.stem: Entry.load(path) for path in sorted(DIRECTORY.glob("*.toml"))}
+    return {path.stem: KnownBug.load(path) for path in sorted(DIRECTORY.glob("*.toml"))}
 
 
-def by_name(name: str) -> Entry:
+def by_name(name: str) -> KnownBug:
     """Return an entry. Raises BadTrial with the valid names."""
     found = entries()
     if name not in found:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from seatrial.cli.zoo.entry import Entry
+from seatrial.cli.zoo.entry import KnownBug
 
 HEAD = """# Known bugs
 
@@ -44,7 +44,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     of_controls: int
 
 
-def write(path: Path, entries: Iterable[Entry], measured: Mapping[str, Figures]) -> None:
+def write(path: Path, entries: Iterable[KnownBug], measured: Mapping[str, Figures]) -> None:
     """Rewrite the table of known bugs in the Markdown file at `path`.
 
     A bug whose name is in `measured` gets a row with the new results. The others keep their existing rows, and
@@ -60,7 +60,7 @@ def write(path: Path, entries: Iterable[Entry], measured: Mapping[str, Figures])
     path.write_text(HEAD + "\n".join(rows) + "\n" + "".join(sections))
 
 
-def _row(entry: Entry, figures: Figures) -> str:
+def _row(entry: KnownBug, figures: Figures) -> str:
     what = entry.what + (" *(documented)*" if entry.documented else "")
     found, clean = f"{figures.found} of {figures.of}", f"{figures.clean} of {figures.of_controls}"
     return f"| [{entry.name}]({entry.link}) | {what} | {found} | {figures.seconds} | {entry.control.what} | {clean} |"

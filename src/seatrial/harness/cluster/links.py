@@ -41,7 +41,7 @@ SHARE = "percent"  # an attribute that limits a fault to this percentage of the 
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ToxicPosition:
     """The proxy and the stream direction to which a toxic (a Toxiproxy fault) is attached.
 
     If `caller` is set, the toxic affects only the connections that this node opened.
@@ -71,7 +71,7 @@ class LinkFault:
         return any(self.evidence.get(name) for name in PROOF)
 
 
-def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tuple[Place, Place]:
+def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tuple[ToxicPosition, ToxicPosition]:
     """Return the two proxy streams that can carry a link's bytes, depending on which node opened the connection.
 
     `newcomers` lists the nodes that joined the running cluster, in order. All earlier nodes reach a newcomer through
@@ -86,7 +86,7 @@ def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tu
         return f"to-{to}", caller_name(by)
 
     (there, caller), (back, called) = dialled(source, target), dialled(target, source)
-    return Place(there, "upstream", caller), Place(back, "downstream", called)
+    return ToxicPosition(there, "upstream", caller), ToxicPosition(back, "downstream", called)
 
 
 def proxy_names(style: LinkStyle, nodes: Iterable[int]) -> dict[str, tuple[int | None, int]]:
@@ -211,7 +211,7 @@ class Links:
             for link in links
             for place in self._places(link)
         ]
-        added: list[tuple[Link, Place, str]] = []
+        added: list[tuple[Link, ToxicPosition, str]] = []
         fault.has_taken_effect = lambda: self._has_taken_effect(added, LinkFault(kind, fault.links))
         between_nodes = [link for link in links if CLIENTS not in link]
         if severs:
@@ -249,12 +249,12 @@ class Links:
         """Whether clients also reach the nodes through proxies."""
         return bool(self._client_ports)
 
-    def _places(self, link: Link) -> Iterator[Place]:
+    def _places(self, link: Link) -> Iterator[ToxicPosition]:
         """Yield the proxy streams that carry a link's bytes, for every port between its two nodes."""
         if CLIENTS in link:
             stream = "upstream" if link[0] == CLIENTS else "downstream"
             for port in self._client_ports:
-                yield Place(client_proxy(max(link), port), stream)
+                yield ToxicPosition(client_proxy(max(link), port), stream)
             return
         for place in places_of(self._style, link, self._newcomers):
             for suffix in self._suffixes:
@@ -264,13 +264,13 @@ class Links:
         self,
         kind: str,
         attributes: Mapping[str, int | float],
-        placed: Sequence[tuple[Link, Place, str]],
-        added: list[tuple[Link, Place, str]],
+        placed: Sequence[tuple[Link, ToxicPosition, str]],
+        added: list[tuple[Link, ToxicPosition, str]],
     ) -> None:
         attributes = dict(attributes)
         toxicity = attributes.pop(SHARE, 100) / 100
 
-        async def add(link: Link, place: Place, name: str) -> None:
+        async def add(link: Link, place: ToxicPosition, name: str) -> None:
             # Record the toxic before adding it, because a cancelled request may still take effect.
             added.append((link, place, name))
             await self._client.add_toxic(
@@ -279,8 +279,8 @@ class Links:
 
         await _all(add(*one) for one in placed)
 
-    async def _undo(self, added: Sequence[tuple[Link, Place, str]], fault: LinkFault) -> None:
-        async def remove(place: Place, name: str) -> None:
+    async def _undo(self, added: Sequence[tuple[Link, ToxicPosition, str]], fault: LinkFault) -> None:
+        async def remove(place: ToxicPosition, name: str) -> None:
             try:
                 await self._client.remove_toxic(place.proxy, name)
             except ProxyError as error:
@@ -290,11 +290,11 @@ class Links:
         await _all(remove(place, name) for _, place, name in added)
         await self._collect(added, fault)
 
-    async def _has_taken_effect(self, added: Sequence[tuple[Link, Place, str]], so_far: LinkFault) -> bool:
+    async def _has_taken_effect(self, added: Sequence[tuple[Link, ToxicPosition, str]], so_far: LinkFault) -> bool:
         await self._collect(added, so_far)
         return so_far.bit
 
-    async def _collect(self, added: Sequence[tuple[Link, Place, str]], fault: LinkFault) -> None:
+    async def _collect(self, added: Sequence[tuple[Link, ToxicPosition, str]], fault: LinkFault) -> None:
         async def collect(proxy: str) -> None:
             toxics = (await self._client.counters(proxy)).get("toxics", {})
             for link, place, name in added:

@@ -18,14 +18,22 @@ from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.logs import last_words
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.interruptions import BY_FILTER, EINTR_TEXT
-from seatrial.harness.environments.local.linux.disk_faults import CallFault, Recording
+from seatrial.harness.environments.local.linux.disk_faults import CallFault, OperationLog
 from seatrial.harness.environments.local.linux.seccomp_confinement import Observation
 from seatrial.harness.environments.local.persistence import TEMPORARY, Operation, Tree
 from seatrial.harness.environments.local.projects import ProjectCluster
 from seatrial.harness.explore import private_home, random_names
 from seatrial.harness.explore.embedded import disconnect, without_redirection
 from seatrial.harness.explore.forking import ForkServer
-from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Launch, Outcome, State, Symptom
+from seatrial.harness.explore.records import (
+    NOT_SITES,
+    Experiment,
+    ExperimentResult,
+    Incarnation,
+    NodeCommand,
+    RecoverySymptom,
+    State,
+)
 from seatrial.harness.explore.subject import Subject
 from seatrial.inputs.terminal import printable_line
 
@@ -50,7 +58,7 @@ class Bench(ABC):
         self.configuration = {node: self._configure(node) for node in cluster.nodes}
         self.passed: set[tuple[object, ...]] = set()  # The `State.identity` of each state whose check has passed.
         self.write_s = 0.0  # The time of the fastest write of the probe.
-        self.recordings: dict[int, Recording] = {}
+        self.recordings: dict[int, OperationLog] = {}
         self.armed: dict[int, list[int]] = {}  # Each node's triggers. The first one injects the fault.
         self.other_runs: list[Sequence[Operation]] = []  # Earlier runs without faults, which show what names vary.
         self.observed: set[Observation] = set()  # The actions that were kept out since `take_observed`.
@@ -69,7 +77,7 @@ class Bench(ABC):
         """Run the workload without faults, and return each node's recorded file operations. Raises WorkloadFailed."""
 
     @abstractmethod
-    async def run(self, experiment: Experiment, timeout: float) -> Outcome:
+    async def run(self, experiment: Experiment, timeout: float) -> ExperimentResult:
         """Inject the faults of an experiment and check the recovery. `timeout` limits each wait for a node."""
 
     def learn(self, **features: Any) -> None:
@@ -115,7 +123,7 @@ class Bench(ABC):
         self.cluster.command(node)
         return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
-    def launch(self, node: int) -> Launch:
+    def launch(self, node: int) -> NodeCommand:
         """Return how a node is started, with the full path of its program."""
         command = self.cluster.command(node)
         name, *arguments = without_redirection(command.argv or ("",))  # An image has its own command.
@@ -123,7 +131,7 @@ class Bench(ABC):
         directory = str(self.cluster.data_directory(node))
         argv = [word.replace(directory, "$DATA") for word in (program, *arguments)]
         environment = {name: value.replace(directory, "$DATA") for name, value in command.environment.items()}
-        return Launch(argv, environment, directory, self.cluster.addresses(node).http)
+        return NodeCommand(argv, environment, directory, self.cluster.addresses(node).http)
 
     def lay_out(self, node: int, state: State | None) -> None:
         """Replace a node's directory with the files after a crash, or remove it for a first boot."""
@@ -155,7 +163,7 @@ class Bench(ABC):
                 log.write_bytes(b"")
         return text.decode(errors="replace").replace(str(self.cluster.data_directory(node)), "$DATA")
 
-    async def begin(self, node: int, triggers: Sequence[CallFault], **options: Any) -> Recording:
+    async def begin(self, node: int, triggers: Sequence[CallFault], **options: Any) -> OperationLog:
         """Record a stopped node from its next start on. `options` are those of `DiskCalls.record`."""
         self._modified_ns[node] = _modification_times(self.cluster.data_directory(node))
         await self.confine(node)
@@ -217,7 +225,7 @@ class Bench(ABC):
             recorded.operations = random_names.masked(recorded.operations, patterns)
         return recordings
 
-    def require_success(self, symptoms: Sequence[Symptom], log: str) -> None:
+    def require_success(self, symptoms: Sequence[RecoverySymptom], log: str) -> None:
         """Raise WorkloadFailed if a run without faults has symptoms."""
         for kind, details, *_ in symptoms:
             who = "cluster" if self.subject.nodes > 1 else "node"

@@ -6,7 +6,7 @@ import math
 import time
 from typing import Final
 
-from seatrial.harness.explore.records import Injection, Outcome
+from seatrial.harness.explore.records import ExperimentResult, Injection
 
 # These are shares of the budget.
 REQUIRED_FROM: Final = 0.6  # From here on, the experiments that VALID requires come first.
@@ -38,7 +38,7 @@ class Budget:
     def allows_experiment(self) -> bool:
         return self.spent_s + min(self._reserved_s, RESERVE_MAX * self.seconds) < self.seconds
 
-    def reserve(self, fault: Injection, outcome: Outcome, recording_s: float) -> None:
+    def reserve(self, fault: Injection, outcome: ExperimentResult, recording_s: float) -> None:
         """Set time aside to confirm a failure, unless a similar one has been seen."""
         for kind in outcome.kinds:
             if (failure := (kind, fault.mode, fault.at.phase)) not in self._failures:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from seatrial.harness.explore.node_bench import SECOND_START
 from seatrial.harness.explore.programs import Commands
-from seatrial.harness.explore.records import OUTAGES, Harm, Injection, Outcome, Phase, Step
+from seatrial.harness.explore.records import OUTAGES, ExperimentResult, Harm, Injection, Phase, Step
 from seatrial.harness.explore.registers import Registers
 from seatrial.harness.explore.reproducer import LOG, requests_of
 from seatrial.harness.explore.subject import Subject
@@ -25,7 +25,9 @@ EXPECTED: Final = {
 }
 
 
-def format_report(subject: Subject, trail: Sequence[Injection], outcome: Outcome, finding: Mapping[str, Any]) -> str:
+def format_report(
+    subject: Subject, trail: Sequence[Injection], outcome: ExperimentResult, finding: Mapping[str, Any]
+) -> str:
     """Return the report as Markdown. `finding` is the finding's entry in the verdict."""
     options = ", ".join(f"{name}={value}" for name, value in subject.effective_options().items())
     setting = [
@@ -96,7 +98,7 @@ def _cause(fault: Injection) -> str:
     return _inline(fault.describe()) + (f", at call {fault.at.nth} of that kind" if counts else "")
 
 
-def _steps(subject: Subject, trail: Sequence[Injection], outcome: Outcome) -> Iterator[str]:
+def _steps(subject: Subject, trail: Sequence[Injection], outcome: ExperimentResult) -> Iterator[str]:
     assert outcome.state is not None
     if subject.program is not None:
         yield from _command_steps(subject.program, trail[-1])

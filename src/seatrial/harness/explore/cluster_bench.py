@@ -27,8 +27,17 @@ from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.environments.local.linux.disk_faults import CallFault
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.bench import Bench
-from seatrial.harness.explore.conversation import Refused
-from seatrial.harness.explore.records import NOT_SITES, Experiment, Harm, Incarnation, Injection, Outcome, Phase, State
+from seatrial.harness.explore.conversation import NotCompleted
+from seatrial.harness.explore.records import (
+    NOT_SITES,
+    Experiment,
+    ExperimentResult,
+    Harm,
+    Incarnation,
+    Injection,
+    Phase,
+    State,
+)
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
 from seatrial.harness.trial.convergence import converged
 from seatrial.inputs import cancellation
@@ -47,19 +56,19 @@ class ClusterBench(Bench):
     """A reusable multi-node cluster for fault experiments. Every experiment starts from empty data directories."""
 
     async def probe(self) -> None:
-        async with _Trial(self, None) as trial:
+        async with _ClusterRun(self, None) as trial:
             await trial.supervise(trial.probe())
         self.require_success(trial.symptoms, trial.logs[-1][1])
 
     async def record(self) -> Sequence[Incarnation]:
-        async with _Trial(self, None) as trial:
+        async with _ClusterRun(self, None) as trial:
             await trial.supervise(trial.workload())
         self.require_success(trial.symptoms, trial.logs[-1][1])
         return self.accept([trial.records[node] for node in self.cluster.nodes])
 
-    async def run(self, experiment: Experiment, timeout: float) -> Outcome:
+    async def run(self, experiment: Experiment, timeout: float) -> ExperimentResult:
         (fault,) = experiment.trail
-        async with _Trial(self, fault, REACTION_SHARE * timeout if fault.is_error else SETTLE_S) as trial:
+        async with _ClusterRun(self, fault, REACTION_SHARE * timeout if fault.is_error else SETTLE_S) as trial:
             with suppress(_PhaseOver):
                 await trial.supervise(trial.workload())
             victim = await self.victim()
@@ -67,14 +76,14 @@ class ClusterBench(Bench):
             began = time.monotonic()
             if victim and state:
                 await trial.supervise(trial.recovery(victim, timeout))
-            outcome = Outcome(state=state, logs=trial.logs, recovery_s=time.monotonic() - began)
+            outcome = ExperimentResult(state=state, logs=trial.logs, recovery_s=time.monotonic() - began)
         if not (victim and state):
             self.require_success(trial.symptoms, trial.logs[-1][1])
-            return Outcome(reached=False)
+            return ExperimentResult(reached=False)
         return replace(outcome, symptoms=trial.symptoms, node=victim, abstained=trial.abstained)
 
 
-class _Trial(Run):
+class _ClusterRun(Run):
     """One run of a cluster from its first boot. The victim gets up to `reaction_s` seconds to react to the fault."""
 
     def __init__(self, bench: Bench, fault: Injection | None, reaction_s: float = 0) -> None:
@@ -87,7 +96,7 @@ class _Trial(Run):
         self._order = list(self.cluster.nodes)  # The leader is first, and the nodes that lag are last.
         self._minority = (len(self._order) - 1) // 2
 
-    async def __aenter__(self) -> _Trial:
+    async def __aenter__(self) -> _ClusterRun:
         for node in self.cluster.nodes:
             self.bench.lay_out(node, None)
             fault = self.fault
@@ -128,7 +137,7 @@ class _Trial(Run):
         await self._kill(self._order[:1])
         try:
             await self.talk.write(1, max(FAILOVER_MIN_S, FAILOVER_FACTOR * (self.cluster.driver.failover_time or 0)))
-        except Refused:
+        except NotCompleted:
             self.bench.learn(failover=False)
 
     async def workload(self) -> None:
@@ -277,7 +286,7 @@ class _Trial(Run):
                     return
                 await self._write(NEW_WRITES)
             except (
-                Refused,
+                NotCompleted,
                 DeadlineExceeded,
             ):  # A node that knows of its loss may refuse to vote until it is repaired.
                 self.abstained = True
@@ -289,7 +298,7 @@ class _Trial(Run):
         statuses = partial(self.cluster.statuses, digest=True)
         if self.cluster.driver.gives_digests and (difference := await converged(statuses, timeout)):
             self.stage = Harm.DIVERGED if difference.in_state else Harm.NOT_HEALED
-            raise Refused(difference.text)
+            raise NotCompleted(difference.text)
         if self.abstained:
             await self._kill(witnesses)
             self.stage = Harm.NOT_HEALED

@@ -26,8 +26,8 @@ from seatrial.harness.explore.records import (
     NOT_SITES,
     OUTAGES,
     Experiment,
+    ExperimentResult,
     Injection,
-    Outcome,
     State,
     strongest_mode,
 )
@@ -46,7 +46,7 @@ class Confirmation:
     """The result of reproducing a failure. For a remark, which is not reproduced, `how` is None."""
 
     trail: tuple[Injection, ...]
-    outcome: Outcome
+    outcome: ExperimentResult
     how: str | None = None
     file_systems: str = ""  # It is set if fewer file systems allow the failure than allow its fault.
     replays: bool = False  # Whether the first attempt of the procedure that `--replay` follows reproduced it.
@@ -85,13 +85,13 @@ class Confirmer:
         self._failure = failure
         self._timeout = timeout
         self._patience = patience
-        self.last = Outcome()  # The outcome of the latest experiment.
+        self.last = ExperimentResult()  # The outcome of the latest experiment.
 
     async def _recurs(self, experiment: Experiment, timeout: float | None = None) -> bool:
         self.last = await run_experiment(self._bench, experiment, timeout or self._patience)
         return self._failure.symptom.kind in self.last.kinds
 
-    async def fails_without_damage(self) -> tuple[Experiment, Outcome] | None:
+    async def fails_without_damage(self) -> tuple[Experiment, ExperimentResult] | None:
         """Run the control of a power failure, a kill at the same point. Return it if it fails in the same way."""
         failure, experiment = self._failure, self._failure.entry.experiment
         if failure.fault.mode not in MODE_GROUPS["power-failure"] or self._bench.subject.nodes > 1:
@@ -202,7 +202,7 @@ class Confirmer:
             return ""
         return NO_FLUSH if self.last.reached and not self.last.error else ""
 
-    async def _needed_damage(self, experiment: Experiment, outcome: Outcome) -> State | None:
+    async def _needed_damage(self, experiment: Experiment, outcome: ExperimentResult) -> State | None:
         """Undo the damage to each file that the failure does not need, and return the state that remains.
 
         Return None if that is the state of `outcome`. Many files are undone in groups, which are halved.

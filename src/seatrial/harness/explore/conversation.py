@@ -9,7 +9,7 @@ from functools import partial
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity
 from seatrial.env import Rng
-from seatrial.harness.explore.records import Step, Symptom
+from seatrial.harness.explore.records import RecoverySymptom, Step
 from seatrial.harness.explore.registers import Registers
 from seatrial.harness.trial.checking import Checks
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
@@ -22,7 +22,7 @@ RETRY_S = 0.02
 _NO_RESPONSE = Completion(type=OpType.INFO, error="no response")
 
 
-class Refused(Exception):
+class NotCompleted(Exception):
     """The node did not complete a request before the deadline."""
 
 
@@ -142,10 +142,10 @@ class Conversation:
                     await asyncio.sleep(pause)
                     pause = min(pause * 1.5, 10 * RETRY_S)
         except TimeoutError:
-            raise Refused(self.last_error) from None
+            raise NotCompleted(self.last_error) from None
 
-    async def check(self, timeout: float) -> list[Symptom]:
-        """Read back all data, run the workload's checkers, and return one `Symptom` for each kind of anomaly.
+    async def check(self, timeout: float) -> list[RecoverySymptom]:
+        """Read back all data, run the workload's checkers, and return one `RecoverySymptom` for each kind of anomaly.
 
         Raises Refused if a read keeps failing for `timeout` seconds, or Undecided if a checker cannot reach a verdict.
         """
@@ -165,7 +165,9 @@ class Conversation:
                 if verdict.validity is Validity.UNKNOWN and not verdict.stats:
                     raise Undecided(f"{verdict.checker}: {verdict.reason}")
         return [
-            Symptom(name, tuple(one.message for one in found), frozenset((one.key, *one.ops[:1]) for one in found))
+            RecoverySymptom(
+                name, tuple(one.message for one in found), frozenset((one.key, *one.ops[:1]) for one in found)
+            )
             for name, found in by_name.items()
         ]
 

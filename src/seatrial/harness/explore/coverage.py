@@ -9,13 +9,13 @@ from typing import Any
 
 from seatrial.harness.explore.findings import Finding
 from seatrial.harness.explore.plan import Plan
-from seatrial.harness.explore.records import Outcome, Site
+from seatrial.harness.explore.records import ExperimentResult, Site
 from seatrial.inputs.wording import plural
 
 PASSED, NOT_REACHED, REMARK, UNKNOWN, FAILED = STATUSES = ("passed", "not reached", "remark", "unknown", "failed")
 
 
-def _status(outcome: Outcome | None) -> str:
+def _status(outcome: ExperimentResult | None) -> str:
     if outcome is None or not outcome.reached:
         return NOT_REACHED
     return UNKNOWN if outcome.error or outcome.symptoms or outcome.hung_s else PASSED

@@ -1,4 +1,4 @@
-"""Opens benches, and runs experiments on them. A failure of the harness becomes `Outcome.error`."""
+"""Opens benches, and runs experiments on them. A failure of the harness becomes `ExperimentResult.error`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,14 @@ from seatrial.harness.explore.cluster_bench import ClusterBench
 from seatrial.harness.explore.conversation import Undecided
 from seatrial.harness.explore.node_bench import NodeBench
 from seatrial.harness.explore.program_bench import ProgramBench
-from seatrial.harness.explore.records import CORRUPTIONS, OUTAGES, Experiment, Injection, Outcome, Symptom
+from seatrial.harness.explore.records import (
+    CORRUPTIONS,
+    OUTAGES,
+    Experiment,
+    ExperimentResult,
+    Injection,
+    RecoverySymptom,
+)
 from seatrial.harness.explore.subject import Subject
 from seatrial.inputs import cancellation, plugins
 
@@ -48,20 +55,22 @@ async def open_bench(subject: Subject) -> AsyncIterator[Bench]:
             yield bench
 
 
-async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -> Outcome:
+async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -> ExperimentResult:
     """Run one experiment and return its outcome. `timeout` limits each wait for a node."""
     began = time.monotonic()
     try:
         outcome = await bench.run(experiment, timeout)
     except (ClusterError, WorkloadFailed, Undecided, plugins.BadExtension, OSError) as error:
-        outcome = Outcome(error=str(error) or type(error).__name__)
+        outcome = ExperimentResult(error=str(error) or type(error).__name__)
     # A node may refuse to use a corrupted file.
     symptoms = [one for one in outcome.symptoms if experiment.mode not in CORRUPTIONS or one.kind not in OUTAGES]
     if verdict := take_verdict(bench, experiment.trail):
         outcome = replace(outcome, assertions=verdict.stats)
         if verdict.validity is Validity.INVALID and outcome.state is not None:
             facts = frozenset[tuple[object, ...]](("assertion", name) for name in verdict.stats["failed"])
-            symptoms.append(Symptom(verdict.anomalies[0].name, tuple(one.message for one in verdict.anomalies), facts))
+            symptoms.append(
+                RecoverySymptom(verdict.anomalies[0].name, tuple(one.message for one in verdict.anomalies), facts)
+            )
         elif verdict.validity is not Validity.VALID:
             outcome = replace(outcome, error=outcome.error or verdict.reason)
     launch = bench.launch(outcome.node) if symptoms else None
@@ -78,10 +87,10 @@ def take_verdict(bench: Bench, trail: Sequence[Injection] = ()) -> Verdict | Non
     return verdict_of(assertions, dict.fromkeys(bench.cluster.nodes, kinds)) if assertions else None
 
 
-def run_batch(subject: Subject, timeout: float, experiments: Sequence[Experiment]) -> list[Outcome]:
+def run_batch(subject: Subject, timeout: float, experiments: Sequence[Experiment]) -> list[ExperimentResult]:
     """Run the experiments one after another on a new cluster. A Dask worker calls this function."""
 
-    async def run() -> list[Outcome]:
+    async def run() -> list[ExperimentResult]:
         async with open_bench(subject) as bench:
             with bench.fork_server.in_use():
                 return [await run_experiment(bench, experiment, timeout) for experiment in experiments]

@@ -28,15 +28,15 @@ from seatrial.harness.explore.confirmation import LIVE, SHRINK_TIMEOUTS, Confirm
 from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment, take_verdict
 from seatrial.harness.explore.findings import Failure, Finding, group
 from seatrial.harness.explore.omissions import Omissions
-from seatrial.harness.explore.plan import ClusterPlan, Entry, NodePlan, Plan, unsynced_acknowledgement
+from seatrial.harness.explore.plan import ClusterPlan, NodePlan, Plan, PlannedExperiment, unsynced_acknowledgement
 from seatrial.harness.explore.records import (
     MODE_GROUPS,
     OUTAGES,
     Experiment,
+    ExperimentResult,
     Harm,
     Incarnation,
     Injection,
-    Outcome,
     Phase,
 )
 from seatrial.harness.explore.subject import Subject
@@ -87,7 +87,9 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     unchecked: tuple[ledger.Untested, ...] = ()
 
 
-Progress = Callable[[str, Sequence[Entry]], None]  # It receives the name of the current activity, and the plan.
+Progress = Callable[
+    [str, Sequence[PlannedExperiment]], None
+]  # It receives the name of the current activity, and the plan.
 Save = Callable[["Exploration"], None]
 
 
@@ -100,7 +102,7 @@ class Exploration:
     plan: Plan
     version: str | None
     findings: list[Finding] = field(default_factory=list)
-    confirmations: dict[tuple[Entry, str], Confirmation] = field(default_factory=dict)
+    confirmations: dict[tuple[PlannedExperiment, str], Confirmation] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     assertions: Verdict | None = None  # On those in the system's own code, during the recording.
     routine: frozenset[str] = frozenset()  # The patterns of error lines that a healthy node also logs.
@@ -226,7 +228,7 @@ def _likely_cause(bench: Bench) -> str:
     return f"the files hold {size / 1e6:.0f} MB and a recording needs several times as much memory, so use less data"
 
 
-async def replay(subject: Subject, experiment: Experiment) -> Outcome:
+async def replay(subject: Subject, experiment: Experiment) -> ExperimentResult:
     """Run the workload again and inject the faults of a finding."""
     async with open_bench(subject) as bench:
         return await run_experiment(bench, experiment.from_scratch(), min(bench.full_timeout, 10.0))
@@ -266,7 +268,7 @@ class _Explorer:
         self._save = save
         self._save_at = time.monotonic() + CHECKPOINT_EVERY_S
         self._is_stopped = False
-        self._shrunk: set[tuple[Entry, str]] = set()  # The confirmations whose requests have been reduced.
+        self._shrunk: set[tuple[PlannedExperiment, str]] = set()  # The confirmations whose requests have been reduced.
         has_independent_requests = result.subject.nodes == 1 and result.subject.workload_name() == "kv"
         self._omissions = Omissions(result.recorded[0]) if has_independent_requests else None
         self._repetitive = self._omissions.repetitive() if self._omissions else set()
@@ -363,7 +365,7 @@ class _Explorer:
                 break
         return True
 
-    def _enter_in_ledger(self, entry: Entry, outcome: Outcome) -> None:
+    def _enter_in_ledger(self, entry: PlannedExperiment, outcome: ExperimentResult) -> None:
         self._result.observed |= outcome.observed
         fault = entry.experiment.trail[-1]
         if outcome.state is None or outcome.symptoms or fault.mode == "posix" or fault.file:
@@ -371,7 +373,7 @@ class _Explorer:
         for damaged in self._user_files.damaged(fault, outcome.state.operations):
             self._result.unchecked.setdefault(damaged.kind, damaged)
 
-    def _next(self) -> Entry | None:
+    def _next(self) -> PlannedExperiment | None:
         budget = self._budget
         if self._is_stopped or self._is_decided():
             return None
@@ -382,7 +384,7 @@ class _Explorer:
             return self._plan.pop_required() or self._plan.pop()
         return self._plan.pop()
 
-    def _complete(self, entry: Entry, outcome: Outcome) -> None:
+    def _complete(self, entry: PlannedExperiment, outcome: ExperimentResult) -> None:
         self._enter_in_ledger(entry, outcome)
         self._plan.complete(entry, outcome)
         if entry.experiment.mode != "posix":
@@ -396,10 +398,10 @@ class _Explorer:
         """Inject the faults of a resumed exploration's findings again, so that the new result includes them."""
 
         async def run(bench: Bench, trail: tuple[Injection, ...]) -> None:
-            entry = Entry(Experiment(trail=trail).from_scratch(), 0)
+            entry = PlannedExperiment(Experiment(trail=trail).from_scratch(), 0)
             outcome = await run_experiment(bench, entry.experiment, self._long_timeout)
             if not outcome.symptoms:
-                outcome = Outcome(error=f"the earlier failure after {trail[-1].describe()} did not recur")
+                outcome = ExperimentResult(error=f"the earlier failure after {trail[-1].describe()} did not recur")
             self._plan.entries.append(entry)
             self._complete(entry, outcome)
 
@@ -407,7 +409,7 @@ class _Explorer:
         self._result.earlier_findings = ()
 
     async def run_queue(self, benches: Sequence[Bench]) -> None:
-        async def run(bench: Bench, entry: Entry) -> None:
+        async def run(bench: Bench, entry: PlannedExperiment) -> None:
             short = self._shortened(entry.experiment)
             with bench.fork_server.in_use():
                 outcome = await run_experiment(bench, short, self._result.timeout)
@@ -438,7 +440,7 @@ class _Explorer:
     def _feed_workers(self, scheduler: str) -> None:
         """Run the queued experiments on Dask workers, and then those that their results have queued."""
         function = partial(run_batch, self._result.subject.with_absolute_paths(), self._long_timeout)
-        waiting: dict[int, Entry] = {}
+        waiting: dict[int, PlannedExperiment] = {}
 
         def batches() -> Iterator[list[Experiment]]:
             while batch := list(itertools.islice(iter(self._next, None), BATCH)):
@@ -506,7 +508,7 @@ class _Explorer:
         for entry, outcome in self._plan.outcomes():
             computed = entry.experiment.state is not None or not all(one.is_live for one in entry.experiment.trail)
             if computed and entry not in live and outcome.symptoms:
-                entry.outcome = Outcome(error=self._contradiction)
+                entry.outcome = ExperimentResult(error=self._contradiction)
 
 
 async def _share(

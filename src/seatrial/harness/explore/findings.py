@@ -8,8 +8,18 @@ from functools import cached_property
 
 from seatrial.harness.cluster.logs import complaint_in, pattern_of, same_error
 from seatrial.harness.explore import damage
-from seatrial.harness.explore.plan import Entry
-from seatrial.harness.explore.records import NOT_SITES, OUTAGES, RANK, Harm, Injection, Outcome, Phase, State, Symptom
+from seatrial.harness.explore.plan import PlannedExperiment
+from seatrial.harness.explore.records import (
+    NOT_SITES,
+    OUTAGES,
+    RANK,
+    ExperimentResult,
+    Harm,
+    Injection,
+    Phase,
+    RecoverySymptom,
+    State,
+)
 
 CONSEQUENCES: dict[str, str] = {
     Harm.NO_START: "the node does not start",
@@ -38,10 +48,10 @@ def describe(kind: str, trail: Sequence[Injection]) -> str:
 class Failure:
     """One problem that an experiment revealed, such as a lost write. An experiment can reveal several."""
 
-    entry: Entry
-    outcome: Outcome
+    entry: PlannedExperiment
+    outcome: ExperimentResult
     state: State
-    symptom: Symptom
+    symptom: RecoverySymptom
     complaint: str = ""  # The pattern of the error that the node logged at its last start.
     unsynced: str = ""  # The one file among `damaged` that causes the failure, if a confirmation has shown that.
 
@@ -165,7 +175,9 @@ class Finding:
 
 
 def group(
-    entries: Iterable[Entry], routine: Collection[str], unsynced: Mapping[Entry, str] | None = None
+    entries: Iterable[PlannedExperiment],
+    routine: Collection[str],
+    unsynced: Mapping[PlannedExperiment, str] | None = None,
 ) -> list[Finding]:
     """Group failures by their probable cause, with remarks last. Log lines with a `routine` pattern are ignored.
 
@@ -180,7 +192,7 @@ def group(
     failures.sort(key=_strength)
     findings: list[Finding] = []
     # A secondary symptom that no other finding explains joins the finding of its experiment's main symptom.
-    by_entry: dict[Entry, Finding] = {}
+    by_entry: dict[PlannedExperiment, Finding] = {}
     for failure in failures:
         if (file := (unsynced or {}).get(failure.entry, "")) in failure.damaged:
             failure.unsynced = file
@@ -192,7 +204,7 @@ def group(
     return findings
 
 
-def _complaint(log: str, symptom: Symptom, routine: Collection[str]) -> str:
+def _complaint(log: str, symptom: RecoverySymptom, routine: Collection[str]) -> str:
     return complaint_in(log, routine) or (symptom.details[0] if symptom.kind == Harm.CHECK_FAILS else "")
 
 

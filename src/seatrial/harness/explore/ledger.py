@@ -15,7 +15,7 @@ from seatrial.harness.environments.local.linux.seccomp_confinement import OUTSID
 from seatrial.harness.environments.local.persistence import HOME, Operation, Tree
 from seatrial.harness.explore import private_home
 from seatrial.harness.explore.random_names import shown_path
-from seatrial.harness.explore.records import Incarnation, Injection, Outcome
+from seatrial.harness.explore.records import ExperimentResult, Incarnation, Injection
 from seatrial.harness.explore.subject import Subject
 
 NAMES_SHOWN: Final = 3
@@ -57,7 +57,7 @@ def outside_paths(observed: Iterable[Observation]) -> str:
     return _listed(one.name for one in observed if one.kind in OUTSIDE)
 
 
-def of_hangs(outcomes: Iterable[tuple[Injection, Outcome]]) -> Iterator[Untested]:
+def of_hangs(outcomes: Iterable[tuple[Injection, ExperimentResult]]) -> Iterator[Untested]:
     """Yield an entry if a command did not exit after some of these faults."""
     hangs = [(fault, outcome.hung_s) for fault, outcome in outcomes if outcome.hung_s]
     if not hangs:

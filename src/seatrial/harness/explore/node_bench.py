@@ -18,19 +18,19 @@ from seatrial.harness.environments.local.linux.seccomp_confinement import Observ
 from seatrial.harness.environments.local.persistence import Tree
 from seatrial.harness.explore import damage
 from seatrial.harness.explore.bench import NODE, Bench
-from seatrial.harness.explore.conversation import Refused
+from seatrial.harness.explore.conversation import NotCompleted
 from seatrial.harness.explore.embedded import ProgramStore
 from seatrial.harness.explore.records import (
     NOT_SITES,
     OUTAGES,
     Experiment,
+    ExperimentResult,
     Harm,
     Incarnation,
     Injection,
-    Outcome,
     Phase,
+    RecoverySymptom,
     State,
-    Symptom,
 )
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
 
@@ -55,18 +55,18 @@ class NodeBench(Bench):
 
     async def probe(self) -> None:
         if self.subject.uses_registers():
-            probed = await self._incarnate(_Run.probe, None, self.full_timeout)
+            probed = await self._incarnate(_Incarnation.probe, None, self.full_timeout)
             self.other_runs = [probed.operations]
 
     async def record(self) -> Sequence[Incarnation]:
-        return self.accept([await self._incarnate(_Run.workload, None, self.full_timeout, reads=True)])
+        return self.accept([await self._incarnate(_Incarnation.workload, None, self.full_timeout, reads=True)])
 
-    async def run(self, experiment: Experiment, timeout: float) -> Outcome:
+    async def run(self, experiment: Experiment, timeout: float) -> ExperimentResult:
         state = experiment.state
         start: State | None = None
         sooner: list[tuple[Injection, State]] = []
         logs: list[tuple[str, str]] = []
-        remarks: list[Symptom] = []
+        remarks: list[RecoverySymptom] = []
         hung_s = 0.0
         if state is not None:
             self.lay_out(NODE, state)
@@ -74,7 +74,7 @@ class NodeBench(Bench):
             start, faulty = state, await self._inject(state, fault, timeout)
             state = _state_after(faulty, fault, auto_da_alloc=experiment.auto_da_alloc)
             if state is None:
-                return Outcome(reached=False)
+                return ExperimentResult(reached=False)
             if not fault.is_live:  # Otherwise the real directory is already correct.
                 self.lay_out(NODE, state)
             hung_s = faulty.hung_s
@@ -82,7 +82,7 @@ class NodeBench(Bench):
             logs.append((f"the run with {fault.describe()}", faulty.log))
             remarks = [one for one in faulty.symptoms if fault.is_error and one.facts - experiment.inherited]
         assert state is not None
-        outcome = Outcome(state=state, start=start, sooner=sooner, logs=logs, hung_s=hung_s)
+        outcome = ExperimentResult(state=state, start=start, sooner=sooner, logs=logs, hung_s=hung_s)
         # A node that stops at an error often leaves files that an earlier experiment has already checked.
         if not experiment.pending or experiment.mode not in ERRNOS or state.identity() not in self.passed:
             outcome = await self._check(experiment, state, outcome, timeout)
@@ -91,17 +91,19 @@ class NodeBench(Bench):
         return outcome
 
     async def _inject(self, state: State | None, fault: Injection, timeout: float) -> Incarnation:
-        script = _Run.workload if state is None else _Run.recovery
+        script = _Incarnation.workload if state is None else _Incarnation.recovery
         return await self._incarnate(script, state, timeout, fault, reads=fault.at.kind in NOT_SITES)
 
-    async def _check(self, experiment: Experiment, state: State, outcome: Outcome, timeout: float) -> Outcome:
+    async def _check(
+        self, experiment: Experiment, state: State, outcome: ExperimentResult, timeout: float
+    ) -> ExperimentResult:
         """Start the node on the files of `state`, and add the result of the check to the outcome."""
         began = time.monotonic()
-        recovery = last = await self._incarnate(_Run.recovery, state, timeout, reads=experiment.records_reads)
+        recovery = last = await self._incarnate(_Incarnation.recovery, state, timeout, reads=experiment.records_reads)
         outcome = replace(outcome, recovery=recovery, recovery_s=time.monotonic() - began)
         logs = [*outcome.logs, ("the next start, without faults", recovery.log)]
         if not recovery.symptoms and _needs_second_start(experiment.mode, state, recovery):
-            last = await self._incarnate(_Run.recovery, recovery.killed(), timeout)
+            last = await self._incarnate(_Incarnation.recovery, recovery.killed(), timeout)
             logs.append((SECOND_START, last.log))
         if not last.symptoms:
             self.passed.add(state.identity())
@@ -132,7 +134,7 @@ class NodeBench(Bench):
             record.set_up_at = 0 if state.set_up else None
             record.omitted = state.omitted
         await self.begin(NODE, triggers_of(fault), history=record.operations, phase=phase, hold_s=hold_s, reads=reads)
-        run = _Run(self, fault, timeout, record)
+        run = _Incarnation(self, fault, timeout, record)
         try:
             await run.supervise(script(run))
             if fault is not None and fault.graceful and await self.victim() and self.cluster.running():
@@ -148,7 +150,7 @@ class NodeBench(Bench):
         return record
 
 
-class _Run(Run):
+class _Incarnation(Run):
     """One run of the node, from its start to its exit."""
 
     def __init__(self, bench: Bench, fault: Injection | None, timeout: float, record: Incarnation) -> None:
@@ -165,7 +167,7 @@ class _Run(Run):
             return not self.fault.is_error or await self._has_given_up()
         # An embedded store has finished its recovery when it answers, so there is no need to wait for the timeout.
         if self._is_embedded and self.talk.failures and await self._has_given_up():
-            raise Refused(self.talk.last_error)
+            raise NotCompleted(self.talk.last_error)
         return False
 
     async def _has_given_up(self) -> bool:
@@ -245,7 +247,7 @@ class _Run(Run):
             await asyncio.sleep(SETTLE_S)
 
 
-_Script = Callable[[_Run], Coroutine[Any, Any, None]]
+_Script = Callable[[_Incarnation], Coroutine[Any, Any, None]]
 
 
 def _needs_second_start(mode: str, state: State, recovery: Incarnation) -> bool:

@@ -29,9 +29,9 @@ from seatrial.harness.explore.records import (
     RANK,
     SINGLE_NODE_MODES,
     Experiment,
+    ExperimentResult,
     Incarnation,
     Injection,
-    Outcome,
     Phase,
     Point,
     Site,
@@ -71,7 +71,7 @@ class Lane(Enum):
 SHARES = {Lane.RECOVERY_ERRORS: 4, Lane.POWER: 2, Lane.NAME_KILLS: 2, Lane.ORDERINGS: 1, Lane.OTHER: 1, Lane.LAST: 1e-9}
 
 
-class Place(NamedTuple):
+class SiteInContext(NamedTuple):
     """A site in one context. The plan crashes the node at one occurrence of each place."""
 
     site: Site
@@ -84,20 +84,20 @@ class Place(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Entry:
+class PlannedExperiment:
     """An experiment in the plan, and its outcome once it has run."""
 
     experiment: Experiment
     position: int
     cells: list[tuple[Site, str]] = field(default_factory=list)  # The sites and modes that it covers.
     key: str = ""  # A name that the same experiment also has in the plan for another recording.
-    outcome: Outcome | None = None
+    outcome: ExperimentResult | None = None
     taken: bool = False
     skipped: bool = False
     fails_place: tuple[str, str, int] | None = None  # For an error in a change, its phase, label and position.
     expand: Callable[[], None] | None = None  # For a placeholder, the function that queues the real experiment.
     number: int = 0  # The position in the order of completion, from 1.
-    followers: Sequence[Entry] = ()  # The experiments that its outcome added to the plan.
+    followers: Sequence[PlannedExperiment] = ()  # The experiments that its outcome added to the plan.
 
 
 class Plan:
@@ -110,23 +110,23 @@ class Plan:
     repeated, and the others come last. If there are `phases`, only they get faults.
     """
 
-    baseline: Entry
+    baseline: PlannedExperiment
 
     def __init__(self, modes: Collection[str], earlier: Mapping[str, bool], phases: Collection[str] = ()) -> None:
-        self.entries: list[Entry] = []
+        self.entries: list[PlannedExperiment] = []
         self.sites: dict[Site, None] = {}
         self.names: dict[str, str] = {}  # For each label, an operation that has it, with its real name.
         self.modes = [mode for mode in MODES if mode in modes]
         self.earlier = earlier
         self.repetitions = 0  # The calls in long loops that get no error of their own.
         self._phases = phases
-        self._queues: dict[tuple[Lane, str], list[tuple[int, int, Entry]]] = {}
+        self._queues: dict[tuple[Lane, str], list[tuple[int, int, PlannedExperiment]]] = {}
         self._served: Counter[Lane] = Counter()
         self._tried: set[str] = set()
         self._posix_failures = self._completed = 0
         self._arrivals = count()
 
-    def pop(self) -> Entry | None:
+    def pop(self) -> PlannedExperiment | None:
         """Remove and return the next experiment, or None if the queue is empty."""
         while waiting := [name for name, queue in self._queues.items() if queue]:
             lane, mode = min(waiting, key=self._urgency)
@@ -136,14 +136,14 @@ class Plan:
                 return entry
         return None
 
-    def pop_required(self) -> Entry | None:
+    def pop_required(self) -> PlannedExperiment | None:
         """Remove and return an experiment that VALID still requires, or None if none is waiting."""
         while waiting := [entry for entry in self.required() if not entry.taken]:
             if self._take(waiting[0]):
                 return waiting[0]
         return None
 
-    def _take(self, entry: Entry) -> bool:
+    def _take(self, entry: PlannedExperiment) -> bool:
         """Mark an entry as taken, and return whether it is an experiment to run."""
         entry.taken = True
         if entry.expand is not None:
@@ -157,14 +157,14 @@ class Plan:
             self._tried.update(mode for _, mode in entry.cells)
         return not entry.skipped
 
-    def uncrashed(self) -> dict[Site, Entry]:
+    def uncrashed(self) -> dict[Site, PlannedExperiment]:
         """Return each site that still awaits its first crash, with an experiment that would crash the node there.
 
         If no mode of the plan is a crash, any fault counts.
         """
         modes = set(CRASHES).intersection(self.modes) or set(self.modes)
         crashed: set[Site] = set()
-        waiting: dict[Site, Entry] = {}
+        waiting: dict[Site, PlannedExperiment] = {}
         for entry in sorted(self.entries, key=lambda one: one.experiment.mode != "power"):
             for site in (site for site, mode in entry.cells if mode in modes):
                 if entry.outcome is None and not entry.skipped:
@@ -173,16 +173,16 @@ class Plan:
                     crashed.add(site)
         return {site: entry for site, entry in waiting.items() if site not in crashed}
 
-    def required(self) -> list[Entry]:
+    def required(self) -> list[PlannedExperiment]:
         """Return the unfinished experiments without which a mode would stay untried, or a site without a crash."""
         tried = {mode for entry, outcome in self.outcomes() if outcome.reached for _, mode in entry.cells}
-        untried: dict[str, Entry] = {}
+        untried: dict[str, PlannedExperiment] = {}
         for entry in reversed(self.entries):
             if entry.outcome is None and not entry.skipped:
                 untried.update((mode, entry) for _, mode in entry.cells if mode not in tried)
         return list(dict.fromkeys((*untried.values(), *self.uncrashed().values(), *self.unfailed())))
 
-    def unfailed(self) -> list[Entry]:
+    def unfailed(self) -> list[PlannedExperiment]:
         """Return an experiment for each place in the program that changes a file, and has had no error yet."""
         done = {entry.fails_place for entry, _ in self.outcomes()}
         waiting = {one.fails_place: one for one in reversed(self.entries) if one.fails_place not in done}
@@ -193,7 +193,7 @@ class Plan:
         turn = (self._served[lane] + 1) / SHARES[lane]
         return (1, turn, priority, arrival) if mode in self._tried else (0, priority, RANK[mode], -SHARES[lane])
 
-    def complete(self, entry: Entry, outcome: Outcome) -> None:
+    def complete(self, entry: PlannedExperiment, outcome: ExperimentResult) -> None:
         """Store an outcome. One that passed loses its logs and operations, because thousands may pass."""
         entry.taken = True
         entry.number = self._completed = self._completed + 1
@@ -201,13 +201,13 @@ class Plan:
         summary = replace(outcome, state=None, start=None, sooner=(), recovery=None, left=None, logs=())
         entry.outcome = outcome if outcome.symptoms or outcome.error else summary
 
-    def outcomes(self) -> list[tuple[Entry, Outcome]]:
+    def outcomes(self) -> list[tuple[PlannedExperiment, ExperimentResult]]:
         return [(entry, entry.outcome) for entry in self.entries if entry.outcome is not None]
 
     def settled(self) -> dict[str, bool]:
         """Return the argument `earlier` for resuming. An experiment with unfinished followers must run again."""
 
-        def is_done(entry: Entry) -> bool:
+        def is_done(entry: PlannedExperiment) -> bool:
             has_run = entry.taken if entry.expand else entry.outcome is not None
             return entry.skipped or (has_run and all(map(is_done, entry.followers)))
 
@@ -224,18 +224,18 @@ class Plan:
     def _includes(self, phase: str) -> bool:
         return not self._phases or phase in self._phases
 
-    def _push(self, entry: Entry, lane: Lane, priority: int) -> None:
+    def _push(self, entry: PlannedExperiment, lane: Lane, priority: int) -> None:
         self.entries.append(entry)
         self.sites.update((site, None) for site, _ in entry.cells)
         fault = entry.experiment.trail[-1]
         self.names.setdefault(fault.file or fault.at.label, fault.shown)
         if self.earlier.get(entry.key):
-            entry.outcome, entry.taken = Outcome(), True
+            entry.outcome, entry.taken = ExperimentResult(), True
         elif entry.key in self.earlier:
             lane, priority = Lane.LAST, 99
         self._enqueue(entry, lane, entry.experiment.mode, priority)
 
-    def _enqueue(self, entry: Entry, lane: Lane, mode: str, priority: int) -> None:
+    def _enqueue(self, entry: PlannedExperiment, lane: Lane, mode: str, priority: int) -> None:
         heapq.heappush(self._queues.setdefault((lane, mode), []), (priority, next(self._arrivals), entry))
 
 
@@ -253,8 +253,8 @@ class NodePlan(Plan):
         super().__init__(modes, earlier, phases)
         self._rng = Rng(seed).child("orderings")
         self._recorded = recorded
-        self._by_state: dict[tuple[object, ...], Entry] = {}
-        self._crashed: set[Place] = set()
+        self._by_state: dict[tuple[object, ...], PlannedExperiment] = {}
+        self._crashed: set[SiteInContext] = set()
         self._failed: set[tuple[str, str]] = set()
         self._sampled: set[tuple[str, str]] = set()
         self._failed_labels: set[tuple[str, bool, str]] = set()
@@ -263,14 +263,18 @@ class NodePlan(Plan):
         self._add(recorded, Experiment(trail=()))
         self._add_corruptions()
 
-    def complete(self, entry: Entry, outcome: Outcome) -> None:
+    def complete(self, entry: PlannedExperiment, outcome: ExperimentResult) -> None:
         """Store the outcome of an experiment, and queue experiments that inject a second fault during its recovery."""
         super().complete(entry, outcome)
         experiment, recovery, planned = entry.experiment, outcome.recovery, len(self.entries)
         *earlier, last = experiment.trail
         for fault, state in outcome.sooner:
             sooner = replace(experiment, trail=(*earlier, fault), state=state, pending=())
-            self._push(Entry(sooner, entry.position, entry.cells, f"{entry.key} {fault.sudden}"), _error_lane(last), 1)
+            self._push(
+                PlannedExperiment(sooner, entry.position, entry.cells, f"{entry.key} {fault.sudden}"),
+                _error_lane(last),
+                1,
+            )
         if last.is_error and all(fault.sudden for fault, _ in outcome.sooner):  # The shutdown made no difference.
             trail = (*earlier, msgspec.structs.replace(last, graceful=False))
             entry.experiment = experiment = replace(
@@ -298,14 +302,14 @@ class NodePlan(Plan):
                 break
         yield self._shutdown, last
 
-    def _baseline(self, recorded: Incarnation) -> Entry:
+    def _baseline(self, recorded: Incarnation) -> PlannedExperiment:
         """Kill the node at the end of the workload, where its recovery has the most data to read."""
         points = _crash_points(recorded)
         index = max((index for index, point in points.items() if point.phase != Phase.SHUTDOWN), default=max(points))
         state = recorded.crash(index + 1, "kill")
         assert state is not None
         experiment = Experiment(trail=(_crash(recorded, "kill", index, points),), state=state, records_reads=True)
-        self.entries.append(entry := Entry(experiment, index, taken=True))
+        self.entries.append(entry := PlannedExperiment(experiment, index, taken=True))
         self._by_state[state.identity()] = entry
         return entry
 
@@ -324,7 +328,11 @@ class NodePlan(Plan):
         self._add_errors(run, parent, site_of)
 
     def _add_crashes(
-        self, run: Incarnation, parent: Experiment, points: Mapping[int, Point], places: Mapping[Place, list[int]]
+        self,
+        run: Incarnation,
+        parent: Experiment,
+        points: Mapping[int, Point],
+        places: Mapping[SiteInContext, list[int]],
     ) -> None:
         # Sort by position, so that a state that several sites share is reported under the earliest site.
         wanted = {place for place in places if self._includes(place.site.phase)}
@@ -332,19 +340,19 @@ class NodePlan(Plan):
         self._crashed.update(new)
 
         def add_crash(
-            mode: str, place: Place, candidates: Sequence[int], lost: orderings.Loss = (), rank: int = 0
+            mode: str, place: SiteInContext, candidates: Sequence[int], lost: orderings.Loss = (), rank: int = 0
         ) -> None:
             # The last occurrence at which the mode applies has the most data to lose.
             for index in reversed(candidates):
                 if (state := run.crash(index + 1, mode, lost=lost)) is not None:
                     trail = (*parent.trail, _crash(run, mode, index, points, lost))
                     key = place.key(f"{mode} {rank}" if lost else mode)
-                    entry = Entry(replace(parent, trail=trail, state=state), index, key=key)
+                    entry = PlannedExperiment(replace(parent, trail=trail, state=state), index, key=key)
                     is_suspect = place.acknowledged and _drops_request(run, index, state)
                     self._add_crash(entry, place, is_suspect=is_suspect)
                     return
 
-        def add_orderings(place: Place, candidates: Sequence[int]) -> None:
+        def add_orderings(place: SiteInContext, candidates: Sequence[int]) -> None:
             index = max(reversed(candidates), key=partial(_unsynced_size, run))
             rng = self._rng.child(repr(place))
             is_repetition = place.site.phase == Phase.RECOVERED or run.operations[index].kind != "write"
@@ -352,13 +360,13 @@ class NodePlan(Plan):
             for rank, lost in enumerate(orderings.losses(run.operations[: index + 1], rng)[:limit]):
                 defer("reorder", place, index, partial(add_crash, "reorder", place, [index], lost, rank), rank)
 
-        def defer(mode: str, place: Place, index: int, expand: Callable[[], None], rank: int = 0) -> None:
+        def defer(mode: str, place: SiteInContext, index: int, expand: Callable[[], None], rank: int = 0) -> None:
             experiment = Experiment(trail=(*parent.trail, Injection(mode, points[index])))
             has_data = place.site.phase != Phase.FIRST_BOOT
             lane, priority = _crash_order(mode, place, len(parent.trail), has_data=has_data)
             if place.acknowledged and mode == "power" and not parent.trail:
                 priority = -1
-            self._push(Entry(experiment, index, [(place.site, mode)], expand=expand), lane, priority + rank)
+            self._push(PlannedExperiment(experiment, index, [(place.site, mode)], expand=expand), lane, priority + rank)
 
         large = _is_large(run)
         # A crash before a further write leaves no subset that a crash after that write cannot leave.
@@ -388,12 +396,12 @@ class NodePlan(Plan):
             self._failed_labels.update([way] if has_data else [])
             # A program rarely takes a failed fstat for a missing file, as it does with the other lookups.
             priority = (start is None) + 2 * (not is_new) + 2 * (not has_data) + fault.at.label.startswith("fstat")
-            entry = Entry(experiment, index, [(site, fault.mode)], repr((fault.mode, fault.at[:2], which)))
+            entry = PlannedExperiment(experiment, index, [(site, fault.mode)], repr((fault.mode, fault.at[:2], which)))
             if fault.at.kind not in NOT_SITES:
                 entry.fails_place = (fault.at.phase, fault.at.label, which)
             self._push(entry, _error_lane(fault) if is_new else Lane.OTHER, priority + min(which, 4))
 
-    def _add_crash(self, entry: Entry, place: Place, *, is_suspect: bool) -> None:
+    def _add_crash(self, entry: PlannedExperiment, place: SiteInContext, *, is_suspect: bool) -> None:
         state, mode = entry.experiment.state, entry.experiment.mode
         assert state is not None
         site = place.site
@@ -431,7 +439,7 @@ class NodePlan(Plan):
                 site = Site("stopped", "", file)
                 if damaged and (identity := damaged.identity()) not in self._by_state:
                     key = repr((mode, file, percent, stop.graceful))
-                    entry = Entry(Experiment(trail=(fault,), state=damaged), 0, [(site, mode)], key)
+                    entry = PlannedExperiment(Experiment(trail=(fault,), state=damaged), 0, [(site, mode)], key)
                     self._by_state[identity] = entry
                     self._push(entry, Lane.OTHER, priority)
 
@@ -458,16 +466,16 @@ class NodePlan(Plan):
                     yield index, which, Injection(mode, point, graceful=graceful, shown=shown(run.operations[index]))
 
 
-def _places(run: Incarnation, site_of: Mapping[int, Site]) -> dict[Place, list[int]]:
+def _places(run: Incarnation, site_of: Mapping[int, Site]) -> dict[SiteInContext, list[int]]:
     """Return the indexes of the operations at each place, in order."""
     requests = sorted(step.sent for step in run.steps)
     repeats: Counter[tuple[object, ...]] = Counter()
-    places: dict[Place, list[int]] = {}
+    places: dict[SiteInContext, list[int]] = {}
     for index, site in reversed(list(site_of.items())):
         context = request_at(run, index)
         scope = (site, context, bisect_right(requests, index))
         limit = 2 * ENDS_OF_COMMAND if site.phase == Phase.COMMAND else REPEATS_MAX
-        places.setdefault(Place(site, *context, min(repeats[scope], limit)), []).append(index)
+        places.setdefault(SiteInContext(site, *context, min(repeats[scope], limit)), []).append(index)
         repeats[scope] += 1
     return {place: indexes[::-1] for place, indexes in places.items()}
 
@@ -476,7 +484,7 @@ def _unsynced_size(run: Incarnation, index: int) -> int:
     return min(PIECES_ENOUGH, len(unsynced_pieces(run.operations[: index + 1])))
 
 
-def _understates(twin: Entry, mode: str) -> bool:
+def _understates(twin: PlannedExperiment, mode: str) -> bool:
     """Return whether an experiment would report a state as less likely than it is, since `mode` leaves it too."""
     return twin.experiment.mode in ("zeros", "reorder", "posix") and RANK[mode] < RANK[twin.experiment.mode]
 
@@ -489,7 +497,7 @@ def _error_lane(fault: Injection) -> Lane:
     )
 
 
-def _crash_order(mode: str, place: Place, earlier_faults: int, *, has_data: bool) -> tuple[Lane, int]:
+def _crash_order(mode: str, place: SiteInContext, earlier_faults: int, *, has_data: bool) -> tuple[Lane, int]:
     """Return the lane and the priority of a crash."""
     if mode == "reorder":
         return Lane.ORDERINGS, 1 + 2 * earlier_faults + 2 * (not has_data)
@@ -548,7 +556,7 @@ class ClusterPlan(Plan):
                 repeats[role, point.label, is_error] += 1
         self._add_corruptions([one for one in found if one[2].phase.startswith(Phase.LAG)])
         steady = next(point for _, _, point in found if not point.phase.startswith(Phase.FIRST_BOOT))
-        self.baseline = Entry(Experiment(trail=(Injection("kill", steady),)), 0)
+        self.baseline = PlannedExperiment(Experiment(trail=(Injection("kill", steady),)), 0)
         self.entries.append(self.baseline)
 
     def _add_corruptions(self, found: Sequence[tuple[Incarnation, int, Point]]) -> None:
@@ -564,7 +572,7 @@ class ClusterPlan(Plan):
         if not self._includes(site.phase):
             return
         key = repr(fault).partition(", lost=")[0] + ")"  # Stored checkpoints name only the fields before that one.
-        entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, fault.mode)], key)
+        entry = PlannedExperiment(Experiment(trail=(fault,), pending=(fault,)), position, [(site, fault.mode)], key)
         self._push(entry, Lane.OTHER, priority)
 
     def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:

@@ -29,14 +29,14 @@ from seatrial.harness.explore.programs import ShellCommands
 from seatrial.harness.explore.records import (
     NOT_SITES,
     Experiment,
+    ExperimentResult,
     Harm,
     Incarnation,
     Injection,
-    Outcome,
     Phase,
+    RecoverySymptom,
     State,
     Step,
-    Symptom,
 )
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
@@ -82,7 +82,9 @@ class ProgramBench(NodeBench):
             recorded[0].problems = [*recorded[0].problems, ACCEPTS_NOTHING]
         return recorded
 
-    async def _check(self, experiment: Experiment, state: State, outcome: Outcome, timeout: float) -> Outcome:
+    async def _check(
+        self, experiment: Experiment, state: State, outcome: ExperimentResult, timeout: float
+    ) -> ExperimentResult:
         began = time.monotonic()
         symptoms, log = await self._run_check(status_in(state), timeout)
         logs = [*outcome.logs, ("the check", log)]
@@ -130,10 +132,10 @@ class ProgramBench(NodeBench):
         finally:
             await self.release(NODE)
 
-    async def _run_check(self, status: int, timeout: float) -> tuple[list[Symptom], str]:
+    async def _run_check(self, status: int, timeout: float) -> tuple[list[RecoverySymptom], str]:
         self._commands.command_status = status
         result, log = await self._run_helper(self._commands.commands.check, timeout)
-        symptom = Symptom(Harm.CHECK_FAILS, (_failure("the check", result, log),), timed_out=result is None)
+        symptom = RecoverySymptom(Harm.CHECK_FAILS, (_failure("the check", result, log),), timed_out=result is None)
         return [] if result == 0 else [symptom], log
 
     async def _inject(self, state: State | None, fault: Injection | None, timeout: float) -> Incarnation:

@@ -180,7 +180,7 @@ class Step(NamedTuple):
         return self.completion.type is OpType.OK
 
 
-class Symptom(NamedTuple):
+class RecoverySymptom(NamedTuple):
     """A problem found when a node was checked after a fault, such as a lost write or a failure to start."""
 
     kind: str
@@ -189,7 +189,7 @@ class Symptom(NamedTuple):
     timed_out: bool = False  # Whether a busy machine could explain the symptom.
 
 
-class Launch(NamedTuple):
+class NodeCommand(NamedTuple):
     """How a node is started, with $DATA in place of its directory."""
 
     argv: Sequence[str]
@@ -235,11 +235,11 @@ class Incarnation:
     set_up_at: int | None = None
     responded_at: int | None = None  # The position after the request that met an injected error.
     terminated_at: int | None = None  # The position at which the node got SIGTERM after an injected error.
-    symptoms: list[Symptom] = field(default_factory=list)
+    symptoms: list[RecoverySymptom] = field(default_factory=list)
     fired: bool = False
     log: str = ""
     problems: Sequence[str] = ()
-    hung_s: float = 0.0  # See `Outcome.hung_s`.
+    hung_s: float = 0.0  # See `ExperimentResult.hung_s`.
     omitted: tuple[int, ...] = ()  # See `Injection.omitted`.
 
     def crash(
@@ -297,7 +297,7 @@ class Experiment:
     trail: tuple[Injection, ...]  # All faults since the first boot, including those that produced `state`.
     state: State | None = None  # None stands for an empty directory.
     pending: tuple[Injection, ...] = ()
-    # The `Symptom.facts` that an earlier fault in `trail` already explains.
+    # The `RecoverySymptom.facts` that an earlier fault in `trail` already explains.
     inherited: frozenset[tuple[object, ...]] = frozenset()
     auto_da_alloc: bool = False
     records_reads: bool = False  # Whether the opens and reads of the recovery become sites for errors.
@@ -312,18 +312,18 @@ class Experiment:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Outcome:
+class ExperimentResult:
     """The result of an experiment. `error` describes a failure of the harness."""
 
     reached: bool = True
     error: str = ""
-    symptoms: Sequence[Symptom] = ()
+    symptoms: Sequence[RecoverySymptom] = ()
     state: State | None = None  # The state that was checked.
     start: State | None = None  # The state in which the run with the last fault began.
     # The states that an error would have left if the node had been killed sooner, each with the fault that leaves it.
     sooner: Sequence[tuple[Injection, State]] = ()
     left: State | None = None  # The state that the failed check of a single node left.
-    launch: Launch | None = None  # It is set if there are symptoms.
+    launch: NodeCommand | None = None  # It is set if there are symptoms.
     node: int = 1  # The node into which the fault was injected.
     abstained: bool = False  # That node did not form a majority with the lagging nodes until the others returned.
     recovery: Incarnation | None = None
@@ -338,5 +338,5 @@ class Outcome:
     def kinds(self) -> set[str]:
         return {symptom.kind for symptom in self.symptoms}
 
-    def symptom(self, kind: str) -> Symptom:
+    def symptom(self, kind: str) -> RecoverySymptom:
         return next(one for one in self.symptoms if one.kind == kind)

@@ -23,7 +23,7 @@ from seatrial.harness.explore.coverage import coverage_of
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.node_bench import SECOND_START
-from seatrial.harness.explore.records import MODES, NOT_SITES, Harm, Injection, Outcome, State, strongest_mode
+from seatrial.harness.explore.records import MODES, NOT_SITES, ExperimentResult, Harm, Injection, State, strongest_mode
 from seatrial.harness.explore.reproducer import SCRIPT, Script
 from seatrial.harness.explore.severity import severity_of
 from seatrial.harness.explore.subject import Subject
@@ -173,7 +173,7 @@ def _save_state(subject: Subject, state: State, directory: Path) -> None:
     tree.lay_out(directory / "data", private=has_private and not subject.home_copies)
 
 
-def _cause(outcome: Outcome, fault: Injection, routine: Collection[str]) -> str:
+def _cause(outcome: ExperimentResult, fault: Injection, routine: Collection[str]) -> str:
     """Return the log line that names the cause: the reaction to an injected error, or else the last complaint."""
     if fault.is_error and len(outcome.logs) > 1:
         lines = outcome.logs[-2 - (outcome.logs[-1][0] == SECOND_START)][1].splitlines()
@@ -204,7 +204,7 @@ def _damaged(found: Confirmation) -> list[str]:
     return [f"{path} {text}" for path, text in files.items()]
 
 
-def _last_operations(outcome: Outcome) -> list[str]:
+def _last_operations(outcome: ExperimentResult) -> list[str]:
     """Return the last file operations before the crash, or those around the injected error."""
     assert outcome.state is not None
     shown = [one for one in outcome.state.before if one.error or not (one.external or one.kind in NOT_SITES)]

@@ -13,8 +13,8 @@ from typing import Any, Final
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
 from seatrial.harness.explore.bench import NODE, Bench
-from seatrial.harness.explore.conversation import Conversation, Refused
-from seatrial.harness.explore.records import Harm, Injection, Step, Symptom
+from seatrial.harness.explore.conversation import Conversation, NotCompleted
+from seatrial.harness.explore.records import Harm, Injection, RecoverySymptom, Step
 from seatrial.harness.explore.registers import Abilities, Registers
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import Request, SetupFailed
@@ -40,7 +40,7 @@ class Run(ABC):
         self.fault = fault
         self.timeout = timeout
         self.omitted = frozenset(omitted)  # See `Injection.omitted`.
-        self.symptoms: list[Symptom] = []
+        self.symptoms: list[RecoverySymptom] = []
         self.stage = Harm.NO_START  # The kind of symptom to report if the current step fails.
         self.suspect = NODE  # The node whose log is most likely to explain a failure.
         self.talk = self.converse(steps)
@@ -66,12 +66,12 @@ class Run(ABC):
                     return
             task.result()
             self.require_running()
-        except (Refused, NodeExited, DeadlineExceeded, SetupFailed) as error:
+        except (NotCompleted, NodeExited, DeadlineExceeded, SetupFailed) as error:
             if exited := self.bench.unexpected_exit():
                 self.suspect = exited.node or self.suspect
             reason = f"{exited.who} {exited.how}" if exited else " ".join(str(error).partition("\n  | ")[0].split())
             if not await self.bench.victim():  # After the fault, a node may stop or reject requests.
-                self.symptoms.append(Symptom(self.stage, (reason,), timed_out=exited is None))
+                self.symptoms.append(RecoverySymptom(self.stage, (reason,), timed_out=exited is None))
         finally:
             await cancellation.cancel_or_abandon([task])
 
@@ -100,8 +100,8 @@ class Run(ABC):
 
         try:
             await self.talk.until(attempt, self.timeout)
-        except Refused as error:
-            raise Refused(f"the maintenance operation {operation} failed: {error}") from None
+        except NotCompleted as error:
+            raise NotCompleted(f"the maintenance operation {operation} failed: {error}") from None
 
     async def _attempt(self, call: Awaitable[object]) -> bool:
         try:
@@ -120,7 +120,7 @@ class Run(ABC):
         if self.bench.subject.register_client() is None:
             found = Abilities(dialect=await find_dialect(with_http(self.talk.endpoints, "kv"), timeout=self.timeout))
         if obstacle := await self._obstacle_to(found):
-            raise Refused(f"a value that was written cannot be read back ({obstacle})")
+            raise NotCompleted(f"a value that was written cannot be read back ({obstacle})")
         long_values = not await self._obstacle_to(replace(found, long_values=True))
         deletes = not await self._obstacle_to(replace(found, deletes=True))
         self.bench.learn(abilities=replace(found, long_values=long_values, deletes=deletes))

@@ -66,7 +66,7 @@ class _Counters(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Prepared:
+class _PreparedStatement:
     """A prepared statement. `unsent_types` are its parameters' types, if their request never reached the server."""
 
     statements: Sequence[Statement]
@@ -100,7 +100,7 @@ class MysqlSession(DatabaseSession):
         super().__init__(wire)
         self._greeting = b""
         self._capabilities = 0  # those that both sides have announced
-        self._prepared: dict[bytes, _Prepared] = {}
+        self._prepared: dict[bytes, _PreparedStatement] = {}
         self._response: MysqlResponse | None = None  # the one that is arriving
         self._status = AUTOCOMMIT
         self._transaction = Transaction()
@@ -154,7 +154,9 @@ class MysqlSession(DatabaseSession):
         else:
             response = yield from self._call(message, Route.CLIENT, command)
             if command == packets.PREPARE and not response.error:
-                prepared = _Prepared(statements_of(body, DIALECT), int.from_bytes(response.first[7:9], "little"))
+                prepared = _PreparedStatement(
+                    statements_of(body, DIALECT), int.from_bytes(response.first[7:9], "little")
+                )
                 self._prepared[LAST_PREPARED] = self._prepared[response.first[1:5]] = prepared
 
     def _execute(self, message: bytes, statements: Sequence[Statement]) -> Steps[None]:

@@ -43,7 +43,7 @@ def capabilities_of_server(greeting: bytes) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class StatementResult:
     """The end of one statement's result. `rows` were changed or returned, and `status` has the server's flags."""
 
     rows: int
@@ -56,7 +56,7 @@ class MysqlResponse(Response):
 
     command: int
     capabilities: int
-    results: list[Result] = field(default_factory=list)
+    results: list[StatementResult] = field(default_factory=list)
     first: bytes = b""  # the first payload
     is_complete: bool = False
     awaits_client: bool = False  # True during a login, and while the client sends a file.
@@ -132,7 +132,7 @@ class MysqlResponse(Response):
         self._end_result(payload, rows)
 
     def _end_result(self, payload: bytes, rows: int) -> None:
-        self.results.append(Result(rows, payload[self._status_position(payload)]))
+        self.results.append(StatementResult(rows, payload[self._status_position(payload)]))
 
     def _status_position(self, payload: bytes) -> int:
         if payload[0] == EOF and self._has_eof:

@@ -67,7 +67,7 @@ async def _read_violation(output: asyncio.StreamReader) -> str:
     return (await output.read()).decode().strip()
 
 
-class Watch:
+class RecentRecordsCheck:
     """Checks the most recent records of a run in progress."""
 
     def __init__(self, trial: Trial, kept: int = KEPT) -> None:
@@ -110,7 +110,7 @@ class Watch:
 
 def first_violation(run: RunDirectory, sleep: Callable[[float], None] = time.sleep) -> str:
     """Wait for a violation in the records of a run in progress, and return it."""
-    watch = Watch(Trial.load(run.trial))
+    watch = RecentRecordsCheck(Trial.load(run.trial))
     ops, statuses = RecordReader(run.history, Op), RecordReader(run.status, StatusSample)
     faults = RecordReader(run.faults, FaultEvent)
     while True:

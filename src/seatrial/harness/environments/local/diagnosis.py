@@ -38,7 +38,7 @@ class Weight(IntEnum):
     CONFLICT = 2  # Nodes compete for one resource.
 
 
-class Finding(NamedTuple):
+class Mismatch(NamedTuple):
     """A difference from the description, with its fix. It is an error if a trial cannot be trusted because of it."""
 
     text: str
@@ -52,14 +52,14 @@ def _processes(cluster: ProcessCluster) -> Iterator[tuple[Node, list[int]]]:
             yield place, family(state.pid)
 
 
-def port_findings(cluster: ProcessCluster) -> list[Finding]:
+def port_findings(cluster: ProcessCluster) -> list[Mismatch]:
     """Return the undeclared, unused and wildcard ports. Each is reported once, for the first node that has it."""
-    found: dict[object, Finding] = {}
+    found: dict[object, Mismatch] = {}
     for node, pids in _processes(cluster):
         try:
             sockets = listeners_of(pids)
         except PermissionError as error:
-            return [Finding(f"the ports of node {node.id} could not be examined: {error}")]
+            return [Mismatch(f"the ports of node {node.id} could not be examined: {error}")]
         declared = {node.address(name).port: name for name in cluster.driver.ports}
         reachable = set()
         for one in sorted(
@@ -72,23 +72,25 @@ def port_findings(cluster: ProcessCluster) -> list[Finding]:
                 fix = fix if one.protocol == "tcp" else f"if nodes use this port, {USE_NETNS}"
                 found.setdefault(
                     (one.protocol, at.port),
-                    Finding(f"{said} ({one.protocol}), which is not declared; {fix}", weight=Weight.INCIDENTAL),
+                    Mismatch(f"{said} ({one.protocol}), which is not declared; {fix}", weight=Weight.INCIDENTAL),
                 )
             elif at.host not in (ANY_HOST, node.address(name).host):
                 found.setdefault(
-                    ("host", name), Finding(f"{said} instead of {node.address(name)}; pass it {{{name}_host}}")
+                    ("host", name), Mismatch(f"{said} instead of {node.address(name)}; pass it {{{name}_host}}")
                 )
             if at.host == ANY_HOST and not cluster.has_packets and one.protocol == "tcp":
                 fix = f"make it listen on {{{name or 'peer'}_host}}, or {USE_NETNS}"
-                found.setdefault(("any", name or at.port), Finding(f"{said}, which other nodes and hosts share; {fix}"))
+                found.setdefault(
+                    ("any", name or at.port), Mismatch(f"{said}, which other nodes and hosts share; {fix}")
+                )
             reachable.add(name)
         for name in sorted(set(declared.values()) - reachable):
             fix = f"pass it {{{name}_address}}, or correct [ports]"
-            found.setdefault(name, Finding(f"node {node.id} does not listen on its port {name}; {fix}"))
+            found.setdefault(name, Mismatch(f"node {node.id} does not listen on its port {name}; {fix}"))
     return list(found.values())
 
 
-def file_findings(cluster: ProcessCluster) -> list[Finding]:
+def file_findings(cluster: ProcessCluster) -> list[Mismatch]:
     """Return the files outside a node's data directory that it holds open for writing, or created where it runs."""
     for node, pids in _processes(cluster):
         home = cluster.run.node(node.id)
@@ -102,14 +104,14 @@ def file_findings(cluster: ProcessCluster) -> list[Finding]:
         if outside:
             listed = ", ".join(outside[:3]) + (f" and {len(outside) - 3} more files" if outside[3:] else "")
             fix = "disk faults, power failures and wipes reach only {data_dir}, so make it store its data there"
-            return [Finding(f"node {node.id} writes {listed} outside its data directory; {fix}", is_error=True)]
+            return [Mismatch(f"node {node.id} writes {listed} outside its data directory; {fix}", is_error=True)]
     return []
 
 
-def sharing_findings(cluster: ProcessCluster) -> list[Finding]:
+def sharing_findings(cluster: ProcessCluster) -> list[Mismatch]:
     """Return one finding for each kind of path that nodes share. Namespaces do not separate these."""
     shared = shared_paths({node.id: pids for node, pids in _processes(cluster)})
-    found: dict[str, Finding] = {}
+    found: dict[str, Mismatch] = {}
     for (kind, path), nodes in shared.items():
         if _HARMLESS.search(path) or path == "/tmp/":
             continue
@@ -117,7 +119,7 @@ def sharing_findings(cluster: ProcessCluster) -> list[Finding]:
         if number := re.search(r"\b\d{4,5}\b", Path(path).name):
             fix = f'if {number[0]} derives from a port, give each node its own [ports], such as "7000 + {{node}}"'
         text = f"nodes {', '.join(map(str, nodes))} share the {kind} {path}; {fix}"
-        found.setdefault(kind, Finding(text, is_error=kind != "directory", weight=Weight.CONFLICT))
+        found.setdefault(kind, Mismatch(text, is_error=kind != "directory", weight=Weight.CONFLICT))
     return list(found.values())
 
 
@@ -153,7 +155,7 @@ def check_health_port(cluster: ProcessCluster) -> None:
         )
 
 
-def strongest(findings: Iterable[Finding]) -> list[Finding]:
+def strongest(findings: Iterable[Mismatch]) -> list[Mismatch]:
     """Return the few findings with the best evidence, the best first."""
     return sorted(findings, key=lambda finding: (finding.is_error, finding.weight), reverse=True)[:CAUSES_MAX]
 

@@ -39,7 +39,7 @@ from seatrial.harness.environments.local.linux import (
     ptrace,
     rlimits,
 )
-from seatrial.harness.environments.local.linux.disk_faults import DiskCalls, Recording
+from seatrial.harness.environments.local.linux.disk_faults import DiskCalls, OperationLog
 from seatrial.harness.environments.local.linux.signal_handlers import interrupting_signals
 from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.environments.local.process import Processes
@@ -179,7 +179,7 @@ class LocalMachines(Machines):
 
     async def record_files(
         self, node: int, *, history: Sequence[Operation] = (), phase: str = "", hold_s: float = 0, reads: bool = True
-    ) -> Recording:
+    ) -> OperationLog:
         """Record the file operations of a stopped node, beginning with its next start.
 
         The keyword arguments are passed to `DiskCalls.record`. Raises ClusterError if the node is running.

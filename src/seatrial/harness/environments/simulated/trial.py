@@ -43,7 +43,7 @@ REAL_S_MAX = 24 * 3600.0
 VIRTUAL_S_BESIDE_FAULTS = 600.0
 
 
-class Order(msgspec.Struct, frozen=True, kw_only=True):
+class SimulationOrder(msgspec.Struct, frozen=True, kw_only=True):
     """The arguments that are sent to the child process that runs the simulation. `root` is the run directory."""
 
     trial: Trial
@@ -55,7 +55,9 @@ def run_simulated(prepared: Prepared, run: RunDirectory, *, quiet: bool) -> dict
     """Run the trial in the simulator and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
     begin(prepared, run)
     result = run_forked(
-        in_replayable_process, Order(trial=prepared.trial, root=str(run.root), quiet=quiet), timeout_s=REAL_S_MAX
+        in_replayable_process,
+        SimulationOrder(trial=prepared.trial, root=str(run.root), quiet=quiet),
+        timeout_s=REAL_S_MAX,
     )
     if isinstance(result, Died):
         raise CouldNotRun(f"the simulation ended without a verdict: {result.reason}")
@@ -64,7 +66,7 @@ def run_simulated(prepared: Prepared, run: RunDirectory, *, quiet: bool) -> dict
     return result
 
 
-def in_replayable_process(order: Order) -> dict[str, Json]:
+def in_replayable_process(order: SimulationOrder) -> dict[str, Json]:
     """Simulate and check the trial. This is the entry point of the simulation process."""
     warm()
     run = RunDirectory(Path(order.root))

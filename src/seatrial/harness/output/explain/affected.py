@@ -22,7 +22,7 @@ MISORDERED: Final = frozenset({"impossible-order", "G-single-realtime", "G-singl
 HIDDEN_READS: Final = 9  # If a client hides the nodes, this many of a key's last reads are compared.
 
 
-class Symptom(Enum):
+class Fate(Enum):
     """The fate of an operation. The value is the noun for such an operation."""
 
     LOST = "lost write"
@@ -59,11 +59,11 @@ class Affected:
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class AffectedOperations:
     """The known operations with one symptom, in the order of their responses. `total` also counts unlisted ones."""
 
     anomaly: str
-    symptom: Symptom
+    symptom: Fate
     operations: Sequence[Affected]
     total: int
     is_counted: bool = False  # whether the operations beyond `operations` are known to be different
@@ -72,7 +72,7 @@ class Group:
         object.__setattr__(self, "operations", sorted(self.operations, key=lambda one: one.response.index))
 
 
-def affected_groups(verdict: Verdict, history: History) -> Iterator[Group]:
+def affected_groups(verdict: Verdict, history: History) -> Iterator[AffectedOperations]:
     """Yield the operations behind one checker's anomalies. A stale read also gives the write that it missed."""
     by_name: dict[str, list[Anomaly]] = defaultdict(list)
     for anomaly in verdict.anomalies:
@@ -80,16 +80,16 @@ def affected_groups(verdict: Verdict, history: History) -> Iterator[Group]:
             by_name[anomaly.name].append(anomaly)
     operations = _cited_operations(verdict.anomalies, history)
     for name, anomalies in by_name.items():
-        found: dict[Symptom, dict[int, Affected]] = defaultdict(dict)
+        found: dict[Fate, dict[int, Affected]] = defaultdict(dict)
         for anomaly in anomalies:
             for symptom, one in _behind(anomaly, operations):
                 found[symptom][one.request.index] = one
         if name == "diverged":
             workload = (anomalies[0].key or "").rpartition(".")[0]
-            found[Symptom.DIVERGED] = dict(enumerate(_diverged_writes(history, workload)))
+            found[Fate.DIVERGED] = dict(enumerate(_diverged_writes(history, workload)))
         for symptom, some in found.items():
-            total = len(some) if symptom in (Symptom.STALE, Symptom.MISSED) else _count(verdict, name)
-            yield Group(name, symptom, list(some.values()), max(total, len(some)))
+            total = len(some) if symptom in (Fate.STALE, Fate.MISSED) else _count(verdict, name)
+            yield AffectedOperations(name, symptom, list(some.values()), max(total, len(some)))
 
 
 def _count(verdict: Verdict, name: str) -> int:
@@ -117,7 +117,7 @@ def _cited_operations(anomalies: Sequence[Anomaly], history: History) -> dict[in
     return found
 
 
-def _behind(anomaly: Anomaly, operations: Mapping[int, Affected]) -> Iterator[tuple[Symptom, Affected]]:
+def _behind(anomaly: Anomaly, operations: Mapping[int, Affected]) -> Iterator[tuple[Fate, Affected]]:
     cited = [operations[index] for index in _events(anomaly) if index in operations]
     if not cited:
         return
@@ -126,9 +126,9 @@ def _behind(anomaly: Anomaly, operations: Mapping[int, Affected]) -> Iterator[tu
     names = {anomaly.name, anomaly.detail.get("kind")}
     if anomaly.name in LOST:
         for write in writes if _acknowledgements(anomaly) else writes[:1]:
-            yield Symptom.LOST, write
+            yield Fate.LOST, write
     elif anomaly.name in DUPLICATED and access_of(cited[0].request) == "write":
-        yield Symptom.DUPLICATED, cited[0]
+        yield Fate.DUPLICATED, cited[0]
     elif names & STALE or (names & MISORDERED and _ends_with_a_read(cited)):
         yield from _stale_read(cited)
 
@@ -138,7 +138,7 @@ def _ends_with_a_read(cited: Sequence[Affected]) -> bool:
     return bool(succeeded) and access_of(succeeded[-1].request) == "read"
 
 
-def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]:
+def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Fate, Affected]]:
     """Yield the stale read among the operations of a proof, and the last write that ended before it."""
     succeeded = [one for one in cited if one.response.type is OpType.OK]
     if not succeeded:
@@ -149,9 +149,9 @@ def _stale_read(cited: Sequence[Affected]) -> Iterator[tuple[Symptom, Affected]]
     if not earlier:
         return
     written_ns = [one.request.time_ns for one in earlier if one.is_acknowledged_write]
-    yield Symptom.STALE, replace(read, since_ns=max(written_ns, default=0), newer_on=earlier[-1].node)
+    yield Fate.STALE, replace(read, since_ns=max(written_ns, default=0), newer_on=earlier[-1].node)
     if earlier[-1].is_acknowledged_write:
-        yield Symptom.MISSED, replace(earlier[-1], until_ns=read.response.time_ns)
+        yield Fate.MISSED, replace(earlier[-1], until_ns=read.response.time_ns)
 
 
 def _diverged_writes(history: History, prefix: str) -> Iterator[Affected]:

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
-from seatrial.harness.output.explain.affected import Affected, Group, Symptom
-from seatrial.harness.output.explain.timing import RECORDING_NS, Link, Relation, Span, link_of
+from seatrial.harness.output.explain.affected import Affected, AffectedOperations, Fate
+from seatrial.harness.output.explain.timing import RECORDING_NS, FaultSpan, FaultTiming, Relation, link_of
 
 LAST_LOSS_NS_MAX: Final = 1_000_000_000
 ENCLOSED_MIN: Final = 3  # Fewer operations often fall within a fault by chance.
@@ -15,9 +15,9 @@ ENCLOSED_SHARE: Final = 0.8
 SERIES_MIN: Final = 20
 
 
-def pattern_of(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
+def pattern_of(group: AffectedOperations, spans: Sequence[FaultSpan]) -> list[tuple[Affected, FaultTiming]]:
     """Return the operations that relate to one kind of fault in one way, if they are at least half of the group."""
-    alike: dict[tuple[Relation, str], list[tuple[Affected, Link]]] = defaultdict(list)
+    alike: dict[tuple[Relation, str], list[tuple[Affected, FaultTiming]]] = defaultdict(list)
     for one in group.operations:
         if link := link_of(one, group.symptom, spans):
             alike[link.relation, link.fault.kind].append((one, link))
@@ -33,32 +33,32 @@ def pattern_of(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link
     return enclosed if has_stopped or len(enclosed) > len(largest) else largest
 
 
-def _without_distant_crashes(linked: list[tuple[Affected, Link]]) -> list[tuple[Affected, Link]]:
+def _without_distant_crashes(linked: list[tuple[Affected, FaultTiming]]) -> list[tuple[Affected, FaultTiming]]:
     """Keep a later crash only if it discarded data, or the symptom lasted until it. Most writes precede some crash."""
     near = {link.fault.injected.id for one, link in linked if _is_near(one, link) or link.fault.observed("writes_lost")}
     return [(one, link) for one, link in linked if link.fault.injected.id in near]
 
 
-def _is_near(one: Affected, link: Link) -> bool:
+def _is_near(one: Affected, link: FaultTiming) -> bool:
     return link.is_bridged or link.fault.begin_ns - one.response.time_ns <= LAST_LOSS_NS_MAX
 
 
-def _within_faults(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
+def _within_faults(group: AffectedOperations, spans: Sequence[FaultSpan]) -> list[tuple[Affected, FaultTiming]]:
     """Relate missing writes to faults of any node, if nearly all of them were made during one kind of fault."""
-    if group.symptom not in (Symptom.LOST, Symptom.DIVERGED):
+    if group.symptom not in (Fate.LOST, Fate.DIVERGED):
         return []
-    by_kind: dict[str, list[tuple[Affected, Link]]] = defaultdict(list)
+    by_kind: dict[str, list[tuple[Affected, FaultTiming]]] = defaultdict(list)
     for one in group.operations:
         active = [span for span in spans if span.overlaps(one.request.time_ns, one.response.time_ns)]
         if len(active) == 1:
-            by_kind[active[0].kind].append((one, Link("during", active[0])))
+            by_kind[active[0].kind].append((one, FaultTiming("during", active[0])))
     largest = max(by_kind.values(), key=len, default=[])
     return largest if len(largest) >= max(ENCLOSED_MIN, ENCLOSED_SHARE * len(group.operations)) else []
 
 
-def _series(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
+def _series(group: AffectedOperations, spans: Sequence[FaultSpan]) -> list[tuple[Affected, FaultTiming]]:
     """Relate a long series of lost writes to the partition at which it begins, or to the crash at which it ends."""
-    if group.symptom is not Symptom.LOST or len(group.operations) < max(group.total, SERIES_MIN):
+    if group.symptom is not Fate.LOST or len(group.operations) < max(group.total, SERIES_MIN):
         return []
     writes = group.operations
     first_ns = writes[0].response.time_ns
@@ -66,7 +66,7 @@ def _series(group: Group, spans: Sequence[Span]) -> list[tuple[Affected, Link]]:
         return []  # Occasional losses are not a series.
     for span in spans:
         if span.is_partition and -RECORDING_NS <= first_ns - span.begin_ns <= LAST_LOSS_NS_MAX:
-            return [(write, Link("after", span)) for write in writes if write.response.time_ns >= span.begin_ns]
+            return [(write, FaultTiming("after", span)) for write in writes if write.response.time_ns >= span.begin_ns]
     link = link_of(writes[-1], group.symptom, spans)
     if link is None or link.relation != "before" or not _is_near(writes[-1], link):
         return []

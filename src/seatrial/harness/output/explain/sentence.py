@@ -12,11 +12,11 @@ from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.harness.faults.base import node_names
-from seatrial.harness.output.explain.affected import LOST, Affected, Group, Symptom, affected_groups
+from seatrial.harness.output.explain.affected import LOST, Affected, AffectedOperations, Fate, affected_groups
 from seatrial.harness.output.explain.patterns import ENCLOSED_SHARE, pattern_of
 from seatrial.harness.output.explain.roles import DEPOSED, Roles
 from seatrial.harness.output.explain.stale_reads import common_node
-from seatrial.harness.output.explain.timing import RECORDING_NS, Link, Span, spans_of
+from seatrial.harness.output.explain.timing import RECORDING_NS, FaultSpan, FaultTiming, spans_of
 from seatrial.harness.output.report.summary import Explanation
 from seatrial.history import StatusSample
 from seatrial.inputs.wording import plural
@@ -24,7 +24,7 @@ from seatrial.inputs.wording import plural
 OPERATIONS_LISTED: Final = 20
 ENDING_NS: Final = 500_000_000  # A response this soon after a heal came as the fault ended.
 NONLINEARIZABLE: Final = "nonlinearizable"
-VERBS: Final = {Symptom.STALE: "answered", Symptom.DUPLICATED: "received"}
+VERBS: Final = {Fate.STALE: "answered", Fate.DUPLICATED: "received"}
 
 
 def explanations(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Explanation]:
@@ -34,7 +34,7 @@ def explanations(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Explan
     return sorted(found, key=lambda one: one.begin_ns)
 
 
-def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Iterator[Explanation]:
+def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultSpan]) -> Iterator[Explanation]:
     patterns = [(group, pattern_of(group, spans)) for group in affected_groups(verdict, evidence.history)]
     unlinked = [group for group, linked in patterns if not linked]
     patterns = [(group, linked) for group, linked in patterns if linked]
@@ -46,7 +46,7 @@ def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> 
     for group, linked in strongest.values():
         yield _explain(group, linked, evidence.statuses)
     for group in unlinked:
-        is_unexplained = group.symptom is Symptom.LOST and group.anomaly not in strongest
+        is_unexplained = group.symptom is Fate.LOST and group.anomaly not in strongest
         if is_unexplained and Roles(evidence.statuses).common_to(group.operations) == DEPOSED:
             yield _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
     divergences = [one for one in verdict.anomalies if one.name == "replica-divergence"]
@@ -54,7 +54,7 @@ def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> 
         yield from _of_divergence(min(divergences, key=lambda one: one.time_ns or 0), evidence.statuses, spans)
 
 
-def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[Span]) -> Explanation | None:
+def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultSpan]) -> Explanation | None:
     """Name the node behind most stale reads of registers, even if they have no fault in common."""
     anomalies = [one for one in verdict.anomalies if one.name == NONLINEARIZABLE]
     group = common_node(NONLINEARIZABLE, {one.key for one in anomalies}, evidence.history) if anomalies else None
@@ -70,12 +70,14 @@ def _between(operations: Sequence[Affected]) -> str:
     return f"between {operations[0].request.time_ns / 1e9:.1f} s and {operations[-1].response.time_ns / 1e9:.1f} s"
 
 
-def _strength(linked: Sequence[tuple[Affected, Link]]) -> tuple[int, int]:
+def _strength(linked: Sequence[tuple[Affected, FaultTiming]]) -> tuple[int, int]:
     _, link = linked[0]
     return len(linked), ("after", "before", "during").index(link.relation)
 
 
-def _explain(group: Group, linked: Sequence[tuple[Affected, Link]], statuses: Sequence[StatusSample]) -> Explanation:
+def _explain(
+    group: AffectedOperations, linked: Sequence[tuple[Affected, FaultTiming]], statuses: Sequence[StatusSample]
+) -> Explanation:
     operations = [one for one, _ in linked]
     faults = list({link.fault.injected.id: link.fault for _, link in linked}.values())
     return _explanation(group, operations, _when(linked, faults, _nodes_of(operations)), faults, statuses)
@@ -88,7 +90,11 @@ def _nodes_of(operations: Sequence[Affected]) -> tuple[int, ...]:
 
 
 def _explanation(
-    group: Group, operations: Sequence[Affected], when: str, faults: Sequence[Span], statuses: Sequence[StatusSample]
+    group: AffectedOperations,
+    operations: Sequence[Affected],
+    when: str,
+    faults: Sequence[FaultSpan],
+    statuses: Sequence[StatusSample],
 ) -> Explanation:
     nodes = _nodes_of(operations)
     subject = node_names(nodes) if nodes else "the cluster"
@@ -112,7 +118,7 @@ def _explanation(
     )
 
 
-def _share(count: int, group: Group) -> str:
+def _share(count: int, group: AffectedOperations) -> str:
     if group.total == 1:
         return f"the {group.symptom.value}"
     if count == group.total == 2:
@@ -124,7 +130,7 @@ def _share(count: int, group: Group) -> str:
     return f"{'at least ' if is_partial else ''}{count:,} of {everything}"
 
 
-def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes: tuple[int, ...]) -> str:
+def _when(linked: Sequence[tuple[Affected, FaultTiming]], faults: Sequence[FaultSpan], nodes: tuple[int, ...]) -> str:
     relation = linked[0][1].relation
     if relation == "during" and all(_is_at_the_end(one, link.fault) for one, link in linked):
         return f"as {_name(faults)} ended"
@@ -141,20 +147,22 @@ def _when(linked: Sequence[tuple[Affected, Link]], faults: Sequence[Span], nodes
     return f"{interval} {victims} lost power at {first.begin_ns / 1e9:.1f} s"
 
 
-def _is_at_the_end(operation: Affected, fault: Span) -> bool:
+def _is_at_the_end(operation: Affected, fault: FaultSpan) -> bool:
     """Return whether the request was pending until the fault was healed."""
     response_ns = operation.response.time_ns
     return operation.request.time_ns < fault.end_ns - RECORDING_NS < response_ns < fault.end_ns + ENDING_NS
 
 
-def _name(faults: Sequence[Span]) -> str:
+def _name(faults: Sequence[FaultSpan]) -> str:
     first = f'"{faults[0].injected.description}" at {faults[0].begin_ns / 1e9:.1f} s'
     if len(faults) == 1:
         return first
     return f"{first} or {plural(len(faults) - 1, f'other {faults[0].kind} fault')}"
 
 
-def _of_divergence(anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[Span]) -> Iterator[Explanation]:
+def _of_divergence(
+    anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[FaultSpan]
+) -> Iterator[Explanation]:
     """Name the replicas whose state no other has, and the faults on them since they last agreed with the others."""
     by_index: dict[int | None, dict[int, StatusSample]] = defaultdict(dict)
     for sample in statuses:

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from seatrial.checkers.txn.ops import identity
-from seatrial.harness.output.explain.affected import Affected, Group, Symptom
+from seatrial.harness.output.explain.affected import Affected, AffectedOperations, Fate
 from seatrial.history import History, OpType
 
 SHARE_MIN: Final = 0.7  # of the affected operations, on one node
@@ -54,7 +54,7 @@ class _Register:
         return _Stale(read, replace(missed, until_ns=read.response.time_ns), outdated)
 
 
-def common_node(anomaly: str, keys: Collection[str | None], history: History) -> Group | None:
+def common_node(anomaly: str, keys: Collection[str | None], history: History) -> AffectedOperations | None:
     """Return one node's stale reads, or its writes behind them, if it has more than its traffic explains."""
     operations = [
         Affected(request, response)
@@ -69,14 +69,16 @@ def common_node(anomaly: str, keys: Collection[str | None], history: History) ->
     reads = [one for one in operations if one.request.f == "read"]
     writes = [one for one in operations if one.is_acknowledged_write]
     candidates = [
-        (*_most_affected(distinct_reads, reads), Symptom.STALE, [one.read for one in stale]),
-        (*_most_affected(missed, writes), Symptom.MISSED, list(missed)),
-        (*_most_affected(outdated, writes), Symptom.OUTDATED, list(outdated)),
+        (*_most_affected(distinct_reads, reads), Fate.STALE, [one.read for one in stale]),
+        (*_most_affected(missed, writes), Fate.MISSED, list(missed)),
+        (*_most_affected(outdated, writes), Fate.OUTDATED, list(outdated)),
     ]
     coincidence, node, symptom, affected = min(candidates, key=lambda candidate: candidate[0])
     if coincidence > COINCIDENCE_MAX:
         return None
-    return Group(anomaly, symptom, [one for one in affected if one.node == node], len(affected), is_counted=True)
+    return AffectedOperations(
+        anomaly, symptom, [one for one in affected if one.node == node], len(affected), is_counted=True
+    )
 
 
 def _stale_reads(operations: Sequence[Affected]) -> Iterator[_Stale]:

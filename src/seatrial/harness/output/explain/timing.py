@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence
-from seatrial.harness.output.explain.affected import LOST, Affected, Symptom
+from seatrial.harness.output.explain.affected import LOST, Affected, Fate
 from seatrial.history import FaultEvent, Json
 from seatrial.inputs.fault_traits import Trait
 
@@ -20,7 +20,7 @@ Relation = Literal["during", "before", "after"]  # the operation's time, relativ
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class FaultSpan:
     """An injected fault. `healed` is None if it was still active at the end."""
 
     injected: FaultEvent
@@ -62,32 +62,32 @@ class Span:
         return node is None or node in self.injected.targets
 
 
-class Link(NamedTuple):
+class FaultTiming(NamedTuple):
     """A fault, and when an operation happened relative to it."""
 
     relation: Relation
-    fault: Span
+    fault: FaultSpan
     is_bridged: bool = False  # whether another fault on the node lasted from the operation until this one
 
 
-def spans_of(events: Sequence[FaultEvent]) -> list[Span]:
+def spans_of(events: Sequence[FaultEvent]) -> list[FaultSpan]:
     heals = {event.id: event for event in events if event.type == "heal"}
-    return [Span(event, heals.get(event.id)) for event in events if event.type == "inject"]
+    return [FaultSpan(event, heals.get(event.id)) for event in events if event.type == "inject"]
 
 
-def link_of(one: Affected, symptom: Symptom, spans: Sequence[Span]) -> Link | None:
+def link_of(one: Affected, symptom: Fate, spans: Sequence[FaultSpan]) -> FaultTiming | None:
     """Return the fault that can account for an operation's symptom, or None if there is none near it."""
     possible = [span for span in spans if span.overlaps(one.since_ns, one.until_ns)]
     active = [span for span in possible if span.overlaps(one.request.time_ns, one.response.time_ns)]
-    if symptom is Symptom.DUPLICATED:
-        return Link("during", active[0]) if len(active) == 1 else None
-    if symptom is Symptom.STALE:
+    if symptom is Fate.DUPLICATED:
+        return FaultTiming("during", active[0]) if len(active) == 1 else None
+    if symptom is Fate.STALE:
         separating = [span for span in active if span.is_partition and one.newer_on in span.injected.targets]
         return _link_of_read(one, [span for span in possible if span.hits(one.node)] + separating)
     return _link_of_write(one, active, possible)
 
 
-def _link_of_read(read: Affected, spans: Sequence[Span]) -> Link | None:
+def _link_of_read(read: Affected, spans: Sequence[FaultSpan]) -> FaultTiming | None:
     begun = [span for span in spans if span.begin_ns <= read.response.time_ns]
     if not begun:
         return None
@@ -95,19 +95,19 @@ def _link_of_read(read: Affected, spans: Sequence[Span]) -> Link | None:
     if read.response.time_ns - last.end_ns > NEAR_NS:
         return None
     is_active = last.end_ns >= read.response.time_ns and not last.is_crash
-    return Link("during" if is_active else "after", last)
+    return FaultTiming("during" if is_active else "after", last)
 
 
-def _link_of_write(write: Affected, active: Sequence[Span], spans: Sequence[Span]) -> Link | None:
+def _link_of_write(write: Affected, active: Sequence[FaultSpan], spans: Sequence[FaultSpan]) -> FaultTiming | None:
     for span in active:
         is_cut_off = span.hits(write.node) and write.node not in (span.injected.majority or ())
         if is_cut_off and not span.is_crash:
-            return Link("during", span)
+            return FaultTiming("during", span)
         was_down = span.begin_ns < write.request.time_ns < (span.observed("halted_until_ns") or 0)
         if was_down and write.node in span.injected.targets:  # Only a faulty client reports such a write.
-            return Link("during", span)
+            return FaultTiming("during", span)
         if any(map(span.hits, write.missing_on)):
-            return Link("during", span)
+            return FaultTiming("during", span)
     involved = (write.node, *write.missing_on)
     later = [span for span in spans if 0 <= span.begin_ns - write.response.time_ns <= NEAR_NS]
     crashes = [span for span in later if span.is_crash or span.observed("panics")]
@@ -115,9 +115,9 @@ def _link_of_write(write: Affected, active: Sequence[Span], spans: Sequence[Span
     # A crash that is known to have discarded data is a better lead than an earlier one that is not.
     for span in sorted(crashes, key=lambda span: not span.observed("writes_lost")):
         is_bridged = any(other.hits(write.node) and other.end_ns >= span.begin_ns for other in active)
-        return Link("before", span, is_bridged)
+        return FaultTiming("before", span, is_bridged)
     if later and later[0].begin_ns - write.response.time_ns <= RECORDING_NS:
-        return Link("before", later[0])
+        return FaultTiming("before", later[0])
     return None
 
 

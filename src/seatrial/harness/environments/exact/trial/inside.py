@@ -41,7 +41,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     directory: str
 
 
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+class InsideResults(msgspec.Struct, frozen=True, kw_only=True):
     """The results that the checkers need besides the record files. `problem` is set if the trial could not run."""
 
     problem: str = ""
@@ -71,7 +71,7 @@ def _send(*message: object) -> None:
     os.write(1, MARK + msgspec.json.encode(message) + b"\n")
 
 
-def _carry_out(order: Order, run: RunDirectory) -> Outcome:
+def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
     os.chdir(order.directory)
     prepared = Prepared.of(order.trial)
     relay = _Relay(sys.stderr, quiet=True)
@@ -82,7 +82,7 @@ def _carry_out(order: Order, run: RunDirectory) -> Outcome:
     observed = collected.observed
     if observed is not None and any("links" in fault.needs for fault in prepared.plan.faults):
         observed = replace(observed, bypasses=unix_bypasses(cluster.nodes))
-    return Outcome(
+    return InsideResults(
         nodes=tuple(cluster.nodes),
         events=collected.recorder.events,
         origin_ns=control(Request.ELAPSED) - collected.recorder.now_ns(),
@@ -99,8 +99,8 @@ def main() -> None:
         (WORK_DIRECTORY / ORDER).unlink()
         outcome = _carry_out(order, RunDirectory(WORK_DIRECTORY))
     except (CouldNotRun, KeyboardInterrupt) as error:  # `loop_watchdog.Blocked` carries the reason
-        outcome = Outcome(problem=str(error))
+        outcome = InsideResults(problem=str(error))
     except Exception as error:  # A failure of the harness is reported outside, as UNKNOWN.
-        outcome = Outcome(problem=explain(error))
+        outcome = InsideResults(problem=explain(error))
     (WORK_DIRECTORY / OUTCOME).write_bytes(msgspec.json.encode(outcome))
     os._exit(0)  # A client's threads must not keep the run alive.

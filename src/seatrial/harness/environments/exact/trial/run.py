@@ -28,7 +28,7 @@ from seatrial.harness.environments.exact.launcher import BundleLauncher, Launche
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial import inside as exact_inside
 from seatrial.harness.environments.exact.trial.holds import explanations_of
-from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, Message, Order, Outcome
+from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
 from seatrial.harness.environments.exact.trial.stored import has_bundled_system, has_recorded_settings, identity_of
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
@@ -128,7 +128,7 @@ class ExactRun:
             method, argument = msgspec.json.decode(encoded, type=Message)
             getattr(self._console, method)(argument)
 
-    def _outcome(self, execution: Execution) -> Outcome:
+    def _outcome(self, execution: Execution) -> InsideResults:
         path = self.run.root / OUTCOME
         if execution.ending == "failed":
             raise CouldNotRun(f"--env exact: {execution.failure}")
@@ -136,7 +136,7 @@ class ExactRun:
             raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
         if not path.exists():
             raise CouldNotRun("\n".join([f"the harness ended with status {execution.status}", *self._output]))
-        outcome = msgspec.json.decode(path.read_bytes(), type=Outcome)
+        outcome = msgspec.json.decode(path.read_bytes(), type=InsideResults)
         path.unlink()
         if outcome.problem:
             causes = [outcome.problem, self.launcher.divergence(execution), execution.departures.describe()]

@@ -326,7 +326,7 @@ class DiskCalls:
     async def hit(self, node: int, found: Counter[str], **fields: Any) -> AsyncIterator[HeldCall]:
         """Delay, fail or hold matching system calls of a node during the block. Raises ClusterError.
 
-        `fields` are those of a `seccomp_supervisor.Rule`, which selects the calls and the fault. Yields an async
+        `fields` are those of a `seccomp_supervisor.CallFault`, which selects the calls and the fault. Yields an async
         function that describes the held call, or returns None if there is none yet. After the block, `found` holds the
         number of calls that were affected ("hit") and the number that could not be inspected ("unexamined").
         """
@@ -365,18 +365,18 @@ class DiskCalls:
         phase: str = "",
         hold_s: float = 0,
         reads: bool = True,
-    ) -> Recording:
+    ) -> OperationLog:
         """Record the file operations of a stopped node from its next start on. Syncs are logged but not executed.
 
         Args:
             history: The earlier operations that produced the directory's content. Pass them if a later crash should
                 still be able to lose the unsynced ones.
-            phase: The name of the workload phase to store with each operation, until `Recording.set_phase` is called.
+            phase: The workload phase to store with each operation, until `OperationLog.set_phase` is called.
             hold_s: The seconds by which each change to a file is delayed. If the node acknowledges a request without
                 waiting for the change, the acknowledgement is then observed first.
             reads: Whether the calls that only inspect a file, such as open, read and stat, are recorded too.
         """
-        recording = Recording(self, node, self._logs / f"operations-{node}")
+        recording = OperationLog(self, node, self._logs / f"operations-{node}")
         recording.transfer.write_bytes(marshal.dumps([tuple(operation) for operation in history]))
         fields = {"directory": str(directory.resolve()), "history": str(recording.transfer.resolve())}
         await self.ask(node, "record", phase=phase, hold_s=hold_s, **fields)
@@ -391,8 +391,8 @@ class DiskCalls:
     async def add_rule(self, node: int, **fields: Any) -> int:
         """Add a fault rule to the seccomp supervisor, and return the rule's id.
 
-        `fields` are those of a `seccomp_supervisor.Rule`. Unless it is removed, the rule lasts until the recording of
-        the node's file operations ends.
+        `fields` are those of a `seccomp_supervisor.CallFault`. Unless it is removed, the rule lasts until the recording
+        of the node's file operations ends.
         """
         number = next(self._numbers)
         await self.ask(node, "add", id=number, **fields)
@@ -443,7 +443,7 @@ class CallFault:
 
 
 @dataclass(eq=False)
-class Recording:
+class OperationLog:
     """The growing log of one node's file operations. Every method can raise ClusterError."""
 
     disks: DiskCalls

@@ -80,7 +80,7 @@ def _nowhere(path: str) -> bool:
     return False
 
 
-class Request:
+class RequestedOperation:
     """The file operation that a syscall requests. It has not happened yet, and it can still fail.
 
     `kind` is the kind of a `persistence.Operation`, or "map" for a writable shared mapping, "flush" for a write-back
@@ -193,7 +193,7 @@ class Call:
 
     def decode(
         self, directory: str, known: Container[Inode], *, reads_data: bool, outside: Callable[[str], bool] = _nowhere
-    ) -> Request | None:
+    ) -> RequestedOperation | None:
         """Return the file operation that this system call requests, or None if the call is irrelevant.
 
         A call is relevant if its file is below `directory`, is accepted by `outside` or has its inode in `known`,
@@ -232,11 +232,11 @@ class Call:
                 return None
             raise
 
-    def decode_submitted(self, directory: str, known: Container[Inode]) -> list[Request]:
+    def decode_submitted(self, directory: str, known: Container[Inode]) -> list[RequestedOperation]:
         """Return the relevant writes and syncs of an `io_submit`, up to the first that the kernel will reject."""
         self._directory, self._known, self._reads_data = directory + "/", known, True
         _, count, pointers, *_ = self.arguments
-        requests: list[Request] = []
+        requests: list[RequestedOperation] = []
         ends: dict[str, int] = {}
         for index in range(min(count, AIO_REQUESTS_MAX)):
             try:
@@ -255,7 +255,7 @@ class Call:
             requests.append(request)
         return requests
 
-    def _submitted(self, address: int) -> Request | None:
+    def _submitted(self, address: int) -> RequestedOperation | None:
         block = self._memory((address, AIO_REQUEST.size))
         options, command, descriptor, buffer, count, offset = AIO_REQUEST.unpack(block)
         if command in (AIO_FSYNC, AIO_FDATASYNC):
@@ -307,7 +307,7 @@ class Call:
         words = read_proc(f"/proc/{self.thread}/fdinfo/{ctypes.c_int(descriptor).value}").split()
         return int(words[1]), int(words[3], 8)
 
-    def _on_descriptor(self, kind: str, descriptor: int) -> Request | None:
+    def _on_descriptor(self, kind: str, descriptor: int) -> RequestedOperation | None:
         handle = self._handle(descriptor)
         path = self._on_host(os.readlink(handle))
         if not path.startswith("/") or not (self._known or self._is_inside(path)):
@@ -317,13 +317,13 @@ class Call:
             request.descriptor = ctypes.c_int(descriptor).value
         return request
 
-    def _on_file(self, kind: str, path: str, handle: str = "") -> Request | None:
+    def _on_file(self, kind: str, path: str, handle: str = "") -> RequestedOperation | None:
         status = os.stat(handle or path)
         if not is_modelled(status) or not (self._is_inside(path) or inode_of(status) in self._known):
             return None
         if stat.S_ISDIR(status.st_mode) and kind not in ("sync", "chmod", "xattr", *INSPECTIONS):
             return None
-        return Request(kind, path, handle, status)
+        return RequestedOperation(kind, path, handle, status)
 
     def _string(self, address: int) -> str:
         return os.fsdecode(self._memory((address, PATH_MAX), exact=False).partition(b"\0")[0])
@@ -336,7 +336,7 @@ class Call:
         is_current = ctypes.c_int(directory).value == CURRENT_DIRECTORY
         return os.path.join(os.readlink(f"/proc/{self.thread}/cwd" if is_current else self._handle(directory)), name)
 
-    def _on_known_name(self, kind: str, directory: int, name: str) -> Request | None:
+    def _on_known_name(self, kind: str, directory: int, name: str) -> RequestedOperation | None:
         """Return a request for an existing file. Most names are ruled out without resolving their path."""
         name = self._absolute(directory, name)
         if mounts_of(self._directory):
@@ -357,7 +357,7 @@ class Call:
             return os.path.realpath(name)
         return os.path.join(os.path.realpath(parent), last)
 
-    def _write(self, name: str, arguments: list[int]) -> Request | None:
+    def _write(self, name: str, arguments: list[int]) -> RequestedOperation | None:
         first, second, third, fourth, fifth, sixth = arguments
         copies = name in ("splice", "copy_file_range")
         request = self._on_descriptor("write", third if copies else first)
@@ -403,7 +403,7 @@ class Call:
         finally:
             os.close(source)
 
-    def _resize(self) -> Request | None:
+    def _resize(self) -> RequestedOperation | None:
         first, second, offset, length, *_ = self.arguments
         if self.name == "truncate":
             request = self._on_file("truncate", self._path(CURRENT_DIRECTORY, first, follow=True))
@@ -423,18 +423,18 @@ class Call:
             request.offset = request.status.st_size if second else max(request.status.st_size, offset + length)
         return request if request.offset >= 0 else None
 
-    def _sync(self) -> Request | None:
+    def _sync(self) -> RequestedOperation | None:
         first, length, flags, *_ = self.arguments
         if self.name == "msync":
             return self._mapped_file(first, length) if flags & MS_SYNC else None
         if self.name == "syncfs" and os.stat(self._handle(first)).st_dev != os.stat(self._directory).st_dev:
             return None
         if self.name in ("sync", "syncfs"):
-            return Request("sync_all", self._directory[:-1])
+            return RequestedOperation("sync_all", self._directory[:-1])
         return self._on_descriptor("flush" if self.name == "sync_file_range" else "sync", first)
 
-    def _mapped_file(self, address: int, length: int) -> Request | None:
-        found: dict[Inode, Request] = {}
+    def _mapped_file(self, address: int, length: int) -> RequestedOperation | None:
+        found: dict[Inode, RequestedOperation] = {}
         for line in read_proc(f"/proc/{self.thread}/maps").splitlines():
             span, permissions, _, device, number, *name = line.split(maxsplit=5)
             start, end = (int(bound, 16) for bound in span.split("-"))
@@ -443,10 +443,12 @@ class Call:
                     # Another hard link can still name the file, and only the inode number identifies it.
                     major, minor = (int(part, 16) for part in device.split(":"))
                     if (os.makedev(major, minor), int(number)) in self._known:
-                        return Request("sync_all", self._directory[:-1])
+                        return RequestedOperation("sync_all", self._directory[:-1])
                 elif (request := self._on_file("sync", self._on_host(name[0]))) and request.status:
                     found[inode_of(request.status)] = request
-        return Request("sync_all", self._directory[:-1]) if len(found) > 1 else next(iter(found.values()), None)
+        return (
+            RequestedOperation("sync_all", self._directory[:-1]) if len(found) > 1 else next(iter(found.values()), None)
+        )
 
     def _open_arguments(self) -> tuple[int, int, int]:
         directory, address, flags, *_ = (
@@ -458,18 +460,18 @@ class Call:
             flags = self._integer_at(flags)
         return directory, address, ctypes.c_int(flags).value
 
-    def _open(self) -> Request | None:
+    def _open(self) -> RequestedOperation | None:
         directory, address, flags = self._open_arguments()
         if not flags & (os.O_CREAT | os.O_TRUNC):
             return self._on_known_name("open", directory, self._string(address))
         path = self._path(directory, address, follow=True)
         if inode_at(path) is None:
-            return Request("create", path) if flags & os.O_CREAT and self._is_inside(path) else None
+            return RequestedOperation("create", path) if flags & os.O_CREAT and self._is_inside(path) else None
         if flags & os.O_CREAT and flags & os.O_EXCL:
             return None
         return self._on_file("truncate" if flags & os.O_TRUNC else "open", path)
 
-    def _look_up(self) -> Request | None:
+    def _look_up(self) -> RequestedOperation | None:
         directory, address, *_ = (
             [CURRENT_DIRECTORY, *self.arguments] if self.name in ("stat", "lstat", "access") else self.arguments
         )
@@ -478,7 +480,7 @@ class Call:
             return self._on_descriptor("fstat", directory)
         return self._on_known_name("access" if "access" in self.name else "stat", directory, name)
 
-    def _change_attribute(self) -> Request | None:
+    def _change_attribute(self) -> RequestedOperation | None:
         kind, is_relative = "chmod" if "chmod" in self.name else "xattr", self.name.startswith("fchmodat")
         directory, file, first, second, third, *_ = (
             self.arguments if is_relative else [CURRENT_DIRECTORY, *self.arguments]
@@ -507,12 +509,12 @@ class Call:
             first, second = second, third
         return kind, (first, second, third, fourth, fifth)
 
-    def _change_name(self) -> Request | None:
+    def _change_name(self) -> RequestedOperation | None:
         kind, (first, second, third, fourth, fifth) = self._name_arguments()
         path = self._path(first, second, follow=kind == "link" and bool(fifth & AT_SYMLINK_FOLLOW))
         if kind in ("mkdir", "symlink"):
-            return Request(kind, path) if self._is_inside(path) and inode_at(path) is None else None
-        request = Request("unlink" if kind == "rmdir" else kind, path)
+            return RequestedOperation(kind, path) if self._is_inside(path) and inode_at(path) is None else None
+        request = RequestedOperation("unlink" if kind == "rmdir" else kind, path)
         if kind in ("rename", "link"):
             request.target = self._path(third, fourth)
         if not (self._is_inside(path) or self._is_inside(request.target)):

@@ -4,7 +4,7 @@ It runs as a separate process, so that a busy harness does not delay the nodes. 
 control socket carries JSON messages: a message with a listener registers a filter, and any other message is a request
 from `disk_faults` (see the `_do_` methods). On the second socket the supervisor asks the harness to open the memory of
 a node, because Yama allows that only to an ancestor of the node. The third is a file in which the supervisor publishes
-when each node last had a call interrupted by a signal (see `Node.set_interrupted`).
+when each node last had a call interrupted by a signal (see `SupervisedNode.set_interrupted`).
 
 Invariant: a call that no rule matches continues at once, and a call that cannot be examined is counted. The supervisor
 runs under `python -I -S`, so it and its imports use only the standard library.
@@ -35,9 +35,9 @@ from typing import Any, Final
 
 from seatrial.harness.environments.local.linux import seccomp_exec
 from seatrial.harness.environments.local.linux.io_uring import only_polls
-from seatrial.harness.environments.local.linux.seccomp_calls import Call, Request, copy_descriptor, read_proc
+from seatrial.harness.environments.local.linux.seccomp_calls import Call, RequestedOperation, copy_descriptor, read_proc
 from seatrial.harness.environments.local.linux.seccomp_confinement import Confinement, Ruling, Seen
-from seatrial.harness.environments.local.linux.seccomp_tracking import Recorder, Tracker, UnsyncedWrites, relative
+from seatrial.harness.environments.local.linux.seccomp_tracking import LoggingTracker, Tracker, UnsyncedWrites, relative
 from seatrial.harness.environments.local.persistence import INSPECTIONS, Operation, label_of
 from seatrial.harness.environments.local.unsynced import open_regardless
 
@@ -52,7 +52,7 @@ INTERRUPTION: Final = struct.Struct("d?")  # The fields of `interruptions.Interr
 
 
 @dataclass
-class Rule:
+class CallFault:
     """A fault to inject into certain system calls of a node.
 
     The fields `on`, `kind`, `label` and `phase` select the calls, and an empty one matches every call. `on` is "write",
@@ -79,7 +79,7 @@ class Rule:
     hit: int = 0
     unexamined: int = 0  # The calls of the node that could not be examined while the rule was active.
 
-    def takes(self, call: Call, request: Request, operation: Operation) -> bool:
+    def takes(self, call: Call, request: RequestedOperation, operation: Operation) -> bool:
         """Return whether the rule applies to a syscall. This counts matches, so pass each syscall only once."""
         # Truncation allocates no blocks, even if it extends the file, so it succeeds on a full disk.
         is_exempt = self.error in (errno.ENOSPC, errno.EDQUOT) and call.name in ("truncate", "ftruncate")
@@ -103,7 +103,7 @@ class Rule:
 
 
 @dataclass
-class Node:
+class SupervisedNode:
     """The state of a node, which outlives its processes."""
 
     number: int
@@ -111,7 +111,7 @@ class Node:
     directory: str = ""
     tracker: Tracker | None = None
     confinement: Confinement | None = None
-    rules: dict[int, Rule] = field(default_factory=dict)
+    rules: dict[int, CallFault] = field(default_factory=dict)
     unexamined: int = 0
     problems: list[str] = field(default_factory=list)
     asynchronous: str = ""  # The asynchronous I/O interface that the node has used.
@@ -211,8 +211,8 @@ class Supervisor:
         self._control = control
         self._memory = memory
         self._interruptions = interruptions
-        self._nodes: dict[int, Node] = {}
-        self._listeners: dict[int, Node] = {}
+        self._nodes: dict[int, SupervisedNode] = {}
+        self._listeners: dict[int, SupervisedNode] = {}
         self._last_ids: dict[int, int] = {}
         self._waiting: list[tuple[float, int, int, Notification]] = []  # deadline, order of arrival, rule
         self._arrivals = 0
@@ -251,7 +251,7 @@ class Supervisor:
             return False
         fields = json.loads(message)
         number = fields.pop("node")
-        node = self._nodes.setdefault(number, Node(number, self._interruptions))
+        node = self._nodes.setdefault(number, SupervisedNode(number, self._interruptions))
         if descriptors:
             self._register(node, descriptors[0], **fields)
             return True
@@ -264,7 +264,7 @@ class Supervisor:
         self._control.send(json.dumps(response or {}).encode())
         return True
 
-    def _register(self, node: Node, listener: int, *, directory: str, lasting: bool, starts: bool) -> None:
+    def _register(self, node: SupervisedNode, listener: int, *, directory: str, lasting: bool, starts: bool) -> None:
         # On Linux 6.6 and later, this flag wakes the supervisor on the caller's CPU, which is faster.
         with contextlib.suppress(OSError):
             fcntl.ioctl(listener, SET_FLAGS, SYNC_WAKE_UP)
@@ -278,31 +278,31 @@ class Supervisor:
             node.interrupted = False
             os.pwrite(self._interruptions, bytes(INTERRUPTION.size), node.number * INTERRUPTION.size)
             self._do_position(node)
-            if isinstance(node.tracker, Recorder):
+            if isinstance(node.tracker, LoggingTracker):
                 with node.examining("the directory"):
                     node.tracker.start()
 
-    def _do_add(self, node: Node, **fields: Any) -> None:
-        node.rules[fields["id"]] = Rule(**fields)
+    def _do_add(self, node: SupervisedNode, **fields: Any) -> None:
+        node.rules[fields["id"]] = CallFault(**fields)
 
-    def _do_hits(self, node: Node, rule: int) -> dict[str, Any]:
+    def _do_hits(self, node: SupervisedNode, rule: int) -> dict[str, Any]:
         return {"hit": node.rules[rule].hit, "held": node.rules[rule].held}
 
-    def _do_remove(self, node: Node, rule: int) -> dict[str, int]:
+    def _do_remove(self, node: SupervisedNode, rule: int) -> dict[str, int]:
         self._waiting = sorted((0.0 if entry[2] == rule else entry[0], *entry[1:]) for entry in self._waiting)
         removed = node.rules.pop(rule)
         if node.held_by == rule:
             node.held_by = 0
         return {"hit": removed.hit, "unexamined": removed.unexamined}
 
-    def _do_status(self, node: Node) -> dict[str, Any]:
+    def _do_status(self, node: SupervisedNode) -> dict[str, Any]:
         return {"problems": node.problems}
 
-    def _do_track(self, node: Node, directory: str) -> None:
+    def _do_track(self, node: SupervisedNode, directory: str) -> None:
         if node.tracker is None:
             node.tracker = UnsyncedWrites(directory)
 
-    def _do_power_off(self, node: Node, written_back_at: float | None) -> dict[str, Any]:
+    def _do_power_off(self, node: SupervisedNode, written_back_at: float | None) -> dict[str, Any]:
         """Discard the unsynced writes that an exited node made after the time `written_back_at`, and stop tracking it.
 
         If `written_back_at` is None, no writes are discarded.
@@ -321,24 +321,24 @@ class Supervisor:
         node.asynchronous = ""
         return response
 
-    def _do_confine(self, node: Node, **fields: Any) -> None:
+    def _do_confine(self, node: SupervisedNode, **fields: Any) -> None:
         node.release()
         node.confinement = Confinement(**fields)
 
-    def _do_release(self, node: Node) -> dict[str, Any]:
+    def _do_release(self, node: SupervisedNode) -> dict[str, Any]:
         observed = node.confinement.observed if node.confinement else []
         node.release()
         return {"observed": observed}
 
-    def _do_record(self, node: Node, directory: str, history: str, phase: str, hold_s: float) -> None:
+    def _do_record(self, node: SupervisedNode, directory: str, history: str, phase: str, hold_s: float) -> None:
         self._do_finish(node)
         operations = [Operation(*fields) for fields in marshal.loads(Path(history).read_bytes())]
-        node.tracker = Recorder(directory, operations, hold_s, node.confinement)
+        node.tracker = LoggingTracker(directory, operations, hold_s, node.confinement)
         node.tracker.phase = phase
 
-    def _do_position(self, node: Node, phase: str | None = None) -> dict[str, int]:
+    def _do_position(self, node: SupervisedNode, phase: str | None = None) -> dict[str, int]:
         node.settle()
-        if not isinstance(node.tracker, Recorder):
+        if not isinstance(node.tracker, LoggingTracker):
             return {}
         with node.examining("a mapped file"):
             node.tracker.compare_mappings()
@@ -346,13 +346,13 @@ class Supervisor:
             node.tracker.phase = phase
         return {"position": len(node.tracker.log)}
 
-    def _do_dump(self, node: Node, path: str) -> None:
+    def _do_dump(self, node: SupervisedNode, path: str) -> None:
         self._do_position(node)
-        if not isinstance(node.tracker, Recorder):
+        if not isinstance(node.tracker, LoggingTracker):
             raise OSError(f"the file operations of node {node.number} are not being recorded")
         Path(path).write_bytes(marshal.dumps([tuple(operation) for operation in node.tracker.log]))
 
-    def _do_finish(self, node: Node) -> None:
+    def _do_finish(self, node: SupervisedNode) -> None:
         if node.tracker is not None:
             node.tracker.close()
         node.tracker, node.unexamined, node.problems = None, 0, []
@@ -386,7 +386,7 @@ class Supervisor:
         node, call = self._listeners[notification.listener], notification.call
         if call.name in ASYNCHRONOUS:
             # Reject asynchronous I/O while recording. A program that never gets it falls back to ordinary syscalls.
-            if isinstance(node.tracker, Recorder):
+            if isinstance(node.tracker, LoggingTracker):
                 if node.confinement is not None:
                     node.confinement.observe(Seen.REFUSED, "io_uring" if "uring" in call.name else "Linux AIO")
                 notification.respond(error=errno.ENOSYS)
@@ -404,7 +404,7 @@ class Supervisor:
                     return
         notification.respond()
 
-    def _decode(self, node: Node, call: Call) -> Request | None:
+    def _decode(self, node: SupervisedNode, call: Call) -> RequestedOperation | None:
         if node.tracker is None:
             return call.decode(node.directory, (), reads_data=False)
         # The previous call can change the size, offset or names that this one depends on.
@@ -413,7 +413,7 @@ class Supervisor:
         node.settle()
         return call.decode(node.directory, node.tracker.identities, reads_data=True, outside=node.tracker.covers)
 
-    def _intervene(self, node: Node, notification: Notification, request: Request) -> bool:
+    def _intervene(self, node: SupervisedNode, notification: Notification, request: RequestedOperation) -> bool:
         """Inject any matching fault into an intercepted system call, and pass the call to the node's tracker.
 
         Return True if the call has been completed, delayed or blocked here, and False if the kernel should execute it
@@ -426,7 +426,7 @@ class Supervisor:
         if node.held_by:
             self._delay(notification, math.inf, node.held_by)
             return True
-        recorder = tracker if isinstance(tracker, Recorder) else None
+        recorder = tracker if isinstance(tracker, LoggingTracker) else None
         if recorder and recorder.hold_s and not notification.held and request.kind not in ("close", *INSPECTIONS):
             notification.held = True
             self._delay(notification, recorder.hold_s, 0)
@@ -480,7 +480,7 @@ class Supervisor:
         heapq.heappush(self._waiting, (time.monotonic() + seconds, self._arrivals, rule, notification))
 
 
-def _is_kept_out(node: Node, confinement: Confinement, notification: Notification) -> bool:
+def _is_kept_out(node: SupervisedNode, confinement: Confinement, notification: Notification) -> bool:
     """Divert or reject a call that would change a file outside the exploration. Return False for any other call."""
     call, ruling = notification.call, confinement.on_unexamined
     with node.examining(f"a call of {call.name}"):
@@ -493,7 +493,7 @@ def _is_kept_out(node: Node, confinement: Confinement, notification: Notificatio
     return ruling != Ruling()
 
 
-def _write_half(node: Node, notification: Notification, request: Request) -> bool:
+def _write_half(node: SupervisedNode, notification: Notification, request: RequestedOperation) -> bool:
     """Simulate a disk that fills up: write half of the data on the node's behalf, and report a short write.
 
     Return False if this call cannot be split.

@@ -1,7 +1,7 @@
 """Track the file operations of one node inside the seccomp supervisor.
 
-`Recorder` keeps a complete log for crash-point exploration. `UnsyncedWrites` keeps only what a power failure can lose,
-and applies that loss to the real files. Both leave the decision about what is lost to `persistence`.
+`LoggingTracker` keeps a complete log for crash-point exploration. `UnsyncedWrites` keeps only what a power failure
+can lose, and applies that loss to the real files. Both leave the decision about what is lost to `persistence`.
 
 Invariant: at most one changing call of a node is in progress, and it is logged only after its effect has been observed
 in the file system. The log therefore has the real order, and contains no call that the kernel rejected.
@@ -21,7 +21,13 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from seatrial.harness.environments.local.linux.seccomp_calls import Inode, Request, inode_at, inode_of, read_proc
+from seatrial.harness.environments.local.linux.seccomp_calls import (
+    Inode,
+    RequestedOperation,
+    inode_at,
+    inode_of,
+    read_proc,
+)
 from seatrial.harness.environments.local.linux.seccomp_confinement import Confinement, is_view
 from seatrial.harness.environments.local.persistence import (
     ATTRIBUTES,
@@ -60,7 +66,7 @@ def relative(path: str, directory: str) -> str:
 
 
 class Tracker(ABC):
-    """The base class for tracking a node's file operations. Its subclasses are `Recorder` and `UnsyncedWrites`.
+    """The base class for tracking a node's file operations. Its subclasses are `LoggingTracker` and `UnsyncedWrites`.
 
     Only one system call that modifies files runs at a time, so that the order of the changes is known.
     """
@@ -71,8 +77,8 @@ class Tracker(ABC):
         self.identities: dict[Inode, int] = {}
         self._descriptors: dict[int, int] = {}  # An open descriptor prevents the reuse of an inode number.
         self._last_identity = ROOT
-        self._pending: list[Request] = []  # Only `io_submit` makes several requests in one call.
-        self._completing: Request | None = None
+        self._pending: list[RequestedOperation] = []  # Only `io_submit` makes several requests in one call.
+        self._completing: RequestedOperation | None = None
         self._thread = 0  # The thread that may still be executing the pending request.
 
     def close(self) -> None:
@@ -95,7 +101,7 @@ class Tracker(ABC):
         return bool(self._pending) and self._thread != 0
 
     @abstractmethod
-    def begin(self, request: Request, thread: int) -> None:
+    def begin(self, request: RequestedOperation, thread: int) -> None:
         """Called just before the kernel executes a file operation that `thread` has requested."""
 
     @abstractmethod
@@ -103,7 +109,7 @@ class Tracker(ABC):
         """Record that a syscall could not be examined, so its effect is unknown."""
 
     @abstractmethod
-    def _complete(self, request: Request) -> None:
+    def _complete(self, request: RequestedOperation) -> None:
         """Called after a file operation has been executed, to log what it actually changed."""
 
     def settle(self) -> None:
@@ -114,11 +120,11 @@ class Tracker(ABC):
         while self._pending:
             self._settle(self._pending.pop(0))
 
-    def _await(self, request: Request, thread: int) -> None:
+    def _await(self, request: RequestedOperation, thread: int) -> None:
         self._pending.append(request)
         self._thread = thread
 
-    def _settle(self, request: Request) -> None:
+    def _settle(self, request: RequestedOperation) -> None:
         deadline = time.monotonic() + SETTLE_TIMEOUT_S
         while self._thread and not self._has_effect(request) and _may_be_in_call(self._thread):
             if time.monotonic() > deadline:
@@ -133,7 +139,7 @@ class Tracker(ABC):
         finally:
             self._completing = None
 
-    def _has_effect(self, request: Request) -> bool:
+    def _has_effect(self, request: RequestedOperation) -> bool:
         if request.kind in CREATES or request.kind == "link":
             return inode_at(request.target or request.path) is not None
         assert request.status is not None
@@ -151,7 +157,7 @@ class Tracker(ABC):
             return os.fstat(descriptor).st_size >= request.offset + request.length
         return request.data is not None and os.pread(descriptor, request.length, request.offset) == request.data
 
-    def _identity(self, request: Request) -> int:
+    def _identity(self, request: RequestedOperation) -> int:
         assert request.status is not None
         return self.identities[inode_of(request.status)]
 
@@ -169,7 +175,7 @@ class Tracker(ABC):
         at = self._completing.time if self._completing else time.monotonic()
         return Operation(kind, relative(path, self.directory), file, phase=self.phase, time=at, **fields)
 
-    def _content_changes(self, request: Request) -> Iterator[Operation]:
+    def _content_changes(self, request: RequestedOperation) -> Iterator[Operation]:
         """Yield log entries for what a write or truncation actually changed, found by inspecting the file."""
         assert request.status is not None
         file, path, offset = self._identity(request), request.path, request.offset
@@ -209,12 +215,12 @@ class _Rename:
     Create it before the rename is executed, so that it can keep the file that the rename overwrites.
     """
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: RequestedOperation) -> None:
         self.request = request
         self._replaced = open_regardless(request.target, os.O_RDONLY) if inode_at(request.target) else None
 
     @staticmethod
-    def can_be_undone(request: Request, directory: str) -> bool:
+    def can_be_undone(request: RequestedOperation, directory: str) -> bool:
         paths = (request.path, request.target)
         if request.kind != "rename" or not all(path.startswith(directory + "/") for path in paths):
             return False
@@ -272,7 +278,7 @@ class UnsyncedWrites(Tracker):
         self._pending.clear()
         self.close()
 
-    def begin(self, request: Request, thread: int) -> None:
+    def begin(self, request: RequestedOperation, thread: int) -> None:
         if request.kind == "sync_all":
             self.close()
         if request.kind in NAMES or request.durable or request.direct:
@@ -297,7 +303,7 @@ class UnsyncedWrites(Tracker):
         else:
             self._forget(inode)
 
-    def _begin_change(self, request: Request, thread: int) -> None:
+    def _begin_change(self, request: RequestedOperation, thread: int) -> None:
         assert request.status is not None
         inode = inode_of(request.status)
         size = request.status.st_size
@@ -324,7 +330,7 @@ class UnsyncedWrites(Tracker):
                 dirty.memory += PAGE
         self._await(request, thread)
 
-    def _complete(self, request: Request) -> None:
+    def _complete(self, request: RequestedOperation) -> None:
         assert request.status is not None
         inode = inode_of(request.status)
         if request.in_background and not self._has_effect(request):
@@ -359,7 +365,7 @@ class UnsyncedWrites(Tracker):
             self.counted["renames_lost"] += 1
 
 
-class Recorder(Tracker):
+class LoggingTracker(Tracker):
     """A tracker that logs every file operation of a node.
 
     The log begins with `history`, the earlier operations that produced the directory's current content. For a
@@ -414,7 +420,7 @@ class Recorder(Tracker):
             self._compare_file(path, identity, external=False, mapped=True)
         self.log[first:] = [operation._replace(time=now) for operation in self.log[first:]]
 
-    def begin(self, request: Request, thread: int) -> None:
+    def begin(self, request: RequestedOperation, thread: int) -> None:
         kind, path = request.kind, request.path
         if kind not in ("close", *INSPECTIONS):
             self.compare_mappings()
@@ -436,7 +442,7 @@ class Recorder(Tracker):
             if kind == "close":
                 self._emptied.remove(file)
 
-    def _complete(self, request: Request) -> None:
+    def _complete(self, request: RequestedOperation) -> None:
         if request.kind in ATTRIBUTES:
             self._compare_attributes(request.path, self._identity(request), external=False, always=request.kind)
             return
