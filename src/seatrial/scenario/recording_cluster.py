@@ -122,6 +122,7 @@ class RecordedCluster(Cluster):
     has_links = _shared("has_links")
     has_engine = _shared("has_engine")
     has_packets = _shared("has_packets")
+    unsupported_reason = _forwarded(Cluster.unsupported_reason)
     node_state = _forwarded(Cluster.node_state)
     last_command = _forwarded(Cluster.last_command)
     process_state = _forwarded(Cluster.process_state)
