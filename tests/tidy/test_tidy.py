@@ -58,7 +58,7 @@ MAY_IMPORT = {
     "harness.drivers.registry harness.environments.spawn harness.drivers harness.workloads.lean_http "
     "checkers.base sim.shim",
     "harness.environments.exact.trial": "harness.environments.exact harness.trial harness.cluster "
-    "harness.drivers.registry harness.output.report harness.output.rundir harness.workloads harness.faults.plan "
+    "harness.drivers.registry harness.output.report harness.output.rundir harness.workloads "
     "checkers",
     "harness.environments.local": "harness.output.assertion_files harness.cluster harness.proxy "
     "harness.output.rundir harness.environments.containers harness.environments.local.subreaper harness.drivers",

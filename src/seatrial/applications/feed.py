@@ -40,6 +40,11 @@ def takes_requests(target: object) -> bool:
     return callable(target) or (isinstance(target, str) and "://" in target)
 
 
+def _varies(part: Part) -> bool:
+    """Return whether a key, value or header differs from one record to the next."""
+    return callable(part) or (isinstance(part, str) and is_numbered(part))
+
+
 def is_numbered(template: str) -> bool:
     """Return whether a text differs from one record to the next."""
     return "{n}" in template or "{uuid}" in template
@@ -101,11 +106,8 @@ class Feed(msgspec.Struct):
             raise ValueError("the placeholder {k} requires `keys`, the number of distinct keys to cycle through")
         if keys is not None and isinstance(key, str) and "{k}" not in key:
             raise ValueError(f"`keys` requires a {{k}} in `key` for the key's number, but {key!r} has none")
-        if (
-            count > 1
-            and not uses_key
-            and not any(callable(p) or (isinstance(p, str) and is_numbered(p)) for p in parts)
-        ):
+        records_differ = uses_key or any(map(_varies, parts))
+        if count > 1 and not records_differ:
             raise ValueError(
                 "`value` must contain {n}, the record's number, unless the key or a header makes each record unique"
             )

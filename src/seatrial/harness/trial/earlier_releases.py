@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
+from seatrial.harness.faults.plan import without_obligations
 from seatrial.harness.trial.model import FORMAT, Generated, Trial
 from seatrial.harness.trial.sizing import unstored_plan
 
@@ -27,14 +30,17 @@ def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, A
     fields = {**file, "format": FORMAT}
     if trial.faults and trial.planner is None:
         fields["planner"] = 1
-    if trial.generated is not None or options.get("system", trial.system) != trial.system:
+    if trial.generated is not None:
+        plan = tuple(without_obligations(trial.generated.plan))
+        return fields | {"generated": replace(trial.generated, plan=plan)}
+    if options.get("system", trial.system) != trial.system:
         return fields
     if trial.version is None and PROGRAM_OPTION not in trial.options:
         fields["version"] = FORMER_DEFAULTS.get(trial.system)
     if trial.planner == 2 and trial.faults:  # Release 0.2 stored no plan.
         driver = systems.by_name(trial.system, fields.get("version"), trial.options)
-        plan = unstored_plan(trial, driver)
-        fields["generated"] = Generated(inputs=trial.plan_inputs, plan=tuple(plan.to_data()))
+        plan = tuple(unstored_plan(trial, driver).to_data())
+        fields["generated"] = Generated(inputs=trial.plan_inputs, plan=plan)
     return fields
 
 

@@ -12,7 +12,7 @@ from seatrial.harness.environments.exact import trust
 from seatrial.harness.environments.exact.build import short_digest
 from seatrial.harness.environments.exact.bundle import Bundle
 from seatrial.harness.environments.exact.recording import Recording
-from seatrial.harness.faults.plan import without_obligations
+from seatrial.harness.trial.earlier_releases import upgraded
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.inputs.files import text_of
 from seatrial.inputs.plugins import file_of, suffix_of
@@ -38,10 +38,9 @@ def has_recorded_settings(new: Path, stored: Path, recorded: Recording) -> bool:
 
 
 def _settings(path: Path) -> Trial:
-    trial = Trial.load(path).renamed(lambda name: Path(name).name if file_of(name) else name)
-    if (generated := trial.generated) is not None:
-        plan = tuple(without_obligations(list(generated.plan)))
-        trial = msgspec.structs.replace(trial, generated=msgspec.structs.replace(generated, plan=plan))
+    """Return a stored trial without what depends on the release or the checkout that wrote it."""
+    trial = Trial(**upgraded(Trial.read_fields(path), {}))
+    trial = trial.renamed(lambda name: Path(name).name if file_of(name) else name)
     return msgspec.structs.replace(trial, format=None, planner=trial.planner or 1, recording=None, bundle=None)
 
 
