@@ -129,6 +129,7 @@ class Availability:
             "write_outage_max_s": outages.get("write"),
             "recovery_max_s": max(measured, default=None),
             "recoveries": recoveries,
+            "only_measured": self.gap_max_s is None,  # Without a limit, no gap can fail the check.
         }
         limit, stood_still_s = self.gap_max_s, partial(_stood_still_s, standstills=evidence.standstills)
         anomalies: dict[str, Anomaly] = {}  # One for each service. An outage of everything takes precedence.

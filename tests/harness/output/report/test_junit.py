@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from xml.etree import ElementTree
 
+import msgspec
+import pytest
+
+from seatrial.checkers.availability import Availability
+from seatrial.checkers.base import Evidence, Validity
 from seatrial.harness.output.report.junit import junit
+from seatrial.harness.output.report.summary import CheckerSummary
+from seatrial.history import History, Op, OpType
 
 
 def test_each_checker_is_a_test_case_and_only_valid_passes() -> None:
@@ -30,3 +37,13 @@ def test_a_check_that_was_not_made_is_skipped():
     checkers = [{"checker": "raft-invariants", "validity": "VALID", "not_checked": "no terms"}]
     suite = ElementTree.fromstring(junit({"checkers": checkers}))
     assert (suite.get("skipped"), suite[0][0].tag) == ("1", "skipped")
+
+
+@pytest.mark.parametrize(("limit_s", "state", "skipped"), [(None, "measured", "1"), (5, "VALID", "0")])
+def test_availability_passes_only_if_it_has_a_limit(limit_s, state, skipped):
+    write = {"f": "write", "key": "a", "value": 1, "client": 0}
+    ops = [Op(type=OpType.INVOKE, index=0, time_ns=0, **write), Op(type=OpType.OK, index=1, time_ns=10, **write)]
+    checker = msgspec.to_builtins(Availability(gap_max_s=limit_s).check(Evidence(history=History(ops))))
+    checker["validity"] = Validity(checker["validity"]).name
+    assert msgspec.convert(checker, CheckerSummary).state == state
+    assert ElementTree.fromstring(junit({"checkers": [checker]})).get("skipped") == skipped

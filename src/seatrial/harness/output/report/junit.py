@@ -29,13 +29,19 @@ def junit(verdict: Mapping[str, Any]) -> bytes:
         elif checker["validity"] == "UNKNOWN":
             ElementTree.SubElement(case, "error", message=_text(checker["reason"]))
         elif _is_skipped(checker):
-            ElementTree.SubElement(case, "skipped", message=_text(f"not checked: {checker['not_checked']}"))
+            ElementTree.SubElement(case, "skipped", message=_text(f"not checked: {_why_not_checked(checker)}"))
     written: bytes = ElementTree.tostring(suite, encoding="utf-8", xml_declaration=True)
     return written
 
 
 def _is_skipped(checker: Mapping[str, Any]) -> bool:
-    return checker["validity"] == "VALID" and bool(checker.get("not_checked"))
+    return checker["validity"] == "VALID" and bool(_why_not_checked(checker))
+
+
+def _why_not_checked(checker: Mapping[str, Any]) -> str:
+    if checker.get("stats", {}).get("only_measured"):
+        return "no limit was set, so it only measured"
+    return str(checker.get("not_checked") or "")
 
 
 def _text(said: str) -> str:

@@ -17,8 +17,9 @@ from seatrial.inputs.wording import plural as plural
 
 UNFINISHED = "UNFINISHED"
 NOT_CHECKED = "not checked"
+MEASURED = "measured"
 REASON_LINES_MAX = 8  # This is enough for a timeout that lists what was last seen of seven nodes.
-_WORST_FIRST = ("INVALID", "UNKNOWN", "VALID", NOT_CHECKED)
+_WORST_FIRST = ("INVALID", "UNKNOWN", "VALID", MEASURED, NOT_CHECKED)
 
 
 class MalformedVerdict(ValueError):
@@ -52,8 +53,12 @@ class CheckerSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def state(self) -> str:
-        """The validity, or NOT_CHECKED for a checker that had nothing to examine."""
-        return NOT_CHECKED if self.not_checked and self.validity == "VALID" else self.validity
+        """The validity, or NOT_CHECKED if there was nothing to examine, or MEASURED if no limit was set."""
+        if self.validity != "VALID":
+            return self.validity
+        if self.not_checked:
+            return NOT_CHECKED
+        return MEASURED if self.stats.get("only_measured") else "VALID"
 
     @property
     def defects(self) -> tuple[AnomalySummary, ...]:
@@ -250,9 +255,10 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
         under = f", under {plural(effective, 'fault')} that took effect" if effective else ", without any fault"
         under = under if summary.system else ""  # a history file does not record faults
         skipped = sum(checker.state == NOT_CHECKED for checker in summary.checkers)
+        passed = sum(checker.state == "VALID" for checker in summary.checkers)
         of = "" if acknowledged is None else f" in {plural(acknowledged, 'acknowledged operation')}"
         also = f" {plural(skipped, 'checker')} had nothing to check." if skipped else ""
-        return f"{plural(len(summary.checkers) - skipped, 'checker')} found no violation{of}{under}.{also}"
+        return f"{plural(passed, 'checker')} found no violation{of}{under}.{also}"
     return "This run has no verdict: it is still running, or it was interrupted. Its records so far are below."
 
 

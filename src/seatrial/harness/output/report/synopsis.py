@@ -15,6 +15,7 @@ from typing import Final
 from seatrial.checkers import verdict_text
 from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.output.report.summary import (
+    MEASURED,
     NOT_CHECKED,
     AnomalySummary,
     CheckerSummary,
@@ -27,8 +28,15 @@ from seatrial.harness.output.report.summary import (
 from seatrial.history import Json
 from seatrial.inputs.screen import COLUMNS, LABEL_COLUMNS, Paragraph, without_middle
 
-STYLES: Final = {"VALID": "green", "INVALID": "red", "UNKNOWN": "yellow", "UNFINISHED": "blue", NOT_CHECKED: "dim"}
-GLYPHS: Final = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…", NOT_CHECKED: "-"}
+STYLES: Final = {
+    "VALID": "green",
+    "INVALID": "red",
+    "UNKNOWN": "yellow",
+    "UNFINISHED": "blue",
+    MEASURED: "dim",
+    NOT_CHECKED: "dim",
+}
+GLYPHS: Final = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…", MEASURED: "-", NOT_CHECKED: "-"}
 REPLAY_COLUMNS_MAX: Final = 3 * COLUMNS - LABEL_COLUMNS
 _STOPPED_EARLY: Final = re.compile(r"ended after (\S+ s) with a violation")
 _GAP: Final = Paragraph("", "", keep=0, rank=4)
@@ -119,7 +127,14 @@ def _checkers(summary: RunSummary) -> list[Paragraph]:
     """Name the checkers by result, followed by their remarks, such as the isolation level that was checked."""
     parts = []
     listed = [one for one in summary.checkers if not _STOPPED_EARLY.search(one.reason)]  # The headline says that.
-    for label, state in (("failed", "INVALID"), ("unknown", "UNKNOWN"), ("passed", "VALID"), ("skipped", NOT_CHECKED)):
+    labels = {
+        "INVALID": "failed",
+        "UNKNOWN": "unknown",
+        "VALID": "passed",
+        MEASURED: "measured",
+        NOT_CHECKED: "skipped",
+    }
+    for state, label in labels.items():
         if names := [one.checker for one in listed if one.state == state]:
             parts.append(Paragraph(label, ", ".join(dict.fromkeys(names)), keep=1, rank=7))
     for one in ordered_checkers(summary):
