@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.cues import Cue, CueKind
+from seatrial.harness.cluster.cues import Cue, CueKind, Cues
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.catalogue import Catalogue
@@ -75,6 +75,14 @@ def test_a_wrong_rule_is_rejected(reaction, message):
         FaultPlan.from_data([{"kind": "storm", "target": "all", "at_us": 0, "duration_us": 1, "settings": settings}])
 
 
+def test_only_the_least_frequent_log_lines_are_rare():
+    cues, heard = Cues(), []
+    with cues.listening(heard.append):
+        for line in ["voted", "elected"] * 20 + ["snapshot", "voted", "snapshot"] + ["snapshot"] * 20:
+            cues.emit(Cue(CueKind.LOG, 1, line))
+    assert [cue.what for cue in heard if cue.kind is CueKind.RARE_LOG] == ["snapshot"] * 4
+
+
 def test_a_storm_cannot_be_requested_as_a_kind():
     with pytest.raises(ValueError, match="a storm consists of other faults"):
         parse_kinds("storm")
@@ -138,7 +146,7 @@ def test_faults_follow_cues_overlap_and_are_all_undone():
 
 
 @pytest.mark.slow
-def test_a_fault_can_end_the_previous_one_and_a_storm_without_commits_has_no_effect():
+def test_the_oldest_outage_ends_for_a_majority_and_a_storm_without_commits_has_no_effect():
     async def script(cluster, until):
         elect(cluster, 1)
         await until("inject", 1)
@@ -147,7 +155,7 @@ def test_a_fault_can_end_the_previous_one_and_a_storm_without_commits_has_no_eff
         await until("inject", 2)
         assert cluster.connected_majority() == (1, 3)
 
-    events = run_storm([Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=LONG, replaces=True)], script)
+    events = run_storm([Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=LONG)], script, standstill=0.01)
     assert (events[-1].fault, events[-1].bit) == ("storm", False)
 
 

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
+from typing import Final
 
 from seatrial.harness.cluster.status import NodeStatus
+
+RARE_SHARE: Final = 0.1  # The rare log lines together make up at most this share of the cues from logs.
+LINES_MAX: Final = 1000
 
 
 class CueKind(StrEnum):
     """The sources of cues. Those of a node's activity count only the first occurrence after a silence."""
 
     LOG = "log"
+    RARE_LOG = "rare-log"  # one of the lines that have been logged least often, such as that of a snapshot
     MESSAGE = "message"  # only under the engine
     SYNC = "sync"  # only under the engine
     ELECTION = "election"  # A node's status names a leader in a new term.
@@ -39,6 +45,7 @@ class Cues:
     def __init__(self) -> None:
         self.leader: int | None = None  # the node of the last election
         self._elected: dict[str, tuple[int, int | None]] = {}  # the latest leader of each group, and its term
+        self._lines: Counter[str] = Counter()
         self._listeners: list[Callable[[Cue], None]] = []
 
     def emit(self, cue: Cue) -> None:
@@ -46,6 +53,16 @@ class Cues:
             self.leader = cue.node
         for listener in tuple(self._listeners):
             listener(cue)
+        if cue.kind is CueKind.LOG and self._counts_as_rare(cue.what):
+            self.emit(replace(cue, kind=CueKind.RARE_LOG))
+
+    def _counts_as_rare(self, line: str) -> bool:
+        """Count one occurrence of a log line, and return whether the line is among the rarest."""
+        if line not in self._lines and len(self._lines) >= LINES_MAX:  # The lines contain text that always differs.
+            return False
+        self._lines[line] += 1
+        as_rare = sum(count for count in self._lines.values() if count <= self._lines[line])
+        return as_rare <= RARE_SHARE * self._lines.total()
 
     def observe_status(self, status: NodeStatus) -> None:
         """Emit a cue if the status shows a leader that is newer than the last one."""

@@ -26,9 +26,9 @@ from seatrial.inputs.fault_traits import Trait
 
 SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
 # The ranges of a storm's settings. The times are in failover times.
-STORM_LATENCY = (0.005, 0.15)
-STORM_REORDER_DELAY = (0.1, 1.5)
-STORM_REORDER_PERCENT = (10, 70)
+STORM_LATENCY = (0.003, 0.08)
+STORM_REORDER_DELAY = (0.2, 1.2)
+STORM_REORDER_PERCENT = (3, 50)
 
 _WholeMs = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS)]
 _Percent = Annotated[float, msgspec.Meta(ge=0, le=100)]
@@ -122,6 +122,11 @@ class OneWayCut(Cut):
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
         return {"direction": rng.choice(("out", "in")), **super().draw(rng)}
+
+    @classmethod
+    def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
+        # A reset affects both directions, so it would only repeat `isolate`.
+        return {"direction": rng.choice(("out", "in", "in")), "mode": "hold"}
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         end = 0 if self.direction == "out" else 1

@@ -134,7 +134,7 @@ class Restart(Terminate):
 class Pause(Fault):
     """Freeze nodes with SIGSTOP while their connections stay open and their clocks advance, then resume them."""
 
-    storm_weight: ClassVar[int] = 1
+    storm_weight: ClassVar[int] = 7
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.FREEZES_PROCESS, Trait.WORKS_WHEN_IDLE)
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:

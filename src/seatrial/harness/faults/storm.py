@@ -39,7 +39,6 @@ class Reaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         pick: Selects one sort of cue among those of that kind, such as one log line. With 0, all of them count.
         chance: The probability that a cue starts the fault.
         delay_ms: The time from the cue to the fault. For the cue `clock`, it is the time between two faults.
-        replaces: Whether each fault ends the previous one of this rule.
     """
 
     on: CueKind
@@ -50,7 +49,6 @@ class Reaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     chance: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
     delay_ms: tuple[Delay, Delay] = (0, 0)
     duration_ms: tuple[Delay, Delay]
-    replaces: bool = False
 
     def __post_init__(self) -> None:
         if self.on is CueKind.CLOCK and min(self.delay_ms) < 1:
@@ -61,14 +59,14 @@ class Storm(Fault):
     """Inject overlapping faults in reaction to the cluster's events, for as long as writes keep succeeding.
 
     `failover_ms` is the time scale of the system. After `patience` such times without an acknowledged write, the storm
-    pauses until there is one. With `restores_majority`, the oldest outages end soon after the last majority has been
-    lost. `load` scales the clients' request rate.
+    pauses until there is one. If no majority has been connected for `standstill` such times, the oldest outages end.
+    `load` scales the clients' request rate.
     """
 
     reactions: Annotated[tuple[Reaction, ...], msgspec.Meta(max_length=REACTIONS_MAX)] = ()
     failover_ms: Period = 1000
     patience: Annotated[float, msgspec.Meta(gt=0)] = 3
-    restores_majority: bool = False
+    standstill: Annotated[float, msgspec.Meta(ge=0)] | None = None
     load: Annotated[float, msgspec.Meta(gt=0, le=1000)] = 1
 
     traits: ClassVar[Collection[Trait]] = (Trait.NEEDS_LOAD,)

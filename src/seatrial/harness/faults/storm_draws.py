@@ -1,9 +1,8 @@
 """Generates a storm from independent random choices.
 
-Each storm has its own subset of the faults, its own pace, and its own typical delays and durations. All times are
-relative to the system's failover time, and span orders of magnitude.
+Each storm has its own subset of the faults, its own beat and rules from `storm_patterns`, and a few free rules.
 
-Invariant: no choice describes a particular bug, and a storm has only the requested faults.
+Invariant: a storm has only the requested faults.
 """
 
 from __future__ import annotations
@@ -21,38 +20,41 @@ from seatrial.harness.faults.episodes import Episode, Setting
 from seatrial.harness.faults.plan import Choice, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Reaction, Storm
+from seatrial.harness.faults.storm_patterns import (
+    ANY_TIME,
+    AT_ONCE,
+    AT_RARE_LINES,
+    BEATS,
+    BRIEF,
+    LONG,
+    SHORT,
+    SOON,
+    UNTIL_NEEDED,
+    Pattern,
+    Range,
+    Suits,
+    is_crash,
+    only_slows_links,
+)
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.fault_traits import Trait
 
 T = TypeVar("T")
 
-FAILOVERS: Final = (8, 14)  # the length of a storm
+# Times are in failover times.
+FAILOVERS: Final = (10, 22)  # the length of a storm
 RECOVERY_FAILOVERS: Final = 2  # an estimate of the time after it
+PATIENCE: Final = (1.5, 5.0)
+STANDSTILL: Final = (0.08, 0.4)
+STANDSTILL_ENDS_CHANCE: Final = 0.95
 FAILOVER_MS_MIN: Final = 50.0
-KINDS_IN_A_STORM: Final = (1, 2, 2, 3)
-REACTIONS: Final = (1, 1, 2, 2, 3, 3)
+LOAD_SHARE_MIN: Final = 0.1
+LOAD_FAILOVER_MS: Final = 1000.0  # A slower system gets a lower load, and so as many requests in a storm.
+KIND_CHANCE: Final = 0.85
+FREE_KINDS: Final = (1, 2, 2, 3)
+FREE_RULES: Final = (0, 0, 1, 1, 2)
 CUES: Final = {CueKind.LOG: 4, CueKind.ELECTION: 2, CueKind.COMMIT: 1, CueKind.RECOVERY: 1}
 ENGINE_CUES: Final = {**CUES, CueKind.LOG: 6, CueKind.MESSAGE: 4, CueKind.SYNC: 1}
-CUE_AIMS: Final = {Aim.NODE: 20, Aim.LINK: 8, Aim.LEADER: 4, Aim.OTHER: 4, Aim.OTHERS: 1}
-CLOCK_AIMS: Final = {Aim.LEADER: 12, Aim.ONE: 4, Aim.LINK: 2, Aim.OTHER: 1, Aim.ALL: 1}
-CHANCES: Final = (1.0, 0.7, 0.4)
-CHASE_CHANCES: Final = (1.0, 1.0, 0.7)
-CUT_PREFERENCE: Final = 3
-RESTORING_CHANCE: Final = 0.9
-CHASE_CHANCE: Final = 0.9
-SLOW_NETWORK_CHANCE: Final = 0.45  # for each requested fault that only slows the links down
-# Ranges of times, in failover times. A storm draws a typical time from a range, and each fault varies it by SPREAD.
-PERIOD: Final = (0.7, 3.0)
-DELAY: Final = (0.001, 0.25)
-REIGN: Final = (0.002, 0.6)
-BRIEF: Final = (0.003, 0.05)
-LONG: Final = (0.3, 1.5)
-UNTIL_REPLACED: Final = 3.0
-SPREAD: Final = 2.0
-PATIENCE: Final = (2.0, 5.0)
-LOAD: Final = (0.3, 0.9)
-LOAD_SHARE_MIN: Final = 0.1
-LOAD_FAILOVER_MS: Final = 1500.0  # A slower system gets a lower load, and so as many requests in a storm.
+FREE_AIMS: Final = {Aim.NODE: 20, Aim.LINK: 6, Aim.LEADER: 4, Aim.OTHER: 4, Aim.OTHERS: 1, Aim.ALL: 1}
 
 
 def storm_kinds(choices: Sequence[Choice], setting: Setting) -> list[str]:
@@ -66,18 +68,19 @@ def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: flo
     """Return a storm with some of the `storm_kinds`."""
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
     duration_ms = min(failover_ms * rng.uniform(*FAILOVERS), longest_us / 1000)
-    draws = _Draws(kinds, failover_ms, rng)
+    beat = _weighted([(one, one.weight) for one in BEATS], rng)
+    draws = _Draws(_subset(kinds, rng), failover_ms, rng)
     cues = ENGINE_CUES if setting.has_engine else CUES
-    reactions = [draws.pace(), *draws.slow_network(duration_ms)]
-    reactions += [draws.chase()] if rng.chance(CHASE_CHANCE) else []
-    reactions += [draws.reaction(_weighted(cues, rng)) for _ in range(rng.choice(REACTIONS))]
+    reactions = [rule for pattern in (*beat.patterns, *AT_RARE_LINES) if (rule := draws.rule(pattern))]
+    reactions += draws.slow_network(beat.slow_network, duration_ms)
+    reactions += [draws.free_rule(cues) for _ in range(rng.choice(FREE_RULES))]
     load_share = max(LOAD_SHARE_MIN, min(1, LOAD_FAILOVER_MS / failover_ms))
     storm = Storm(
         reactions=tuple(reactions),
         failover_ms=failover_ms,
         patience=round(rng.uniform(*PATIENCE), 1),
-        restores_majority=rng.chance(RESTORING_CHANCE),
-        load=round(log_uniform(LOAD, rng) * load_share, 2),
+        standstill=round(log_uniform(STANDSTILL, rng), 2) if rng.chance(STANDSTILL_ENDS_CHANCE) else None,
+        load=round(log_uniform(beat.load, rng) * load_share, 2),
     )
     duration_us = round(duration_ms * 1000)
     return Episode(
@@ -89,8 +92,15 @@ def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: flo
     )
 
 
+def _subset(kinds: Sequence[str], rng: Rng) -> Sequence[str]:
+    """Omit some of the faults, because one may hide the damage of another. An outage always remains."""
+    subset = [kind for kind in kinds if rng.chance(KIND_CHANCE)]
+    return subset if any(by_name(kind).takes_out for kind in subset) else kinds
+
+
 def planned_storm(storm: Storm, duration_us: int) -> PlannedFault:
-    settings = msgspec.json.decode(msgspec.json.encode(storm))
+    fields = msgspec.json.decode(msgspec.json.encode(storm))
+    settings = {name: value for name, value in fields.items() if value is not None}  # TOML has no null.
     return PlannedFault(at_us=0, duration_us=duration_us, kind=Storm.name, target=Target.ALL, settings=settings)
 
 
@@ -98,86 +108,67 @@ class _Draws:
     """The random choices of one storm."""
 
     def __init__(self, kinds: Sequence[str], failover_ms: float, rng: Rng) -> None:
+        self._kinds = kinds
         self._failover_ms = failover_ms
         self._rng = rng
-        weights = {kind: by_name(kind).storm_weight for kind in kinds}
-        self._slowing = [kind for kind in kinds if _only_slows_links(kind)]
-        # A restart costs more than a cut, and can repair a node, so crashes rarely set the pace.
-        outages = {kind: weights[kind] * (1 if _is_crash(kind) else CUT_PREFERENCE) for kind in kinds}
-        self._outage = _weighted({kind: outages[kind] for kind in kinds if by_name(kind).takes_out}, rng)
-        self._kinds = [_weighted(weights, rng) for _ in range(rng.choice(KINDS_IN_A_STORM))]
+        self._free_kinds = [self._one_of(kinds) for _ in range(rng.choice(FREE_KINDS))]
 
-    def pace(self) -> Reaction:
-        """Return the reaction to the clock, which disturbs a cluster that has settled."""
+    def rule(self, pattern: Pattern) -> Reaction | None:
+        """Return a rule of this pattern, unless this storm omits it or no requested fault suits it."""
+        rng = self._rng
+        candidates = [kinds for suits in pattern.faults if (kinds := self._kinds_that(suits))]
+        if not (candidates and rng.chance(pattern.share)):
+            return None
+        kind = self._one_of(rng.choice(candidates))
         return Reaction(
-            on=CueKind.CLOCK,
-            kind=self._outage,
-            aim=_weighted(CLOCK_AIMS, self._rng),
-            settings=self._settings(self._outage),
-            delay_ms=self._times(PERIOD),
-            duration_ms=self._times(LONG),
+            on=pattern.cue,
+            kind=kind,
+            aim=rng.choice(pattern.aims),
+            settings=self._settings(kind),
+            chance=rng.choice(pattern.chances),
+            delay_ms=self._in_ms(rng.choice(pattern.delays)),
+            duration_ms=self._in_ms(rng.choice(pattern.durations)),
         )
 
-    def chase(self) -> Reaction:
-        """Return a reaction that takes out each new leader, so that the system's elections set the pace."""
-        replaces = self._rng.chance(0.5)
-        return Reaction(
-            on=CueKind.ELECTION,
-            kind=self._outage,
-            settings=self._settings(self._outage),
-            chance=self._rng.choice(CHASE_CHANCES),
-            delay_ms=self._times(REIGN),
-            duration_ms=self._until_replaced() if replaces else self._times(LONG),
-            replaces=replaces,
-        )
-
-    def slow_network(self, duration_ms: float) -> list[Reaction]:
+    def slow_network(self, chance: float, duration_ms: float) -> list[Reaction]:
         """Return faults that last for the whole storm, and widen the windows of all races."""
-        kinds = [kind for kind in self._slowing if self._rng.chance(SLOW_NETWORK_CHANCE)]
+        kinds = [kind for kind in self._kinds_that(only_slows_links) if self._rng.chance(chance)]
         whole = (round(duration_ms), round(duration_ms))
         return [
             Reaction(on=CueKind.START, kind=kind, aim=Aim.ALL, settings=self._settings(kind), duration_ms=whole)
             for kind in kinds
         ]
 
-    def reaction(self, cue: CueKind) -> Reaction:
+    def free_rule(self, cues: Mapping[CueKind, int]) -> Reaction:
+        """Return a rule from any one sort of cue to any fault."""
         rng = self._rng
-        kind = rng.choice(self._kinds)
+        kind = rng.choice(self._free_kinds)
         # Only a fault that destroys something, such as a process or a connection, matters however brief it is.
-        is_brief = _is_crash(kind) and rng.chance(0.85)
-        is_brief |= rng.chance(0.1)
-        replaces = not is_brief and rng.chance(0.4)
+        durations = (BRIEF, BRIEF, BRIEF, LONG) if is_crash(by_name(kind)) else (SHORT, LONG, UNTIL_NEEDED)
         return Reaction(
-            on=cue,
+            on=_weighted(list(cues.items()), rng),
             kind=kind,
-            aim=_weighted(CUE_AIMS, rng),
+            aim=_weighted(list(FREE_AIMS.items()), rng),
             settings=self._settings(kind),
             pick=rng.integer(1, 9999),
-            chance=rng.choice(CHANCES),
-            delay_ms=(0, 0) if rng.chance(0.1) else self._times(DELAY),
-            duration_ms=self._until_replaced() if replaces else self._times(BRIEF if is_brief else LONG),
-            replaces=replaces,
+            chance=rng.choice((1.0, 0.7, 0.4)),
+            delay_ms=self._in_ms(rng.choice((AT_ONCE, SOON, SOON, ANY_TIME))),
+            duration_ms=self._in_ms(rng.choice(durations)),
         )
+
+    def _kinds_that(self, suits: Suits) -> list[str]:
+        return [kind for kind in self._kinds if suits(by_name(kind))]
+
+    def _one_of(self, kinds: Sequence[str]) -> str:
+        return _weighted([(kind, by_name(kind).storm_weight) for kind in kinds], self._rng)
 
     def _settings(self, kind: str) -> dict[str, object]:
         return by_name(kind).draw_for_storm(self._rng, self._failover_ms)
 
-    def _until_replaced(self) -> tuple[float, float]:
-        longest_ms = UNTIL_REPLACED * self._failover_ms
-        return longest_ms, longest_ms
-
-    def _times(self, limits: tuple[float, float]) -> tuple[float, float]:
-        typical_ms = self._failover_ms * log_uniform(limits, self._rng)
-        return round(typical_ms / SPREAD, 2), round(typical_ms * SPREAD, 2)
+    def _in_ms(self, failovers: Range) -> Range:
+        shortest, longest = failovers
+        return round(shortest * self._failover_ms, 2), round(longest * self._failover_ms, 2)
 
 
-def _is_crash(kind: str) -> bool:
-    return Trait.STOPS_PROCESS in by_name(kind).traits
-
-
-def _only_slows_links(kind: str) -> bool:
-    return by_name(kind).needs == "links" and not by_name(kind).takes_out
-
-
-def _weighted(weights: Mapping[T, int], rng: Rng) -> T:
-    return rng.choice([item for item, weight in weights.items() for _ in range(weight)])
+def _weighted(weights: Sequence[tuple[T, int]], rng: Rng) -> T:
+    return rng.choice([item for item, weight in weights for _ in range(weight)])

@@ -30,11 +30,11 @@ from seatrial.inputs.fault_traits import Trait
 
 # These times are in failover times.
 SILENCE: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.
-NO_MAJORITY: Final = 0.1  # While no majority is connected, the oldest outage ends after this long.
+UNDOING: Final = 0.01  # The time that one outage gets to end, before the next is ended for the sake of a majority.
 CALM_MAX: Final = 3.0  # A storm that has paused continues after this long, even without an acknowledged write.
 # A rule may start this many faults at once, and regains one in each `REFILL`. Otherwise its own faults could feed it.
 BURST: Final = 3
-REFILL: Final = 0.5
+REFILL: Final = 0.7
 _SUSPENDING: Final = frozenset({Trait.STOPS_PROCESS, Trait.FREEZES_PROCESS})
 
 
@@ -58,7 +58,6 @@ class _Rule:
     exhausted_until: float = -math.inf
     picked: tuple[float, str] = (math.inf, "")  # the rank and the text of the sort of cue that it reacts to
     ranks: dict[str, float] = field(default_factory=dict)
-    last: Strike | None = None
 
     def matches(self, cue: Cue) -> bool:
         """Return whether the cue is of the picked sort, which is the one with the lowest random rank so far."""
@@ -148,31 +147,29 @@ class StormRunner:
             return
         reaction = rule.reaction
         nodes, settings = self._aim(reaction, cue, rule.rng)
-        if reaction.replaces and rule.last is not None and rule.last.nodes != nodes:
-            rule.last.over.set()
         fault = build_fault(reaction.kind, settings)
         if not self._can_inject(fault, nodes) or (self._objection and not self._is_harmless(fault, nodes, cue)):
             return
         rule.exhausted_until = max(rule.exhausted_until, now) + refill_s
         cause = f"node {cue.node} {cue.what}" if cue.node else ""
-        rule.last = strike = Strike(kind=reaction.kind, fault=fault, nodes=nodes, cause=cause)
+        strike = Strike(kind=reaction.kind, fault=fault, nodes=nodes, cause=cause)
         self._active.append(strike)
         self._loop.call_later(log_uniform(reaction.duration_ms, rule.rng) / 1000, strike.over.set)
         self._tasks.append(asyncio.ensure_future(self._execute(strike)))
-        if fault.takes_out:
-            self._loop.call_later(NO_MAJORITY * self._failover_s, self._restore_majority)
+        if fault.takes_out and self._storm.standstill is not None:
+            self._loop.call_later(self._storm.standstill * self._failover_s, self._restore_majority)
 
     def _restore_majority(self) -> None:
         """End one outage after another until a majority is connected, because nothing happens without one."""
         outages = [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
-        if self._storm.restores_majority and outages and self._cluster.connected_majority() is None:
+        if outages and self._cluster.connected_majority() is None:
             outages[0].over.set()
-            self._loop.call_later(NO_MAJORITY * self._failover_s / 10, self._restore_majority)
+            self._loop.call_later(UNDOING * self._failover_s, self._restore_majority)
 
     def _aim(self, reaction: Reaction, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
         """Return the targets of a reaction's fault, and its settings."""
         everyone = self._cluster.nodes
-        leader = self._cluster.cues.leader or rng.choice(everyone)
+        leader = self._cluster.cues.leader or cue.node or rng.choice(everyone)
         node = cue.node or leader
         others = tuple(other for other in everyone if other != node) or everyone
         settings = dict(reaction.settings)

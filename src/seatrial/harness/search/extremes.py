@@ -55,8 +55,6 @@ def absence(extreme: Extreme, catalogue: Catalogue, rate: float, rng: Rng) -> li
         on=CueKind.START, kind=outage.kind, aim=Aim.OTHER, settings=dict(outage.settings), duration_ms=whole
     )
     on_return = [reaction for reaction in storm.reactions if reaction.on is CueKind.RECOVERY]
-    storm = structs.replace(
-        storm, reactions=(first, *on_return), restores_majority=False, load=round(min(load, 1000), 2)
-    )
+    storm = structs.replace(storm, reactions=(first, *on_return), standstill=None, load=round(min(load, 1000), 2))
     duration_us = round(1000 * (absent_ms + RETURN_FAILOVERS * storm.failover_ms))
     return [replace(episode, faults=[planned_storm(storm, duration_us)])]

@@ -48,12 +48,12 @@ ROUNDS_PER_STORM: Final = 3  # A storm costs about as much as this many other ro
 # The weights of the values that the trials cover. The first trial has those with the largest weights.
 USUAL_SIZE_WEIGHT: Final = 6
 OTHER_SIZES: Final = {1: 1, 5: 1}
-STORMS: Final = {6: 2, 1: 1}  # by their number in a trial
-EXTREMES: Final = {Extreme.NONE: 10, Extreme.BACKLOG: 4, Extreme.LARGE_VALUES: 4, Extreme.LONG_OUTAGE: 1}
+STORMS: Final = {6: 3, 1: 1}  # by their number in a trial
+EXTREMES: Final = {Extreme.NONE: 20, Extreme.BACKLOG: 4, Extreme.LARGE_VALUES: 4, Extreme.LONG_OUTAGE: 1}
 FIRST_EXTREMES: Final = (Extreme.BACKLOG, Extreme.LARGE_VALUES)  # Even the shortest search has these.
 LARGE_VALUE_ROUNDS: Final = 2  # after the absence, because every later request and snapshot is large too
 SMALL_LIMITS: Final = {True: 7, False: 3}
-REGISTER_WORKLOADS: Final = {"kv": 3.01, "set": 2}  # Any other workload has the weight 1.
+REGISTER_WORKLOADS: Final = {"kv": 4, "set": 1.5}  # Any other workload has the weight 1.
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
 LARGE_VALUES: Final = 0  # Among the unusable numbers of nodes, it says that the system rejects large values.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)

@@ -47,6 +47,8 @@ class StatusPoll:
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
         self._watched_until_ns: dict[int, float] = {}
         self._cued: defaultdict[int, asyncio.Event] = defaultdict(asyncio.Event)
+        self._logging_nodes: set[int] = set()
+        self._spoke_ns: dict[int, int] = {}  # by each node that logs nothing: the time of its last unusual message
 
     def on_fault(self, event: FaultEvent) -> None:
         if event.has(Trait.STOPS_PROCESS):
@@ -54,7 +56,13 @@ class StatusPoll:
             self._watched_until_ns |= dict.fromkeys(event.targets, until_ns)
 
     def _on_cue(self, cue: Cue) -> None:
-        if cue.node is not None and cue.kind is CueKind.LOG:
+        if cue.node is None:
+            return
+        if cue.kind is CueKind.LOG:
+            self._logging_nodes.add(cue.node)
+            self._cued[cue.node].set()
+        elif cue.kind is CueKind.MESSAGE and cue.node not in self._logging_nodes:
+            self._spoke_ns[cue.node] = self._now_ns()
             self._cued[cue.node].set()
 
     async def run(self) -> None:
@@ -69,8 +77,11 @@ class StatusPoll:
     async def _follow(self, node: int, interval_s: float) -> None:
         while True:
             began_ns = self._now_ns()
-            await self.ask(node)
+            statuses = await self.ask(node)
             pause_s = INTERVAL_S if began_ns < self._watched_until_ns.get(node, 0) else interval_s
+            if node in self._spoke_ns and any(status.leader is None for status in statuses):
+                # The node may be about to win an election. The pauses begin short, and double.
+                pause_s = min(pause_s, (self._now_ns() - self._spoke_ns[node]) / 1e9)
             # On an overloaded host, slow responses make the polls rarer, which leaves more time for the clients.
             await self._pause(node, min(max(pause_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
 

@@ -17,6 +17,7 @@ from seatrial.history import Json, OpType
 
 READ, WRITE = 0.4, 0.45  # The fractions of reads and writes. The remaining operations are compare-and-sets.
 SINGLE_WRITE_CHANCE = 0.7
+READ_AT_RISK_CHANCE = 0.5
 OUTAGE = 3  # consecutive failed operations that count as an outage
 # If this many writes in a row succeed while they alternate between nodes, the system does not have a single writer.
 STREAK = 16
@@ -112,7 +113,7 @@ class RegisterGenerator:
         key = self._pick()
         draw = self.rng.random()
         if draw < self.reads:
-            return Request(f="read", key=key.name)
+            return Request(f="read", key=(self._key_at_risk() or key).name)
         value = self.fresh_value()
         if draw < self.reads + self._writes or key.latest is None or not self.has_cas:
             return Request(f="write", key=(self._single_key() or key).name, value=value)
@@ -130,6 +131,10 @@ class RegisterGenerator:
         if self.reads and self._written is not None and self.rng.chance(0.5):
             return Request("read", self._written.name, node=node)
         return self.single_write(node)
+
+    def _key_at_risk(self) -> _Key | None:
+        """Among single writes, sometimes return the key of the last one, which an outdated node lacks first."""
+        return self._written if self.single_writes and self.rng.chance(READ_AT_RISK_CHANCE) else None
 
     def _single_key(self) -> _Key | None:
         """Sometimes return a key for one write. The chance falls as they run out, so that late faults get some too."""
