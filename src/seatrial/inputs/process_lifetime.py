@@ -11,6 +11,7 @@ import errno
 import os
 import signal
 import sys
+from collections.abc import Callable
 
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
@@ -57,3 +58,21 @@ def _checked(result: int) -> int:
         number = errno.ENOSYS if _libc is None else ctypes.get_errno()
         raise OSError(number, os.strerror(number))
     return result
+
+
+def fork_below_subreaper(parent: int, report: int, supervise: Callable[[], object]) -> int:
+    """Make this process a subreaper that ends with `parent`, and fork.
+
+    The subreaper writes the child's id to the descriptor `report` and calls `supervise`, which must not return. The
+    child gets a new session, and returns the subreaper's id.
+    """
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
+    die_with_parent(parent, signal.SIGTERM)
+    adopt_orphans()
+    subreaper = os.getpid()
+    if child := os.fork():
+        os.write(report, b"%10d" % child)
+        supervise()
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    os.setsid()
+    return subreaper

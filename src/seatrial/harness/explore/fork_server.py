@@ -12,7 +12,6 @@ import gc
 import importlib
 import json
 import os
-import signal
 import socket
 import sys
 
@@ -51,16 +50,8 @@ def serve(control: socket.socket) -> "tuple[dict[str, Any], list[int]]":
 def _fork_below_subreaper(server: int, report: int) -> None:
     """Become the subreaper of a new process, and return in that process."""
     os.setsid()
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
-    process_lifetime.die_with_parent(server, signal.SIGTERM)
-    process_lifetime.adopt_orphans()
-    parent = os.getpid()
-    if node := os.fork():
-        os.write(report, b"%10d" % node)
-        subreaper.main(report)
+    parent = process_lifetime.fork_below_subreaper(server, report, lambda: subreaper.main(report))
     os.close(report)
-    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-    os.setsid()
     process_lifetime.die_with_parent(parent)
 
 

@@ -45,21 +45,16 @@ def spawn_tree(
     harness = os.getpid()
     reports, report = os.pipe()
 
+    def supervise() -> None:
+        if stays_forked:
+            subreaper.main(report)
+        os.set_inheritable(report, True)
+        os.execv(sys.executable, [sys.executable, "-I", "-S", subreaper.__file__, str(report)])
+
     def prepare() -> None:
         # This runs between fork and exec. It forks again: the child goes on to execute the node's program, so the node
         # does not wait for an interpreter to start, and the parent becomes the subreaper.
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
-        process_lifetime.die_with_parent(harness, signal.SIGTERM)
-        process_lifetime.adopt_orphans()
-        parent = os.getpid()
-        if main := os.fork():
-            os.write(report, b"%10d" % main)
-            if stays_forked:
-                subreaper.main(report)
-            os.set_inheritable(report, True)
-            os.execv(sys.executable, [sys.executable, "-I", "-S", subreaper.__file__, str(report)])
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        os.setsid()
+        parent = process_lifetime.fork_below_subreaper(harness, report, supervise)
         die_with_parent(parent, namespace)()
 
     try:
