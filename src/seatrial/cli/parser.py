@@ -23,6 +23,7 @@ from seatrial.cli.options.server import members, serve, sim
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
 from seatrial.harness.trial.settings import BadTrial, key_and_value, parse_duration, parse_options, words
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
+from seatrial.inputs.system_names import BUILTIN, system_name
 
 # The headings of `seatrial --help`.
 COMMAND_SECTIONS = {
@@ -450,7 +451,7 @@ def up(
         ),
     ] = None,
     *,
-    system: Annotated[str, Option(help="The system to start: a name from `seatrial list systems`.")] = "own",
+    system: Annotated[str, Option(help="The system to start: a name from `seatrial list systems`.")] = BUILTIN,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
     compose: Compose = None,
@@ -500,6 +501,7 @@ def up(
     from seatrial.harness.trial.resolver import compose_system
     from seatrial.scenario.control.up import UpOptions, up_command
 
+    system = system_name(system)
     system = system if compose is None else compose_system(compose, None if system == "own" else system)
     asked = UpOptions(
         system=system,

@@ -129,7 +129,7 @@ def _rely_on_digests(workloads: tuple[Workload, ...], trial: Trial) -> None:
     """Read less, because the digests are compared and the last writes are read back after each round."""
     for workload in workloads:
         if isinstance(workload, KvWorkload):
-            workload.has_digests = trial.environment != "sim"  # A seed of the simulator must keep its history.
+            workload.has_digests = not trial.runs_in.is_simulated  # A seed of the simulator must keep its history.
             workload.samples = trial.load_shape == "bursts"
 
 
