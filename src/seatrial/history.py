@@ -79,6 +79,7 @@ class FaultEvent:
     held_site: str | None = None
 
     def __post_init__(self) -> None:
+        """Derive the traits and the held call of an event that an earlier release stored without them."""
         if self.traits is not None:
             return
         object.__setattr__(self, "traits", traits_by_name(self.fault))

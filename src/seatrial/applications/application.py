@@ -239,12 +239,16 @@ class Applications:
         since_ns = self._records.recorder.since_begin_ns(1000 * first_input_ms) if first_input_ms else self._began_ns
         active = await self._faults.as_if_healed()
         faults = faults_since([*self._records.faults, *active], since_ns)
-        unread = {event.fault for event in active if event.bit is None} - {event.fault for event in faults if event.bit}
-        faults = [event for event in faults if event.fault not in unread]
-        kinds = [kind for kind in kinds if kind not in unread]
+        effective_kinds = {event.fault for event in faults if event.bit}
+        # The evidence of some faults can be read only once they are healed.
+        undecided_kinds = {event.fault for event in active if event.bit is None} - effective_kinds
+        if undecided_kinds:
+            advice = "it is still active; heal it before the check"
+            verdict = with_untested(verdict, {f"the effects of {kind}": advice for kind in sorted(undecided_kinds)})
+        faults = [event for event in faults if event.fault not in undecided_kinds]
+        kinds = [kind for kind in kinds if kind not in undecided_kinds]
         problem = ineffective_faults(faults, kinds, self._records.now_ns(), "while the application was working")
-        untested = {f"the effects of {kind}": "it is still active; heal it before the check" for kind in sorted(unread)}
-        return unless_untested(with_untested(verdict, untested) if untested else verdict, problem)
+        return unless_untested(verdict, problem)
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:
         """Return (start time in ms, description) for each fault that had not been healed by `first_input_ms`.

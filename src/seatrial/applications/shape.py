@@ -50,9 +50,14 @@ class Shape:
 
     @classmethod
     def of_exploration(cls, results: Any, **fields: Any) -> Shape:
-        """Return the shape for one source of results, a list of them, or None."""
-        sources = [results] if isinstance(results, str) or callable(results) else [*(results or ())]
-        return cls.of(None, None, None, results=next(iter(sources), None), further_results=sources[1:], **fields)
+        """Return the shape of an application whose request is explored.
+
+        `results` is one source of results (a query or a function), a list of them, or None.
+        """
+        is_single = isinstance(results, str) or callable(results)
+        sources = [results] if is_single else list(results or ())
+        first = sources[0] if sources else None
+        return cls.of(input=None, output=None, exactly_once=None, results=first, further_results=sources[1:], **fields)
 
     @property
     def sources(self) -> list[Any]:

@@ -73,7 +73,7 @@ class _Service:
         self.completions.append(completion)
 
     def discount(self, waits: Iterable[tuple[int, int]]) -> None:
-        """Count no operation as in flight between these pairs of entries, which are its start and its end."""
+        """Stop counting some operations as in flight. `waits` holds the entries at which each starts and ends."""
         changes = array("i", [0]) * len(self.active)
         for start, end in waits:
             changes[start] -= 1
@@ -172,6 +172,7 @@ class _Majorities:
         return node is not None and any(node not in majority for majority in majorities)
 
     def _at(self, time_ns: int) -> Sequence[int] | None:
+        """Return the nodes of the connected majority at a time, or None if there was none or no fault had begun."""
         earlier = bisect_right(self._events, time_ns, key=lambda fault: fault.time_ns)
         return self._events[earlier - 1].majority if earlier else None
 

@@ -38,16 +38,20 @@ class Tenure:
         return max(self.first.time_ns, other.first.time_ns) < min(self.samples[-1].time_ns, other.samples[-1].time_ns)
 
     def is_confirmed(self, history: History) -> bool:
+        """Return whether the node really led this term, although the fields of its statuses may lag.
+
+        That is so if its election was seen, or if it made progress and a later status repeats the claim.
+        """
         if self.was_seen_elected:
             return True
         if len(self.samples) < CONFIRMING_SAMPLES:
             return False
-        repeated = self.samples[-2]
-        known = max(self.first.commit_index or 0, self.first.last_applied or 0)
-        reached = repeated.commit_index if repeated.last_applied is None else repeated.last_applied
-        if reached is not None:
-            return reached > known
-        return _acknowledged_a_write(history, self.first.node, self.first.time_ns, repeated.time_ns)
+        last_but_one = self.samples[-2]
+        index_at_first = max(self.first.commit_index or 0, self.first.last_applied or 0)
+        index_later = last_but_one.commit_index if last_but_one.last_applied is None else last_but_one.last_applied
+        if index_later is not None:
+            return index_later > index_at_first
+        return _acknowledged_a_write(history, self.first.node, self.first.time_ns, last_but_one.time_ns)
 
 
 def _acknowledged_a_write(history: History, node: int, begin_ns: int, end_ns: int) -> bool:
@@ -70,26 +74,32 @@ def tenures_of(samples: Iterable[StatusSample]) -> list[Tenure]:
     for sample in samples:
         by_replica[sample.group, sample.node].append(sample)
     tenures = []
-    for of_replica in by_replica.values():
-        before: list[StatusSample] = []
-        for (role, term, _), same in groupby(of_replica, lambda one: (one.role, one.term, one.incarnation)):
-            run = list(same)
+    for replica_samples in by_replica.values():
+        earlier: list[StatusSample] = []
+        for (role, term, _), alike in groupby(
+            replica_samples, lambda status: (status.role, status.term, status.incarnation)
+        ):
+            claims = list(alike)
             if role == "leader" and term is not None:
-                tenures.append(Tenure(run, was_seen_elected=_shows_campaign(before, run[0])))
-            before += run
+                tenures.append(Tenure(claims, was_seen_elected=_shows_campaign(earlier, claims[0])))
+            earlier += claims
     return sorted(tenures, key=lambda tenure: tenure.first.time_ns)
 
 
 def _shows_campaign(before: Sequence[StatusSample], leading: StatusSample) -> bool:
-    """Return whether a node's statuses, up to the first in which it leads, show how it entered that term."""
-    campaign = list(takewhile(lambda one: one.term == leading.term, reversed(before)))
+    """Return whether a node was seen to campaign for the term that it leads.
+
+    `before` holds its statuses before `leading`, the first in which it leads. During a campaign, a node reports the new
+    term without a leader, and applies nothing.
+    """
+    campaign = list(takewhile(lambda status: status.term == leading.term, reversed(before)))
     if not campaign or len(campaign) == len(before):
         return False
     earlier = before[-len(campaign) - 1]
     if earlier.term is None or earlier.last_applied is None or earlier.incarnation != leading.incarnation:
         return False
-    is_idle = all(one.last_applied == earlier.last_applied for one in campaign)
-    has_no_leader = all(one.leader is None and one.role != "leader" for one in campaign)
+    is_idle = all(status.last_applied == earlier.last_applied for status in campaign)
+    has_no_leader = all(status.leader is None and status.role != "leader" for status in campaign)
     return is_idle and has_no_leader and earlier.term < (leading.term or 0)
 
 
@@ -98,13 +108,13 @@ def two_leaders(tenures: Sequence[Tenure], *, atomic: bool) -> Iterator[Anomaly]
     terms: dict[str, dict[int | None, list[Tenure]]] = defaultdict(lambda: defaultdict(list))
     for tenure in tenures:
         terms[tenure.first.group][tenure.first.term].append(tenure)
-    for of_group in terms.values():
-        # A number that has never changed may not count elections, so leaders may hold it one after the other.
-        counts_elections = atomic or len(of_group) > 1
-        for of_term in of_group.values():
-            for one, other in combinations(of_term, 2):
-                if one.first.node != other.first.node and (counts_elections or one.overlaps(other)):
-                    yield _anomaly(one.first, other.first)
+    for tenures_by_term in terms.values():
+        # If the term never changes, it may not count elections. Then only tenures that overlap are a violation.
+        counts_elections = atomic or len(tenures_by_term) > 1
+        for rivals in tenures_by_term.values():
+            for tenure, other in combinations(rivals, 2):
+                if tenure.first.node != other.first.node and (counts_elections or tenure.overlaps(other)):
+                    yield _anomaly(tenure.first, other.first)
                     break
 
 

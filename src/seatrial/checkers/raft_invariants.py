@@ -60,13 +60,15 @@ class RaftInvariants:
         return found.verdict(stats)
 
     def _is_proven(self, tenure: Tenure, evidence: Evidence) -> bool:
+        """Return whether a node certainly led its term, given that statuses are not atomic."""
         # In a system that rolls back, two branches of the history may give themselves the same number.
         return not self.rolls_back and tenure.is_confirmed(evidence.history)
 
     def _why_no_leader_counts(self, samples: Sequence[StatusSample]) -> str:
+        """Return why these statuses cannot show whether a term had two leaders."""
         if self.leaders_share_terms:
             return "the system allows several"
-        if not any(one.role == "leader" and one.term is not None for one in samples):
+        if not any(sample.role == "leader" and sample.term is not None for sample in samples):
             return "no leader reported a term"
         reason = "the system rolls back" if self.rolls_back else "no leader was seen to make progress"
         return f"{reason}, and the driver does not set status_is_atomic"

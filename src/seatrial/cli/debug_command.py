@@ -141,13 +141,17 @@ def _recording_of(run: RunDirectory) -> Recording | None:
 
 
 def _before_early_end(recorded: Recording) -> Moment:
-    """A start script's commands may fail without harm, so a death by a signal is the likelier cause."""
+    """Return the moment shortly before the exit that probably ended the run early.
+
+    A start script's commands may fail without harm, so an exit by a signal is preferred.
+    """
     if not recorded.error_exits:
         return Moment(0)
-    signalled = [one for one in recorded.error_exits if one.status < 0 and one.status != -signal.SIGTERM]
-    node, _, started_ns, time_ns = (signalled or recorded.error_exits)[0]
-    begin_ns = min(max(started_ns, time_ns - CALLS_BEFORE_NS), recorded.elapsed_ns - 1)
-    return Moment(max(0, begin_ns - recorded.origin_ns), node, ", before the failure that ended the run")
+    by_signal = [exited for exited in recorded.error_exits if exited.status < 0 and exited.status != -signal.SIGTERM]
+    cause = (by_signal or recorded.error_exits)[0]
+    begin_ns = max(cause.started_ns, cause.time_ns - CALLS_BEFORE_NS)
+    begin_ns = min(begin_ns, recorded.elapsed_ns - 1)
+    return Moment(max(0, begin_ns - recorded.origin_ns), cause.node, ", before the failure that ended the run")
 
 
 def _invocation(run: RunDirectory, number: int) -> Moment:
@@ -287,6 +291,7 @@ class _Session:
         self._gdb.wait()
 
     def _interrupt(self, number: int, _: object) -> None:
+        """Handle a signal by ending the session. While gdb runs, Ctrl-C is left to it."""
         is_debugging = self._gdb is not None and self._gdb.poll() is None
         if number != signal.SIGINT or not is_debugging:
             raise KeyboardInterrupt

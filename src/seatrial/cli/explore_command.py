@@ -156,8 +156,12 @@ def _interrupted(result: Exploration, root: Path) -> dict[str, Any]:
     failures = [describe(first.symptom.kind, first.entry.experiment.trail) for first in firsts]
     resume = shlex.join(["seatrial", "explore", "--resume", str(root)])
     count = plural(len(result.plan.outcomes()), "experiment")
-    found = "These failures were seen:" if failures else "No failure was seen."
-    lines = [f"Interrupted after {count}. {found}", *(f"   {one}" for one in failures), f"Continue with `{resume}`."]
+    heading = "These failures were seen:" if failures else "No failure was seen."
+    lines = [
+        f"Interrupted after {count}. {heading}",
+        *(f"   {failure}" for failure in failures),
+        f"Continue with `{resume}`.",
+    ]
     summary = "\n".join(map(printable_line, lines))
     return error_object(INTERRUPTED) | {"summary": summary, "failures": failures, "resume": resume}
 
@@ -192,11 +196,12 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
 
 
 def _needs_exploring(recipe: Recipe, outcome: ExperimentResult) -> bool:
-    """Return whether a replay that did not fail leaves it open whether the bug has only moved.
+    """Return whether a finding's replay has passed, so that a new exploration must show that the bug has not moved.
 
-    For a cluster, whose exploration takes many minutes, a replay that injects its faults is taken as the answer.
+    Exploring a cluster takes many minutes, so there it is enough that the replay has injected its faults.
     """
-    if _is_remark(recipe) or not recipe.replays or outcome.kinds - {Harm.PARTIAL}:
+    still_fails = bool(outcome.kinds - {Harm.PARTIAL})
+    if still_fails or _is_remark(recipe) or not recipe.replays:
         return False
     return recipe.subject.nodes == 1 or not outcome.reached
 

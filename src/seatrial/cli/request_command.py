@@ -106,6 +106,8 @@ def explore_request_command(
 
 
 def _shape(options: RequestOptions, shell: Shell) -> Shape:
+    """Describe the application as the options do. A value that begins with `exec:` is a command, not a query."""
+
     def source(option: str, text: str) -> str | Callable[[], Any]:
         return partial(shell.lines, option, text.removeprefix(EXEC)) if text.startswith(EXEC) else text
 
@@ -119,22 +121,23 @@ def _shape(options: RequestOptions, shell: Shell) -> Shape:
 
 
 def _check_systems(options: RequestOptions) -> None:
+    """Raise ValueError unless the systems are databases that the application can use together."""
     driver = registry.by_name(options.system, options.version, dict(options.options))
     if not _is_database(driver) and not driver.named_nodes:  # A Compose project finds its databases when it starts.
         raise ValueError(f"--request requires PostgreSQL, MySQL or Redis as --system, not {options.system}")
     for name in options.services:
         if name not in driver.named_nodes:
             raise ValueError(f"--app: {unknown_name_message('Compose service', name, driver.named_nodes)}")
-    taken = set(driver.service.variables if driver.service else ())
+    variables_in_use = set(driver.service.variables if driver.service else ())
     for name in options.further_systems:
         further = registry.by_name(name, None, {})
         if further.named_nodes:
             raise ValueError(f"--system {name}: a Compose file must come first; for a second, use --option override=")
         if further.service is None or not _is_database(further):
             raise ValueError(f"--request requires PostgreSQL, MySQL or Redis as --system, not {name}")
-        if shared := taken.intersection(further.service.variables):
+        if shared := variables_in_use.intersection(further.service.variables):
             raise ValueError(f"--system {name}: an earlier system also sets {min(shared)}; use a Compose file for both")
-        taken.update(further.service.variables)
+        variables_in_use.update(further.service.variables)
 
 
 def _is_database(driver: Driver) -> bool:

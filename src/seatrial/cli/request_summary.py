@@ -67,6 +67,7 @@ def print_verdict(document: Mapping[str, Any], *, as_json: bool) -> int:
 
 
 def _judge(run: RunDirectory, explored: Explored, nodes: Iterable[int]) -> dict[str, Any]:
+    """Judge an exploration from the files of its run directory, and return the fields of verdict.json."""
     evidence = Evidence(history=run.load_history(), faults=run.load_faults(), nodes=tuple(nodes))
     return results([judge_exploration(explored, evidence.faults)], evidence)
 

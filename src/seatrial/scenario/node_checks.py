@@ -38,6 +38,7 @@ class NodeChecks:
     """
 
     def __init__(self, cluster: RecordedCluster, inner: Cluster) -> None:
+        """`cluster` records what the test does, and `inner` is the cluster that it wraps."""
         self.expected: set[int] = set()
         self.have_failed = False
         self._cluster = cluster
@@ -58,11 +59,13 @@ class NodeChecks:
         return [exited for exited in self._unexcused_exits() if not exited.starting]
 
     def _unexcused_exits(self) -> list[NodeExited]:
+        """Return the exits of nodes that neither a fault nor the test explains."""
         if ENVIRONMENTS[self._cluster.env].is_simulated:  # The simulator itself reports a server that fails.
             return []
         return [exited for exited in self._inner.crashes() if not self._is_excused(exited)]
 
     def _is_excused(self, exited: NodeExited) -> bool:
+        """Return whether the test has caused or announced an exit."""
         # The test itself may have requested an orderly exit, or sent a signal.
         if exited.exit_status == 0 or cause_outside(exited) is not None:
             return True
@@ -78,7 +81,9 @@ class NodeChecks:
         self._demand(self._failures(self._crashes()))
 
     def demand_at_end(self) -> None:
-        """Like `demand_no_crash`, but without what a check has reported or the test has examined by itself."""
+        """Like `demand_no_crash`, but omit the failures that are already reported, and the exits that the test has
+        seen.
+        """
         __tracebackhide__ = True
         seen = self._inner.unexpected_exits[: self._seen]
         self._demand(self._unreported([exited for exited in self._crashes() if exited not in seen]))
@@ -105,11 +110,14 @@ class NodeChecks:
         evidence = replace(evidence, statuses=statuses, duration_ns=idle_since_ns or evidence.duration_ns)
         checks = Checks(cluster=node_checkers(StatusTraits.of(cluster.driver), statuses))
         verdicts = judge(RunRecord(evidence, observed=Observations(wait=wait)), checks).verdicts
-        cluster.records.verdicts += [_as_note(one) for one in verdicts if one.validity is not Validity.INVALID]
-        invalid = [one for one in verdicts if one.validity is Validity.INVALID]
+        cluster.records.verdicts += [
+            _as_note(verdict) for verdict in verdicts if verdict.validity is not Validity.INVALID
+        ]
+        invalid = [verdict for verdict in verdicts if verdict.validity is Validity.INVALID]
         self._demand([*self._failures(self._crashes()), *invalid])
 
     async def _await_convergence(self, timeout: float) -> None:
+        """Wait for the replicas to converge. The wait is short, unless a replica lags and nothing moves."""
         ask = partial(self._cluster.statuses, digest=True, timeout=DIGEST_TIMEOUT_S)
         before = _positions(await self._cluster.statuses())
         difference = await converged(ask, min(BUSY_WAIT_S, timeout), requests_follow=False)
@@ -121,25 +129,32 @@ class NodeChecks:
             await converged(ask, timeout - BUSY_WAIT_S, requests_follow=False)
 
     def _failures(self, exits: Sequence[NodeExited]) -> list[Verdict]:
+        """Return the failed verdicts on these exits and on the sanitizers' reports, and that on the assertions."""
         cluster = self._cluster
         assertions = cluster.assertions()
         inner = self._inner
-        reports = verdicts_of_sanitizers(inner.run, inner.nodes) if isinstance(inner, ProcessCluster) else []
+        of_sanitizers = verdicts_of_sanitizers(inner.run, inner.nodes) if isinstance(inner, ProcessCluster) else []
         if not exits and not assertions:
-            return reports
+            return of_sanitizers
         record = RunRecord(cluster.records.evidence(cluster.nodes, assertions), exits or None)
-        verdicts = [*judge(record, Checks()).verdicts, *reports]
-        return [one for one in verdicts if one.validity is Validity.INVALID or one.checker == Assertions.name]
+        verdicts = [*judge(record, Checks()).verdicts, *of_sanitizers]
+        return [
+            verdict
+            for verdict in verdicts
+            if verdict.validity is Validity.INVALID or verdict.checker == Assertions.name
+        ]
 
     def _unreported(self, exits: Sequence[NodeExited]) -> list[Verdict]:
-        reported = {(one.checker, one.validity) for one in self._cluster.records.verdicts}
-        return [one for one in self._failures(exits) if (one.checker, one.validity) not in reported]
+        """Return those results of `_failures` that no earlier check of the test has recorded."""
+        reported = {(verdict.checker, verdict.validity) for verdict in self._cluster.records.verdicts}
+        return [verdict for verdict in self._failures(exits) if (verdict.checker, verdict.validity) not in reported]
 
     def _demand(self, verdicts: Sequence[Verdict]) -> None:
+        """Record the verdicts, and raise CheckFailed unless all are VALID."""
         __tracebackhide__ = True
         recorded = self._cluster.records.verdicts
-        recorded += [one for one in verdicts if one not in recorded]
-        self.have_failed |= any(one.validity is not Validity.VALID for one in verdicts)
+        recorded += [verdict for verdict in verdicts if verdict not in recorded]
+        self.have_failed |= any(verdict.validity is not Validity.VALID for verdict in verdicts)
         demand_valid(verdicts)
 
 

@@ -199,6 +199,7 @@ class Traffic:
             await self._nodes.demand_consistent_statuses(wait, idle_since_ns=idle_since_ns)
 
     async def _audit_recovery(self, timeout: float) -> Verdict | None:
+        """Check that the healed cluster serves requests again, and that it applies a retried write only once."""
         if self._retries is not None and self._records.faults:
             async with self._probing:
                 await self._retries.retry(self._last_fault())
@@ -325,7 +326,8 @@ class Traffic:
         return f"the fault '{self._records.faults[-1].description}'"
 
     def _start_retries(self) -> list[asyncio.Future[None]]:
-        retrying = [one for one in auditable(self._workloads) if _has_sessions(one, self._endpoints)]
+        """Start the task that retries a session's writes, if a workload has sessions."""
+        retrying = [workload for workload in auditable(self._workloads) if _has_sessions(workload, self._endpoints)]
         if self._nodes is None or not retrying:
             return []
         self._retries = RetryCheck(retrying[0], self._endpoints, self._rng.child("retries"))

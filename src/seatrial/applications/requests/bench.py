@@ -115,6 +115,7 @@ class RequestBench:
         return after - before
 
     def _saw_after_response(self, transaction: str) -> None:
+        """Note that a transaction committed after the response, which shows that there is background work."""
         self.log.works_in_background = True
         if transaction not in {*self.log.late_commits, *self.idle_names}:
             self.log.late_commits.append(transaction)

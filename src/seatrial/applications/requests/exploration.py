@@ -126,6 +126,7 @@ class RequestExploration:
                 )
 
     async def _require_invariant(self) -> None:
+        """Raise ClusterError if the user's `check` fails before any fault has been injected."""
         if not await holds_within(self._bench.shape.settle_s, self._check_invariant):
             raise ClusterError(f"without any fault, `check` fails: {self._log.violation}")
 
@@ -140,9 +141,16 @@ class RequestExploration:
         return not self._log.violation
 
     def _strays(self, outcome: ObservedEffects, earlier: Counter[str]) -> list[str]:
-        """Return the new effects that belong to no request, unless the application also has such without a fault."""
-        expected = self._own_effects | set(map(str, self._bench.requests.sent))
-        return [effect for effect in outcome.total - earlier if self._can_tell_strays and effect not in expected]
+        """Return the effects that have appeared since `earlier`, and belong to no request.
+
+        An application that produces such effects without any fault has none.
+        """
+        if not self._can_tell_strays:
+            return []
+        request_numbers = set(map(str, self._bench.requests.sent))
+        expected = self._own_effects | request_numbers
+        new_effects = outcome.total - earlier
+        return [effect for effect in new_effects if effect not in expected]
 
     async def _survey(self) -> tuple[ObservedEffects, list[Commit]]:
         """Send requests without a fault and wait for late effects. Also return the commits that need further faults."""
@@ -194,7 +202,8 @@ class RequestExploration:
         if not bench.is_acknowledged():
             raise ClusterError(f"the application acknowledged no request after the faults: {bench.last.error}")
         for number in numbers:
-            sent[number].is_abandoned = sent[number].outcome is not OpType.OK and not sent[number].is_deferred
+            request = sent[number]
+            request.is_abandoned = request.outcome is not OpType.OK and not request.is_deferred
         outcome = await final_outcome(bench.cluster, bench.shape, sent)
         if problem := undecided(sent, outcome, numbers):
             self._log.problems.append(problem)

@@ -154,6 +154,7 @@ class RequestFeed:
                 await asyncio.sleep(REPEAT_PAUSE_S)
 
     async def _repeat_once(self, number: int, http: httpx.AsyncClient) -> None:
+        """Send an unacknowledged request once more, and update its record."""
         feed, record = self._unacknowledged[number]
         sent = self.sent[number]
         sent.outcome = OpType.INFO  # An effect no longer contradicts the rejection of the first attempt.

@@ -227,30 +227,36 @@ def _effects(explored: Explored) -> Mapping[str, int]:
 
 
 def _by_commit(numbers: Sequence[int], log: ExplorationLog) -> list[list[int]]:
+    """Group requests by the commit at which their fault was injected. Those without a fault form one group."""
     groups: dict[Commit | None, list[int]] = {}
     for number in numbers:
-        groups.setdefault(log.experiments[number].commit if number in log.experiments else None, []).append(number)
+        experiment = log.experiments.get(number)
+        groups.setdefault(experiment.commit if experiment else None, []).append(number)
     return [*groups.values()]
 
 
 def _wrong_requests(explored: Explored) -> Iterator[_DamageAtCommit]:
+    """Yield a finding for each group of requests whose effects are wrong, such as lost or duplicated."""
     sources = explored.outcome.sources
     for position, source in enumerate(sources, 1):
         where = f"in results {position}, " if len(sources) > 1 else ""
         for name, numbers in wrong_requests(explored.sent, source.counts, exactly_once=True).items():
             for group in _by_commit(numbers, explored.log):
-                fate = fate_of(name, explored.sent[group[0]], source.counts.get(str(group[0]), 0))
-                yield _DamageAtCommit(
-                    name, group, f"{where}request {group[0]} {fate}", _fix(name, group, source, explored.log)
-                )
+                example = group[0]
+                fate = fate_of(name, explored.sent[example], source.counts.get(str(example), 0))
+                fix = _fix(name, group, source, explored.log)
+                yield _DamageAtCommit(name, group, f"{where}request {example} {fate}", fix)
 
 
 def _fix(name: str, numbers: Sequence[int], source: Effects, log: ExplorationLog) -> str:
+    """Return the advice for the anomaly `name` of these requests. It depends on where their effects are stored."""
     experiments = [log.experiments[number] for number in numbers if number in log.experiments]
     fix = FIXES[name]
     if name == "duplicated" and experiments:
         # If the first commit failed and an effect remained, the effect is in none of the transactions.
-        survives_rollback = any(one.way.prevents_commit and one.commit in log.commits[:1] for one in experiments)
+        survives_rollback = any(
+            experiment.way.prevents_commit and experiment.commit in log.commits[:1] for experiment in experiments
+        )
         if survives_rollback and not source.is_query:
             return FIX_OUTSIDE
         if not experiments[0].commit.is_sql:
@@ -259,7 +265,7 @@ def _fix(name: str, numbers: Sequence[int], source: Effects, log: ExplorationLog
 
 
 def _strays(explored: Explored) -> Iterator[_DamageAtCommit]:
-    """Yield the effects without a request that each attempt of an experiment produced."""
+    """Yield a finding for each effect that belongs to no request, if every attempt of an experiment produced one."""
     log = explored.log
     effect_of = {number: effect for effect, number in log.strays if number in log.experiments and number is not None}
     attempts = [log.experiments[number] for number in effect_of]
@@ -270,6 +276,7 @@ def _strays(explored: Explored) -> Iterator[_DamageAtCommit]:
 
 
 def _violation(explored: Explored) -> Iterator[_DamageAtCommit]:
+    """Yield a finding if the user's `check` fails at the end of the exploration."""
     log = explored.log
     if log.violation:
         number = log.violated_since or max(explored.sent)
@@ -278,6 +285,7 @@ def _violation(explored: Explored) -> Iterator[_DamageAtCommit]:
 
 
 def _cause(finding: _DamageAtCommit, log: ExplorationLog) -> str:
+    """Return a phrase that names the fault of the finding's first request."""
     experiment = log.experiments.get(finding.requests[0])
     return f"after {experiment}" if experiment else "without a fault of its own"
 
@@ -285,16 +293,19 @@ def _cause(finding: _DamageAtCommit, log: ExplorationLog) -> str:
 def _describe_doubts(doubtful: Sequence[_DamageAtCommit], explored: Explored) -> list[str]:
     """Describe each finding that a job may still repair, and then how to decide them."""
     log = explored.log
-    doubts = [f"{_cause(one, log)}, {one.symptom}{' yet' if one.name == 'lost' else ''}" for one in doubtful]
+    doubts = []
+    for finding in doubtful:
+        ending = " yet" if finding.name == "lost" else ""
+        doubts.append(f"{_cause(finding, log)}, {finding.symptom}{ending}")
     if doubts and explored.outcome.pending is None:
         late = f" ({quoted(*log.late_commits)} commits after the response)" if log.late_commits else ""
-        doubts[-1] += (
-            f": give `pending`, to count the jobs that may still run{late}, or `--pending 0` if there are none"
-        )
+        advice = f"give `pending`, to count the jobs that may still run{late}, or `--pending 0` if there are none"
+        doubts[-1] += f": {advice}"
     return doubts
 
 
 def _anomaly(finding: _DamageAtCommit, explored: Explored) -> Anomaly:
+    """Convert a finding to an anomaly, with its first request as the example."""
     log = explored.log
     first = finding.requests[0]
     experiments = [log.experiments[number] for number in finding.requests if number in log.experiments]
@@ -302,7 +313,7 @@ def _anomaly(finding: _DamageAtCommit, explored: Explored) -> Anomaly:
     detail: dict[str, Json] = {
         "request": first,
         "transaction": experiments[0].commit.transaction if experiments else None,
-        "faults": [*dict.fromkeys(one.way.name for one in experiments)],
+        "faults": [*dict.fromkeys(experiment.way.name for experiment in experiments)],
         "cause": cause,
         "symptom": finding.symptom,
         "fix": finding.fix,

@@ -20,7 +20,7 @@ class Login(httpx.Auth):
         self._headers: Mapping[str, str] = {}
 
     async def renew(self) -> None:
-        """Raises ValueError if the function returns anything but headers."""
+        """Log in, and keep the session's headers. Raises ValueError if the user's function returns anything else."""
         headers = await asyncio.to_thread(self._log_in)
         if inspect.isawaitable(headers):
             headers = await headers
@@ -29,6 +29,7 @@ class Login(httpx.Auth):
         self._headers = headers
 
     async def async_auth_flow(self, request: httpx.Request) -> AsyncGenerator[httpx.Request, httpx.Response]:
+        """Send a request with the session's headers. If it is rejected, log in again and repeat it once."""
         request.headers.update(self._headers)
         response = yield request
         if response.status_code in NOT_LOGGED_IN:

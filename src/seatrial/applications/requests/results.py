@@ -51,8 +51,11 @@ class ObservedEffects:
 
 
 async def read_outcome(cluster: Cluster, shape: Shape) -> ObservedEffects:
-    """Raises ValueError for an invalid query, and ClusterError if the database does not answer."""
-    # In this order, a job that finishes in between is not taken for lost.
+    """Count the effects in each source of results, and the jobs that are still pending.
+
+    Raises ValueError for an invalid query, and ClusterError if the database does not answer.
+    """
+    # The jobs are counted first, so that one which finishes between the two queries does not look lost.
     pending = None if shape.pending is None else await _count_pending(cluster, shape.pending)
     sources = []
     for source in shape.sources:

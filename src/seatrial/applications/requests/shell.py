@@ -25,7 +25,7 @@ _HEADER: Final = re.compile(r"([\w-]+):\s*([ -~]*)", re.A)
 
 
 def parse_headers(lines: Iterable[str], origin: str) -> dict[str, str]:
-    """Raises ValueError, which names the `origin` of the lines."""
+    """Parse lines of the form `NAME: VALUE`. Raises ValueError, whose message begins with `origin`."""
     headers = {}
     for line in lines:
         if not (header := _HEADER.fullmatch(line.strip())):
@@ -49,7 +49,7 @@ class Shell:
             await run_shielded(self._processes.close())
 
     async def set_up(self, command: str) -> None:
-        """Raises ClusterError."""
+        """Run the command of --setup. Raises ClusterError if it fails."""
         process = await self._run("setup", command, SETUP_TIMEOUT_S)
         if process.exit_status:
             raise ClusterError(_describe(process))
@@ -69,7 +69,10 @@ class Shell:
         raise ValueError(_describe(process))
 
     async def check(self, command: str) -> None:
-        """Raises AssertionError if the command reports a violation, and ClusterError if it could not run."""
+        """Run the command of --check.
+
+        Raises AssertionError if it reports a violation, and ClusterError if it could not run.
+        """
         process = await self._run("check", command, TIMEOUT_S)
         if process.exit_status in FAILED_CHECK:
             raise AssertionError(process.log_tail() or f"it {process.how_it_ended()}")

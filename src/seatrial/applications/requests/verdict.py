@@ -78,7 +78,10 @@ def _was_repeat_refused(sent: Sent) -> bool:
 
 
 def incomplete(sent: Mapping[int, Sent], outcome: ObservedEffects) -> list[int]:
-    """Return the unacknowledged requests that are not known to have all of their effects, and are not already wrong."""
+    """Return the numbers of the unacknowledged requests that a client would repeat.
+
+    These were rejected and have no effect, or have an unknown outcome and lack an effect in some source.
+    """
 
     def is_incomplete(request: Sent, counts: Sequence[int]) -> bool:
         if request.outcome is OpType.FAIL:
@@ -98,12 +101,14 @@ def undecided(sent: Mapping[int, Sent], outcome: ObservedEffects, repeated: Sequ
 
 
 async def final_outcome(cluster: Cluster, shape: Shape, sent: Mapping[int, Sent]) -> ObservedEffects:
-    """Wait for late effects, unless a request is already wrong and none is missing."""
+    """Read the effects once they have settled. The wait ends early if no late effect could change the verdict."""
 
     def is_decided(outcome: ObservedEffects) -> bool:
-        found = [wrong_requests(sent, source.counts, exactly_once=shape.exactly_once) for source in outcome.sources]
-        is_missing = any(wrong["lost"] or NEVER_COMPLETES in wrong for wrong in found)
-        is_wrong = any(any(wrong.values()) for wrong in found)
+        wrong_by_source = [
+            wrong_requests(sent, source.counts, exactly_once=shape.exactly_once) for source in outcome.sources
+        ]
+        is_missing = any(wrong["lost"] or NEVER_COMPLETES in wrong for wrong in wrong_by_source)
+        is_wrong = any(any(wrong.values()) for wrong in wrong_by_source)
         return is_wrong and not is_missing and not outcome.pending
 
     return await settled_outcome(cluster, shape, is_decided)

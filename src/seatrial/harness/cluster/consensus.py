@@ -32,21 +32,28 @@ class Consensus:
         self._since = self._now()
 
     def disagreement(self, statuses: StatusByNode, nodes: Collection[int]) -> str | None:
-        """Return why the nodes are not in consensus, or None if they are."""
+        """Return why the nodes are not in consensus, or None if they are.
+
+        A leader's uncommitted tail counts as consensus once the statuses have stood still for long enough.
+        """
         reason = disagreement(statuses, nodes)
         tails = self._statuses_with_tails(statuses, nodes) if reason else []
         if tails != self._tails:
             self._tails, self._since = tails, self._now()
-        return None if tails and self._now() - self._since >= self._standstill_s else reason
+        has_stood_still = self._now() - self._since >= self._standstill_s
+        return None if tails and has_stood_still else reason
 
     def _statuses_with_tails(self, statuses: StatusByNode, nodes: Collection[int]) -> list[NodeStatus]:
-        """Return the statuses of the groups with a tail, or none if the nodes also disagree in another way."""
-        everything = [status for of_node in statuses.values() for status in of_node]
-        without_indexes = {node: [*map(_without_indexes, of_node)] for node, of_node in statuses.items()}
+        """Return the statuses of the groups that differ only by a leader's uncommitted tail.
+
+        The list is empty if the nodes also disagree in another way.
+        """
+        all_statuses = [status for node_statuses in statuses.values() for status in node_statuses]
+        without_indexes = {node: [*map(_without_indexes, node_statuses)] for node, node_statuses in statuses.items()}
         if disagreement(without_indexes, nodes):
             return []
         tails = []
-        for group in sorted({status.group for status in everything}):
+        for group in sorted({status.group for status in all_statuses}):
             replicas = of_group(statuses, group)
             if disagreement({node: [status] for node, status in replicas.items()}, replicas) is None:
                 continue

@@ -49,6 +49,7 @@ class Cues:
         self._listeners: list[Callable[[Cue], None]] = []
 
     def emit(self, cue: Cue) -> None:
+        """Pass a cue to every listener, and remember the winner of an election."""
         if cue.kind is CueKind.ELECTION:
             self.leader = cue.node
         for listener in tuple(self._listeners):

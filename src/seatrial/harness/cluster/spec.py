@@ -22,7 +22,7 @@ class ClusterSpec:
     """The system, size, environment and settings of a cluster.
 
     Attributes:
-        system: A driver's name, such as `own` or `etcd`, or the path of a TOML file (see `systems.toml_driver`).
+        system: A driver's name, such as `own` or `etcd`, or the path of a TOML file (see `drivers.toml_driver`).
         version: The system's version. None uses the installed one.
         environment: "local" for loopback, or "netns" for a network namespace per node.
         options: The driver's options.

@@ -73,19 +73,23 @@ class Survival:
         return ""
 
     def _is_observable(self) -> bool:
-        """Return whether the files decide. Those of simulated nodes and of containers are elsewhere."""
+        """Return whether the nodes' files must show that they store data.
+
+        A driver's declaration overrides the files. Those of simulated nodes and of containers cannot be read.
+        """
         cluster = self._cluster
         is_elsewhere = cluster.answers_at_once or cluster.driver.container or cluster.driver.named_nodes
         return not (is_elsewhere or declares_survival(cluster.driver))
 
     def _has_stored_data(self) -> bool:
+        """Return whether a node has created or changed a file since `begin`."""
         if not self._stores_data:
             files = self._small_files()
             self._stores_data = files is None or not files.items() <= self._files_before.items()
         return self._stores_data
 
     def _small_files(self) -> dict[Path, bytes] | None:
-        """Return the content of the files that have any, or None if there is too much, or it cannot be read."""
+        """Return the content of the nodes' non-empty files, or None if they are too many, too large or unreadable."""
         files: dict[Path, bytes] = {}
         try:
             for node in self._cluster.nodes:

@@ -87,6 +87,7 @@ class Bench(ABC):
         return sum(path.lstat().st_blocks * BLOCK_BYTES for path in self.cluster.data_directory(node).rglob("*"))
 
     def take_observed(self) -> frozenset[Observation]:
+        """Return and forget the actions of the nodes that their confinement has kept out."""
         observed, self.observed = frozenset(self.observed), set()
         return observed
 
@@ -234,6 +235,7 @@ class Bench(ABC):
 
 
 def _is_lasting_change(operation: Operation) -> bool:
+    """Return whether an operation of the node itself changes a file that must survive a restart."""
     if operation.external or operation.kind in NOT_SITES:
         return False
     return not (operation.target or operation.path).startswith((TEMPORARY, "/"))

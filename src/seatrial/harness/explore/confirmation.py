@@ -92,7 +92,10 @@ class Confirmer:
         return self._failure.symptom.kind in self.last.kinds
 
     async def fails_without_damage(self) -> tuple[Experiment, ExperimentResult] | None:
-        """Run the control of a power failure, a kill at the same point. Return it if it fails in the same way."""
+        """Check whether the failure after a power failure also follows a mere kill at the same point.
+
+        If so, return that control experiment and its result.
+        """
         failure, experiment = self._failure, self._failure.entry.experiment
         if failure.fault.mode not in MODE_GROUPS["power-failure"] or self._bench.subject.nodes > 1:
             return None
@@ -212,23 +215,22 @@ class Confirmer:
         files = damage.damaged_files(state)
         if len(files) < 2 or fault.file or self._bench.subject.nodes > 1:
             return None
-        needed, repaired = None, set[int]()
+        least_damaged: State | None = None
+        repaired: set[int] = set()
         groups = deque(_halves(files))
         for _ in range(CONTROLS_MAX):
             if not groups:
                 break
             group = groups.popleft()
-            if len(repaired | set(group)) == len(files):
-                groups += _halves(group)
-                continue
-            candidate = damage.without(state, fault, repaired | set(group))
+            spared = repaired | set(group)
+            leaves_damage = len(spared) < len(files)
+            candidate = damage.without(state, fault, spared) if leaves_damage else None
             control = replace(experiment, state=candidate, pending=())
             if candidate is not None and await self._recurs(control, self._timeout):
-                needed = candidate
-                repaired.update(group)
+                least_damaged, repaired = candidate, spared
             else:
                 groups += _halves(group)
-        return needed
+        return least_damaged
 
 
 def _without_numbers(title: str) -> str:

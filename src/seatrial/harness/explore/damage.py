@@ -57,18 +57,19 @@ def _first_difference(old: File, new: File) -> int | None:
 
 def damaged_files(state: State) -> list[int]:
     """Return the identity of each file that lost a change in the crash."""
-    return list(dict.fromkeys(one.file for one in dropped(state)))
+    return list(dict.fromkeys(operation.file for operation in dropped(state)))
 
 
 def without(state: State, fault: Injection, files: Collection[int]) -> State | None:
     """Return the state after a power failure that spares these files, or None if that leaves no such crash."""
-    marked = [one._replace(external=True) if one.file in files else one for one in state.before]
+    # An external operation is always durable, so the spared files' operations are marked as such for the model.
+    marked = [operation._replace(external=True) if operation.file in files else operation for operation in state.before]
     mode = Mode.POWER if fault.is_error else Mode(fault.mode)
     kept = surviving(marked, mode, lost=fault.lost)
     if kept is None:
         return None
-    originals = dict(zip(map(id, marked), state.before, strict=True))
-    return replace(state, operations=[originals.get(id(one), one) for one in kept])
+    unmarked = dict(zip(map(id, marked), state.before, strict=True))
+    return replace(state, operations=[unmarked.get(id(operation), operation) for operation in kept])
 
 
 def kinds_of_file(operations: Sequence[Operation]) -> dict[str, tuple[str, int, File]]:

@@ -116,7 +116,9 @@ class Exploration:
     unchecked: dict[str, ledger.Untested] = field(default_factory=dict)  # The damaged files of the user, by kind.
 
     def untested(self) -> list[ledger.Untested]:
-        """Return the entries of the ledger."""
+        """Return what could not be tested: commands that hung, files that were not checked, and actions that were kept
+        out.
+        """
         hangs = ledger.of_hangs((entry.experiment.trail[-1], outcome) for entry, outcome in self.plan.outcomes())
         return [*hangs, *self.unchecked.values(), *ledger.of_observations(self.observed, self.faultless, self.subject)]
 
@@ -200,13 +202,14 @@ async def explore(
 
 async def _record(bench: Bench, limits: Limits, *, probes: bool) -> Sequence[Incarnation]:
     """Record the workload, and repeat that while it needs more copies of the user's files. Raises WorkloadFailed."""
-    wanted, rounds = bench.subject.operations, itertools.count(1)
+    wanted_operations = bench.subject.operations
+    attempts = itertools.count(1)
     while True:
-        may_repeat = next(rounds) < HOME_ROUNDS
+        may_repeat = next(attempts) < HOME_ROUNDS
         try:
             if probes:
                 await bench.probe()
-                bench.learn(operations=limits.operations(wanted, bench.write_s))
+                bench.learn(operations=limits.operations(wanted_operations, bench.write_s))
             recorded = await bench.record()
         except (WorkloadFailed, ClusterError, MemoryError) as error:
             if may_repeat and bench.copy_more_of_home():
@@ -219,7 +222,7 @@ async def _record(bench: Bench, limits: Limits, *, probes: bool) -> Sequence[Inc
 
 
 def _likely_cause(bench: Bench) -> str:
-    """Return a limit of explorations that may have made a recording fail, or nothing."""
+    """Return the limit of explorations that probably made a recording fail, or ""."""
     if paths := ledger.outside_paths(bench.observed):
         return f"the program may not change {paths}, so keep such files in its directory, HOME or TMPDIR"
     size = sum(map(bench.bytes_stored, bench.cluster.nodes))
@@ -366,9 +369,11 @@ class _Explorer:
         return True
 
     def _enter_in_ledger(self, entry: PlannedExperiment, outcome: ExperimentResult) -> None:
+        """Note what an experiment left untested: actions that were kept out, and damage that the check did not see."""
         self._result.observed |= outcome.observed
         fault = entry.experiment.trail[-1]
-        if outcome.state is None or outcome.symptoms or fault.mode == "posix" or fault.file:
+        is_ordinary_crash = fault.mode != "posix" and not fault.file
+        if outcome.state is None or outcome.symptoms or not is_ordinary_crash:
             return
         for damaged in self._user_files.damaged(fault, outcome.state.operations):
             self._result.unchecked.setdefault(damaged.kind, damaged)

@@ -44,17 +44,17 @@ def of_observations(
     A store that recovers although its new outside files were discarded does not depend on them. The check of a command
     may just not look at them. A file that appears only after a fault is a report of that fault.
     """
-    at_risk = [one for one in observed if one.kind is Seen.CHANGED]
-    at_risk += [one for one in faultless if one.kind is Seen.CREATED and subject.program]
-    preventing = {one.kind for one in at_risk if not private_home.is_cache(one.name)}
+    at_risk = [action for action in observed if action.kind is Seen.CHANGED]
+    at_risk += [action for action in faultless if action.kind is Seen.CREATED and subject.program]
+    kinds_preventing_valid = {action.kind for action in at_risk if not private_home.is_cache(action.name)}
     for kind, text in TEXTS.items():
-        if names := [one.name for one in observed if one.kind == kind]:
-            yield Untested(kind=kind, text=text.format(_listed(names)), prevents_valid=kind in preventing)
+        if names := [action.name for action in observed if action.kind == kind]:
+            yield Untested(kind=kind, text=text.format(_listed(names)), prevents_valid=kind in kinds_preventing_valid)
 
 
 def outside_paths(observed: Iterable[Observation]) -> str:
     """List the paths whose changes were diverted or refused. The text is empty if there are none."""
-    return _listed(one.name for one in observed if one.kind in OUTSIDE)
+    return _listed(action.name for action in observed if action.kind in OUTSIDE)
 
 
 def of_hangs(outcomes: Iterable[tuple[Injection, ExperimentResult]]) -> Iterator[Untested]:
@@ -73,23 +73,28 @@ class UserFiles:
 
     def __init__(self, recorded: Incarnation, copied: Collection[str]) -> None:
         paths = [f"{HOME}/{name}" for name in copied if not private_home.is_cache(str(private_home.user_home() / name))]
-        self._before = _contents([one for one in recorded.operations if one.external], paths)
+        self._before = _contents([operation for operation in recorded.operations if operation.external], paths)
         self._after = _contents(recorded.operations, paths)
 
     def damaged(self, fault: Injection, operations: Sequence[Operation]) -> Iterator[Untested]:
-        """Yield an entry for each file of which a fault has left at most a beginning of the old or the new content."""
-        left = _contents(operations, self._before)
+        """Yield an entry for each of the user's files that a fault has truncated.
+
+        `operations` are those that survived the fault.
+        """
+        after_fault = _contents(operations, self._before)
         for path in self._before.keys() & self._after.keys():
-            versions, content = (self._before[path], self._after[path]), left.get(path, b"")
-            if content.startswith(versions[0]) or content == versions[1]:
-                continue
-            if any(version.startswith(content) for version in versions):
+            old, new = self._before[path], self._after[path]
+            content = after_fault.get(path, b"")
+            is_intact = content.startswith(old) or content == new
+            is_truncated = old.startswith(content) or new.startswith(content)
+            if is_truncated and not is_intact:
                 name = "~" + path.removeprefix(HOME)
                 text = f"A copy of `{name}` lost its content after {fault.describe()}, and the check does not cover it."
                 yield Untested(kind=f"unchecked {name}", text=text, prevents_valid=True)
 
 
 def _contents(operations: Sequence[Operation], paths: Collection[str]) -> dict[str, bytes]:
+    """Replay the operations, and return the content of those of the paths that are then files."""
     if not paths:
         return {}
     tree = Tree(operations)
@@ -98,6 +103,7 @@ def _contents(operations: Sequence[Operation], paths: Collection[str]) -> dict[s
 
 
 def _listed(names: Iterable[str]) -> str:
+    """List the first few distinct paths for a message."""
     distinct = sorted({shown_path(name, ()) for name in names})
     more = f" and {len(distinct) - NAMES_SHOWN} more" if len(distinct) > NAMES_SHOWN else ""
     return ", ".join(f"`{name}`" for name in distinct[:NAMES_SHOWN]) + more

@@ -33,19 +33,20 @@ class Shape(NamedTuple):
 def other_places(
     found: Mapping[int, Point], chosen: Collection[int], shapes: Mapping[int, Shape]
 ) -> tuple[dict[int, Point], int]:
-    """Return an occurrence of an operation for each place in the program that `chosen` does not cover.
+    """Pick one occurrence of an operation for each place in the program that `chosen` does not cover.
 
-    Also return the number of occurrences that are left out as repetitions in long loops.
+    Near the start or the end of a request, each position counts as a place. Between them is a loop, of which only the
+    rarest shapes count. Also return the number of occurrences that are left out as repetitions in loops.
     """
     first = next(iter(found.values()))
-    ends = ENDS_OF_COMMAND if first.phase == Phase.COMMAND else ENDS_OF_REQUEST
+    margin = ENDS_OF_COMMAND if first.phase == Phase.COMMAND else ENDS_OF_REQUEST
     by_place: dict[tuple[object, ...], list[int]] = {}
     in_loops: dict[tuple[object, ...], list[int]] = {}
     for index in found:
         shape = shapes[index]
-        if shape.position < ends:
+        if shape.position < margin:
             by_place.setdefault((shape.request, shape.previous, shape.position), []).append(index)
-        elif shape.remaining < ends:
+        elif shape.remaining < margin:
             by_place.setdefault((shape.request, shape.previous, -1 - shape.remaining), []).append(index)
         else:
             in_loops.setdefault((shape.request, shape.previous, shape.following, shape.size), []).append(index)
@@ -60,17 +61,21 @@ def shapes_of(run: Incarnation) -> dict[int, Shape]:
     """Return the shape of each operation of a run, by its index."""
     points = run.points()
     starts = sorted([*(step.sent for step in run.steps), *(position for position, _, _ in run.maintenance)])
+    # A sequence consists of the operations with one label during one request.
     sequences: dict[tuple[object, ...], list[int]] = {}
     for index, point in points.items():
-        sequences.setdefault((point[:2], bisect_right(starts, index)), []).append(index)
+        request_number = bisect_right(starts, index)
+        sequences.setdefault((point.phase, point.label, request_number), []).append(index)
     changes = [index for index, point in points.items() if point.kind not in NOT_SITES]
     labels = ["", *(points[index].label for index in changes), ""]
     shapes = {}
     for indexes in sequences.values():
         request = request_at(run, indexes[0])[0]
         for position, index in enumerate(indexes):
-            previous, following = labels[bisect_left(changes, index)], labels[bisect_right(changes, index) + 1]
-            remaining, size = len(indexes) - 1 - position, len(run.operations[index].data)
+            previous = labels[bisect_left(changes, index)]
+            following = labels[bisect_right(changes, index) + 1]
+            remaining = len(indexes) - 1 - position
+            size = len(run.operations[index].data)
             shapes[index] = Shape(request, position, remaining, previous, following, size)
     return shapes
 

@@ -183,10 +183,14 @@ class Plan:
         return list(dict.fromkeys((*untried.values(), *self.uncrashed().values(), *self.unfailed())))
 
     def unfailed(self) -> list[PlannedExperiment]:
-        """Return an experiment for each place in the program that changes a file, and has had no error yet."""
-        done = {entry.fails_place for entry, _ in self.outcomes()}
-        waiting = {one.fails_place: one for one in reversed(self.entries) if one.fails_place not in done}
-        return [entry for place, entry in reversed(waiting.items()) if place is not None]
+        """Return one experiment for each place in the program that changes a file and has not been made to fail yet."""
+        failed_places = {entry.fails_place for entry, _ in self.outcomes()}
+        first_by_place = {
+            planned.fails_place: planned
+            for planned in reversed(self.entries)
+            if planned.fails_place not in failed_places
+        }
+        return [entry for place, entry in reversed(first_by_place.items()) if place is not None]
 
     def _urgency(self, name: tuple[Lane, str]) -> tuple[float, ...]:
         (lane, mode), (priority, arrival, _) = name, self._queues[name][0]
@@ -485,7 +489,7 @@ def _unsynced_size(run: Incarnation, index: int) -> int:
 
 
 def _understates(twin: PlannedExperiment, mode: str) -> bool:
-    """Return whether an experiment would report a state as less likely than it is, since `mode` leaves it too."""
+    """Return whether `mode` is a likelier crash than that of `twin`, an experiment that leaves the same files."""
     return twin.experiment.mode in ("zeros", "reorder", "posix") and RANK[mode] < RANK[twin.experiment.mode]
 
 

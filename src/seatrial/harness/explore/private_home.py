@@ -36,17 +36,17 @@ def places(directory: Path) -> tuple[Path, Path]:
 def variables(directory: Path) -> dict[str, str]:
     """Return the environment variables that lead a node to its private directories."""
     home, temporary = places(directory)
-    found = {"HOME": str(home), "TMPDIR": str(temporary)}
+    private = {"HOME": str(home), "TMPDIR": str(temporary)}
     for name in filter(os.environ.get, BASE_DIRECTORIES):
         if (path := Path(os.environ[name]).resolve()).is_relative_to(user_home()):
-            found[name] = str(home / path.relative_to(user_home()))
-    return found
+            private[name] = str(home / path.relative_to(user_home()))
+    return private
 
 
 def wanted(observed: Iterable[Observation]) -> set[str]:
-    """Return the files and directories in the user's home, relative to it, of which a node needs its own copy."""
+    """Return the entries of the user's home, relative to it, that a node tried to change and so needs copies of."""
     home, names = user_home(), set[str]()
-    paths = (Path(one.name) for one in observed if one.kind in OUTSIDE)
+    paths = (Path(action.name) for action in observed if action.kind in OUTSIDE)
     for path in (path for path in paths if home in path.parents):
         name = path.relative_to(home)
         names.update(map(str, name.parents[:-1]))
@@ -71,7 +71,7 @@ def create(directory: Path, copied: Collection[str]) -> None:
 
 
 def link_the_rest(directory: Path, copied: Collection[str]) -> None:
-    """Link each entry of the user's home that has no copy."""
+    """In a node's private home, create a link to each entry of the user's home that has no copy."""
     home, real = places(directory)[0], user_home()
     for parent in map(Path, (".", *copied)):
         if (home / parent).resolve() != home / parent:  # The node has replaced the directory with a link.

@@ -183,6 +183,7 @@ class ProgramBench(NodeBench):
 
 
 def _reports_lack_of_space(exited: NodeExited) -> bool:
+    """Return whether a process ended because of a full disk, a quota or a limit on the size of files."""
     if exited.exit_status in (-signal.SIGXFSZ, 128 + signal.SIGXFSZ):
         return True
     return any(os.strerror(number) in exited.log_tail for number in (errno.ENOSPC, errno.EFBIG, errno.EDQUOT))
@@ -190,7 +191,7 @@ def _reports_lack_of_space(exited: NodeExited) -> bool:
 
 def _has_input(run: Incarnation) -> bool:
     """Return whether the setup left any file. Otherwise the check has to accept an empty directory."""
-    return any(one.external and one.kind == "create" for one in run.operations)
+    return any(operation.external and operation.kind == "create" for operation in run.operations)
 
 
 def _separate_from_outside(directory: Path) -> None:

@@ -123,6 +123,7 @@ class Script:
         return None
 
     def _text(self, how: str, steps: Sequence[str]) -> str:
+        """Return the text of a script that runs these steps. `how` names its way of injecting the fault."""
         head = HEAD.format(
             how=how,
             variable=VERIFIER,

@@ -105,21 +105,23 @@ def verdict_on_fix(result: Exploration) -> dict[str, Any]:
     """Return the verdict of an exploration that was to verify a fix. It stores no findings."""
     anomalies = []
     for finding in distinct_findings(result):
-        found, kind = result.confirmation(finding), finding.first.symptom.kind
-        assert found is not None
-        anomalies.append({"name": kind, "message": f"{found.cause(kind).title}. {describe(kind, found.trail)}"})
+        confirmation, kind = result.confirmation(finding), finding.first.symptom.kind
+        assert confirmation is not None
+        anomalies.append(
+            {"name": kind, "message": f"{confirmation.cause(kind).title}. {describe(kind, confirmation.trail)}"}
+        )
     if result.assertions:
-        anomalies += [{"name": one.name, "message": one.message} for one in result.assertions.anomalies]
+        anomalies += [{"name": failed.name, "message": failed.message} for failed in result.assertions.anomalies]
     coverage = coverage_of(result.plan, (), ())
     if anomalies:
-        lines = ["The operation still fails, in another way:", *(f"   {one['message']}" for one in anomalies)]
+        lines = ["The operation still fails, in another way:", *(f"   {anomaly['message']}" for anomaly in anomalies)]
         return {"validity": "INVALID", "anomalies": anomalies, "summary": "\n".join(map(printable_line, lines))}
     if reason := "; ".join(_problems(result, coverage)[:3]):
         summary = printable_line(f"The finding did not recur, but the fix is not verified: {reason}")
         return {"validity": "UNKNOWN", "anomalies": [], "reason": reason, "summary": summary}
     experiments = plural(coverage["experiments"], "experiment")
     summary = f"The finding did not recur. The operation passed {experiments} ({', '.join(coverage['tried'])})."
-    limits = (one.text for one in result.untested())
+    limits = (untested.text for untested in result.untested())
     return {"validity": "VALID", "anomalies": [], "summary": printable_line(" ".join([summary, *limits]))}
 
 

@@ -18,6 +18,7 @@ _OF_THE_CLIENT: Final = re.compile(
 
 def with_appended_parameters(startup: bytes) -> bytes:
     """Return a startup message with the parameters in its database's name moved to their own fields."""
+    # After the length and the protocol version, names and values alternate, and a further zero byte ends the list.
     words = startup[8:].split(b"\0")[:-2]
     parameters = dict(zip(words[::2], words[1::2], strict=False))
     appended = _APPENDED.fullmatch(parameters.get(b"database", b""))

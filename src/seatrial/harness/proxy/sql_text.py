@@ -122,6 +122,7 @@ def abbreviated(name: str) -> str:
 
 
 def _abbreviated_statement(shape: str) -> str:
+    """Reduce a long statement to its verb and the clauses that name tables."""
     clauses = list(dict.fromkeys(_TABLES.findall(shape)))
     if len(shape) <= SHOWN_LENGTH_MAX or not clauses:
         return shape

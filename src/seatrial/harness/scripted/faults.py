@@ -63,7 +63,8 @@ class FaultLog:
 
     def read_with(self, began: FaultEvent, reader: Reader | None) -> None:
         """Set the function that reads an active fault's evidence."""
-        if not (began.has(Trait.STOPS_PROCESS) or began.has(Trait.FREEZES_PROCESS)):  # Their effect is certain.
+        has_certain_effect = began.has(Trait.STOPS_PROCESS) or began.has(Trait.FREEZES_PROCESS)
+        if not has_certain_effect:
             self._readers[began.id] = began, reader
 
     async def as_if_healed(self) -> list[FaultEvent]:

@@ -93,12 +93,12 @@ class Result:
 def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount what the harness may have caused, and apply the conditions for VALID."""
     evidence, observed = record.evidence, record.observed
-    of_history = run_checkers(checks.history, evidence)
-    verdicts = [*of_history, *run_checkers(checks.cluster, evidence), *_verdicts_of_observations(record)]
+    history_verdicts = run_checkers(checks.history, evidence)
+    verdicts = [*history_verdicts, *run_checkers(checks.cluster, evidence), *_verdicts_of_observations(record)]
     verdicts = discount_harness_outages(verdicts, evidence)
     if observed.wait is not None:
-        verdicts = [with_wait_named(one, observed.wait.seconds, observed.wait.advice) for one in verdicts]
-    if conditions := _verdict_of_conditions(record, _unproven_stores(checks.history, of_history)):
+        verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
+    if conditions := _verdict_of_conditions(record, _unproven_stores(checks.history, history_verdicts)):
         verdicts.append(conditions)
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
@@ -118,7 +118,10 @@ def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
 
 
 def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -> dict[str, str]:
-    """Return the key prefix of each workload that has passed a checker which would also pass empty reads."""
+    """Return the key prefix of each workload, by its name, whose passed check does not prove that anything was stored.
+
+    Such a checker also accepts a store that answers every read with nothing.
+    """
     stores = {}
     for checker, verdict in zip(checkers, verdicts, strict=True):
         has_passed = verdict.validity is Validity.VALID and not verdict.not_checked

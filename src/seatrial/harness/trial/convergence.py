@@ -55,7 +55,7 @@ async def converged(
 def _difference_in_state(statuses: StatusByNode) -> Difference | None:
     """Return how replicas at the same applied index differ, or None if they do not."""
     digests: dict[tuple[str, int | None], dict[int, str]] = {}
-    for status in (status for each in statuses.values() for status in each):
+    for status in (status for node_statuses in statuses.values() for status in node_statuses):
         if status.digest is not None:
             digests.setdefault((status.group, status.last_applied), {})[status.node] = status.digest
     for (group, _), by_node in digests.items():

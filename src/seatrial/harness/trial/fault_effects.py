@@ -41,7 +41,7 @@ def missing_effect(
 
 
 def objection_to(event: FaultEvent) -> str:
-    """Return the test that a fault left out because its assumption is unproven, with the reason, or ""."""
+    """Return what a fault did not test because the system is not known to survive it, and why, or ""."""
     return str((event.evidence or {}).get(NOT_TESTED, ""))
 
 

@@ -29,7 +29,9 @@ class Idleness:
         self._last_ns = op.time_ns
 
     def covers_most_of(self, begin_ns: int, end_ns: int) -> bool:
-        later = self._periods[bisect_right(self._periods, begin_ns, key=lambda period: period[1]) :]
+        """Return whether no request was in flight for more than half of this interval."""
+        ended_before = bisect_right(self._periods, begin_ns, key=lambda period: period[1])
+        later = self._periods[ended_before:]
         if not self._in_flight:
             later.append((self._last_ns + IDLE_NS_MIN, end_ns))
         idle_ns = sum(min(end, end_ns) - max(start, begin_ns) for start, end in later if start < end_ns)

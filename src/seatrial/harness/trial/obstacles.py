@@ -25,6 +25,7 @@ def obstacles(prepared: Prepared) -> Iterator[str]:
 
 
 def _impossible_faults(prepared: Prepared) -> Iterator[str]:
+    """Yield a reason for each planned fault that cannot be injected into this system."""
     trial, driver = prepared.trial, prepared.driver
     has_followers = max(trial.nodes, len(driver.named_nodes)) > 1
     is_database = bool(driver.service and driver.service.protocol)
@@ -41,6 +42,7 @@ def _impossible_faults(prepared: Prepared) -> Iterator[str]:
 
 
 def _missing_clients(trial: Trial, driver: Driver) -> Iterator[str]:
+    """Yield a reason for each workload that has no client for this system."""
     settings = Settings(client=trial.client, clients=driver.clients)
     given = settings.client_of("kv") if trial.client else None
     if given and issubclass(given, ProgramClient) and shutil.which(given.command[0]) is None:
@@ -65,6 +67,7 @@ def _may_speak(driver: Driver, nodes: int, protocol: str) -> bool:
 
 
 def _invalid_server_options(trial: Trial) -> Iterator[str]:
+    """Yield the reason if the built-in server would reject one of the trial's options."""
     # Imported here, because the simulator is large and other systems do not need it.
     from seatrial.harness.environments.simulated.hosts import OF_REAL_PROCESSES, read_options
 

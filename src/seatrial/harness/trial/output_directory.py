@@ -69,6 +69,7 @@ def run_output(out: Path | None, default: Path) -> Iterator[RunDirectory]:
 
 
 def _require_no_run_files(run: RunDirectory) -> None:
+    """Raise BadTrial if a run would overwrite anything in the directory."""
     if run.history.exists():
         raise BadTrial(f"{run.root} already holds a run; give another --out")
     if _did_not_start(run):

@@ -95,9 +95,9 @@ def _judge_without_observations(
     *verdicts, assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
     repeated = {verdict.checker for verdict in verdicts}
     # A workload's checker is named "checker (workload)".
-    of_cluster = [one for one in load_summary(run.verdict).checkers if not one.checker.endswith(")")]
-    verdicts += [_copied(one) for one in of_cluster if one.checker not in repeated]
-    failed = {one.checker for one in verdicts if one.validity is not Validity.VALID}
+    cluster_checks = [stored for stored in load_summary(run.verdict).checkers if not stored.checker.endswith(")")]
+    verdicts += [_copied(stored) for stored in cluster_checks if stored.checker not in repeated]
+    failed = {verdict.checker for verdict in verdicts if verdict.validity is not Validity.VALID}
     if problems or ASSUMPTIONS not in failed:
         verdicts = [*(verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS), assumptions]
     return [*map(departures.excuse, verdicts)] if departures.ENGINE in failed else verdicts

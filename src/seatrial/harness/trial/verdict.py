@@ -107,6 +107,7 @@ def _as_json(verdict: Verdict) -> dict[str, Json]:
 
 
 def _anomaly_as_json(anomaly: Anomaly) -> dict[str, Json]:
+    """Convert an anomaly, in which a user's checker may have put values of any type."""
     cited: Iterable[Any] = anomaly.ops if isinstance(anomaly.ops, Iterable) else [anomaly.ops]
     indexes = [op.index if isinstance(op, Op) else op for op in cited]
     detail = anomaly.detail if isinstance(anomaly.detail, Mapping) else {"detail": anomaly.detail}

@@ -90,6 +90,7 @@ class DescribedClient(Client):
         self._require_success(response, self.acknowledged)
 
     async def _send(self, template: RequestTemplate, words: Mapping[str, object]) -> Any:
+        """Send a request with `words` in place of its placeholders. Raises Failed if it was never sent."""
         path = _fill(template.path, words, partial(quote, safe=""))
         headers, content = {name.lower(): text for name, text in self.headers.items()}, None
         if template.json is not None:
@@ -103,6 +104,10 @@ class DescribedClient(Client):
             raise Failed(f"not connected: {error}", reconnect=True) from error
 
     def _require_success(self, response: Any, pattern: str = "") -> None:
+        """Raise Failed if the node refused the request, and PlainError if the outcome is unknown.
+
+        A successful response has a status of 2xx, reports no error and matches `pattern`.
+        """
         text = _text_of(response)
         message = f"HTTP {' '.join(text.split()):.200}"
         if self.refused and re.search(self.refused, text):
@@ -132,6 +137,8 @@ def _text_of(response: Any) -> str:
 
 
 def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] = str) -> str:
+    """Replace placeholders such as {key} and {key:hash} with their values in `words`."""
+
     def replacement(match: re.Match[str]) -> str:
         word, form = str(words[match[1]]), match[2]
         return escape(str(FORMS[form](word.encode())) if form else word)
@@ -140,6 +147,7 @@ def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] =
 
 
 def _fill_json(template: object, words: Mapping[str, Any]) -> object:
+    """Replace the placeholders throughout a JSON value. Alone in a string, {number} and {key:hash} become numbers."""
     match template:
         case "{number}":
             return int(words["number"])

@@ -100,10 +100,10 @@ class KvWorkload:
         places = self._places(endpoints)
         self._nodes = [endpoint.node for endpoint in places]
         await self._prepare(places, timeout)
-        hides_nodes = self.kind is not None and self.kind.any_node
-        says_so = self.kind is not None and self.kind.sessions_span_nodes
-        self.sessions_span_nodes = hides_nodes or says_so or places[0].sessions_span_nodes
-        if not hides_nodes:
+        client_chooses_node = self.kind is not None and self.kind.any_node
+        client_spans_nodes = self.kind is not None and self.kind.sessions_span_nodes
+        self.sessions_span_nodes = client_chooses_node or client_spans_nodes or places[0].sessions_span_nodes
+        if not client_chooses_node:
             new_client = partial(self._plain_client, places, 1, Rng(0))
             self.is_leader_only = await is_leader_only(places, new_client, f"{self.prefix}first")
 
@@ -136,6 +136,7 @@ class KvWorkload:
         return self._generator
 
     def _session(self, kind: type[UserClient], endpoints: Sequence[Endpoint], rng: Rng) -> Session:
+        """Create a session of a client class. One from a system file gets the fast HTTP client if possible."""
         open_http = self.open_http
         if issubclass(kind, DescribedClient) and (open_fast := self._fast_opener(endpoints)):
             open_http = partial(open_fast, answer_s=kind.timeout)
@@ -148,8 +149,9 @@ class KvWorkload:
         client = self._plain_client(places, number, rng)
         if self.is_leader_only:
             client = LeaderSeekingClient(client, places, reads=("read",))
-        is_touring = self.tours and self.may_change_nodes and 0 < number == self.clients - 1
-        return TouringClient(client, places) if is_touring and self.consistency != "eventual" else client
+        is_last_of_several = 0 < number == self.clients - 1
+        may_tour = self.tours and self.may_change_nodes and self.consistency != "eventual"
+        return TouringClient(client, places) if may_tour and is_last_of_several else client
 
     @property
     def may_change_nodes(self) -> bool:
@@ -163,6 +165,7 @@ class KvWorkload:
         return endpoints if self.kind is not None else with_http(endpoints, self.name)
 
     def _fast_opener(self, endpoints: Sequence[Endpoint]) -> Callable[..., Any] | None:
+        """Return the function that opens the fast HTTP client, or None if an endpoint needs the full one."""
         is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in endpoints)
         return self.open_fast_http if is_plain else None
 

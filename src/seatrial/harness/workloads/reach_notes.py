@@ -8,16 +8,16 @@ from seatrial.history import OpType
 
 def unread_followers(evidence: Evidence) -> str | None:
     """Return a note if other nodes answered all the final reads that were sent to some node."""
-    asked: dict[int, int | None] = {}  # by client
-    passed_on: set[int | None] = set()
+    node_asked_by: dict[int, int | None] = {}  # by client
+    addressed: set[int | None] = set()
     answered: set[int | None] = set()
     for op in evidence.history.since(evidence.duration_ns):
         if op.type is OpType.INVOKE:
-            asked[op.client] = op.node
-        elif op.type is OpType.OK and asked.get(op.client) is not None:
+            node_asked_by[op.client] = op.node
+        elif op.type is OpType.OK and node_asked_by.get(op.client) is not None:
             answered.add(op.node)
-            passed_on.add(asked[op.client])
-    if passed_on <= answered:
+            addressed.add(node_asked_by[op.client])
+    if addressed <= answered:
         return None
     return "the followers were not read, because they refuse or redirect requests; the leader answered the final reads"
 

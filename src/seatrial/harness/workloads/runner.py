@@ -115,6 +115,7 @@ class _Load:
         return stalled / max(self.shape.interval(self._interval_s, now), IDLE_S)
 
     def _is_silent(self, number: int, now: float) -> bool:
+        """Return whether a client must send nothing now, because the load is paused or reduced."""
         has_equal_clients = isinstance(self.workload, KvWorkload)
         return self.shape.is_quiet(now) or (has_equal_clients and self.shape.sits_out(number, self._clients))
 

@@ -165,9 +165,9 @@ class UserWorkload:
 
     def own_checkers(self) -> list[str]:
         """Return the names of the checkers that the user wrote. A model for `linearizable` is not one."""
-        entries = [plugins.find(one) if _is_reference(one) else one for one in self._script.checkers]
-        written = [one for one in entries if not isinstance(one, str) and not _is_built_in(one)]
-        return [as_checker(one).name for one in written]
+        entries = [plugins.find(checker) if _is_reference(checker) else checker for checker in self._script.checkers]
+        written = [checker for checker in entries if not isinstance(checker, str) and not _is_built_in(checker)]
+        return [as_checker(checker).name for checker in written]
 
 
 def is_transactional(script: Workload) -> bool:

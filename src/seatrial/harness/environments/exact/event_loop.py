@@ -15,6 +15,7 @@ class _SparingSelector(selectors.EpollSelector):
     _skipped = 0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        """Poll the descriptors. A poll that would not wait is skipped, up to SKIPS_MAX times in a row."""
         if timeout == 0 and self._skipped < SKIPS_MAX:
             self._skipped += 1
             return []

@@ -72,7 +72,7 @@ class Inspector:
 
     def await_start(self, node: int) -> None:
         """Continue the run until the node has started a program other than a wrapper."""
-        while all(each.name in WRAPPERS for each in self.processes if each.node == node):
+        while all(process.name in WRAPPERS for process in self.processes if process.node == node):
             with open(os.devnull) as nothing:  # noqa: PTH123  # Each request comes with a descriptor.
                 socket.send_fds(self._channel, [f"wait {node}".encode()], [nothing.fileno()])
             try:

@@ -72,6 +72,7 @@ class Launcher:
         return execution
 
     def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
+        """Run the command under the engine, with a disassembler that finds the basic blocks of its programs."""
         with disassembling() as channel:
             return execute(self._command(arguments), replace(settings, disassembler=channel), output=output)
 
@@ -92,7 +93,7 @@ class Launcher:
         return bundle
 
     def file(self, path: str) -> Path | None:
-        """Return the file that programs find at a path."""
+        """Return the file on this host that the programs of the execution see at a path."""
         return Path(path)
 
     def divergence(self, execution: Execution, before_ns: int | None = None) -> str:

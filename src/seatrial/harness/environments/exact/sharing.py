@@ -54,19 +54,25 @@ class Sharing:
         self._home = Path.home().resolve()
         self._included = _paths_in(INCLUDE)
         self._checkouts = [root for path in own_paths for root in self._checkout_of(path.resolve())]
-        python = (sys.prefix, sys.base_prefix, site.getusersitepackages(), PACKAGE, cache_directory())
+        python_directories = (sys.prefix, sys.base_prefix, site.getusersitepackages(), PACKAGE, cache_directory())
         programs = [os.path.realpath(path) for path in opened if INSTALLATION.fullmatch(path) and _is_program(path)]
-        prefixes = {found[1] for path in programs if (found := INSTALLATION.fullmatch(path))}
-        self._installations = [Path(path).resolve() for path in (*python, *filter(None, prefixes))]
+        prefixes = {match[1] for path in programs if (match := INSTALLATION.fullmatch(path))}
+        self._installations = [Path(path).resolve() for path in (*python_directories, *filter(None, prefixes))]
         self._installations += [path for name in INHERITED for path in _paths_in(name)]
 
     def _checkout_of(self, path: Path) -> list[Path]:
+        """Return a path of the user's, its directory, and the root of its git repository if it has one."""
         directory = path if path.is_dir() else path.parent
-        repository = next((each for each in (directory, *directory.parents) if os.access(each / ".git", os.F_OK)), None)
+        repository = next(
+            (parent for parent in (directory, *directory.parents) if os.access(parent / ".git", os.F_OK)), None
+        )
         return [path, directory, repository or directory]
 
     def _is_in(self, path: Path, roots: Iterable[Path]) -> bool:
-        """A directory that holds all kinds of files, such as the home directory, makes none of them shared."""
+        """Return whether a path is below one of the roots.
+
+        A root that holds all kinds of files, such as the home directory, does not count.
+        """
         general = {Path("/"), Path("/tmp"), *(self._home / name for name in SHARED_BY_APPLICATIONS)}
         if path.is_relative_to(self._home):
             general |= {self._home, *self._home.parents}
@@ -86,6 +92,7 @@ class Sharing:
         return self._is_installed(path) and not _holds_key(path)
 
     def _is_installed(self, path: Path) -> bool:
+        """Return whether a file is a world-readable one of the system, or belongs to a program's installation."""
         is_of_system = SYSTEM_FILES.match(str(path)) and not path.is_relative_to(self._home)
         if is_of_system and _mode_of(path) & stat.S_IROTH:
             return True
@@ -122,6 +129,7 @@ def _start_of(path: Path, size: int) -> bytes:
 
 
 def _is_program(path: str) -> bool:
+    """Return whether a file is an ELF file or an executable script."""
     start = _start_of(Path(path), len(ELF))
     return start == ELF or (start.startswith(b"#!") and os.access(path, os.X_OK))
 

@@ -34,10 +34,12 @@ class Roles:
         return roles.pop() if len(roles) == 1 and UP not in roles else None
 
     def _roles_during(self, operation: Affected) -> list[str | None]:
+        """Return the known roles of an operation's node, one for each group."""
         roles = (self._role_in(group, operation) for group in self._samples)
         return [role for role in roles if role is not None]
 
     def _role_in(self, group: str, operation: Affected) -> str | None:
+        """Return the role of an operation's node in a group while the operation ran, or None if that is unclear."""
         samples = self._samples[group].get(operation.node, [])
         begin_ns, end_ns = operation.request.time_ns, operation.response.time_ns
         first, last = max(0, _count_until(samples, begin_ns) - 1), _count_until(samples, end_ns)
@@ -62,6 +64,7 @@ class Roles:
         return False
 
     def _is_later_leader(self, other: StatusSample, leader: StatusSample) -> bool:
+        """Return whether `other` is the status of a leader that was elected after `leader`."""
         if other.role != LEADER:
             return False
         if other.term is not None and leader.term is not None:
@@ -69,11 +72,12 @@ class Roles:
         return self._leading_since_ns(other) > self._leading_since_ns(leader)
 
     def _leading_since_ns(self, leader: StatusSample) -> int:
+        """Return the time since which a leader's statuses have shown it as the leader without a break."""
         samples = self._samples[leader.group][leader.node]
-        place = _count_until(samples, leader.time_ns) - 1
-        while place > 0 and samples[place - 1].role == LEADER:
-            place -= 1
-        return samples[place].time_ns
+        position = _count_until(samples, leader.time_ns) - 1
+        while position > 0 and samples[position - 1].role == LEADER:
+            position -= 1
+        return samples[position].time_ns
 
 
 def _count_until(samples: Sequence[StatusSample], time_ns: int) -> int:

@@ -71,6 +71,7 @@ class FaultTiming(NamedTuple):
 
 
 def spans_of(events: Sequence[FaultEvent]) -> list[FaultSpan]:
+    """Pair the injection of each fault with its healing, if it was healed."""
     heals = {event.id: event for event in events if event.type == "heal"}
     return [FaultSpan(event, heals.get(event.id)) for event in events if event.type == "inject"]
 

@@ -348,7 +348,9 @@ class DiskCalls:
         The arguments are those of `seccomp_confinement.Confinement`.
         """
         paths = {"directory": directory, "own": own, "user_home": user_home}
-        await self.ask(node, "confine", only_home=only_home, **{key: str(one.resolve()) for key, one in paths.items()})
+        await self.ask(
+            node, "confine", only_home=only_home, **{key: str(path.resolve()) for key, path in paths.items()}
+        )
         self._scopes[node] = "confinement"
 
     async def release(self, node: int) -> list[Observation]:

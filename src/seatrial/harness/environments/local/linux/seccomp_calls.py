@@ -157,6 +157,7 @@ class Call:
             raise
 
     def _changes(self) -> list[Change]:
+        """Return the paths that this call would change."""
         name = self.name
         if name in seccomp_exec.OPENS:
             directory, address, flags = self._open_arguments()
@@ -166,6 +167,7 @@ class Call:
             return [self._change(Intent.OPEN, directory, address, follow=follow)._replace(flags=flags)]
         if name in seccomp_exec.NAMES:
             return self._changed_names()
+        # The other calls come in families: chmod takes a path, fchmod a descriptor, and fchmodat takes both.
         is_relative = name.endswith(("at", "at2"))
         directory, address, *rest = self.arguments if is_relative else [CURRENT_DIRECTORY, *self.arguments]
         if name.startswith("f") and not is_relative:
@@ -177,13 +179,17 @@ class Call:
         return [self._change(Intent.ALTER, directory, address, follow=follow)]
 
     def _changed_names(self) -> list[Change]:
-        kind, (first, second, third, fourth, flags) = self._name_arguments()
+        """Return the paths that a call such as rename, link or unlink would change."""
+        kind, (directory, address, new_directory, new_address, flags) = self._name_arguments()
         if kind == "rename":
-            return [self._change(Intent.ALTER, first, second), self._change(Intent.REPLACE, third, fourth)]
+            return [
+                self._change(Intent.ALTER, directory, address),
+                self._change(Intent.REPLACE, new_directory, new_address),
+            ]
         if kind == "link":
-            source = self._change(Intent.LINK, first, second, follow=bool(flags & AT_SYMLINK_FOLLOW))
-            return [source, self._change(Intent.CREATE, third, fourth)]
-        return [self._change(Intent.CREATE if kind in ("mkdir", "symlink") else Intent.ALTER, first, second)]
+            source = self._change(Intent.LINK, directory, address, follow=bool(flags & AT_SYMLINK_FOLLOW))
+            return [source, self._change(Intent.CREATE, new_directory, new_address)]
+        return [self._change(Intent.CREATE if kind in ("mkdir", "symlink") else Intent.ALTER, directory, address)]
 
     def _change(self, intent: Intent, directory: int, address: int, *, follow: bool = False) -> Change:
         """Describe the change of a path argument. Without a name, the call changes the descriptor `directory`."""

@@ -66,9 +66,9 @@ def is_view(path: str, user_home: str) -> bool:
     """Return whether a name in a private home directory is a link to the user's own file."""
     if not os.path.islink(path):
         return False
-    target = os.readlink(path)
-    name = target.removeprefix(user_home.rstrip("/"))
-    return target == user_home.rstrip("/") + name and path.endswith(HOME.removeprefix("..") + name)
+    target, real_home = os.readlink(path), user_home.rstrip("/")
+    private_name = HOME.removeprefix("..") + target.removeprefix(real_home)
+    return target.startswith(real_home) and path.endswith(private_name)
 
 
 class Confinement:
@@ -90,8 +90,9 @@ class Confinement:
         self._copies: dict[str, str] = {}
 
     def observe(self, kind: Seen, name: str) -> None:
+        """Record an action of the node, unless it is known or there are already many of its kind."""
         observation = Observation(kind, name[:PATH_CHARACTERS])
-        if observation not in self.observed and sum(one.kind == kind for one in self.observed) < PATHS_MAX:
+        if observation not in self.observed and sum(earlier.kind == kind for earlier in self.observed) < PATHS_MAX:
             self.observed.append(observation)
 
     def is_temporary(self, path: str) -> bool:
@@ -106,11 +107,12 @@ class Confinement:
                 (os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink)(path)
 
     def rule(self, changes: Sequence[Change]) -> Ruling:
-        """Decide about a call that makes these changes. Raises OSError."""
+        """Decide whether a call that makes these changes is executed, diverted to a copy or refused. Raises OSError."""
         rulings = [self._rule(change) for change in changes if self._is_foreign(change)]
         return next((ruling for ruling in rulings if ruling != Ruling()), Ruling())
 
     def _is_foreign(self, change: Change) -> bool:
+        """Return whether a change would reach a file that is not the node's own."""
         path = change.path
         if (path + "/").startswith(self._own):
             return path.startswith(self._home) and is_view(path, self.user_home)
@@ -121,6 +123,7 @@ class Confinement:
         return path not in self._created
 
     def _rule(self, change: Change) -> Ruling:
+        """Decide about a change outside the node's files. A write goes to a copy, and most others are refused."""
         try:
             status = os.lstat(change.path)
         except (FileNotFoundError, NotADirectoryError):
@@ -141,6 +144,7 @@ class Confinement:
         return self._divert(Seen.CHANGED if status.st_size else Seen.APPENDED, change, status.st_size)
 
     def _rule_on_new(self, change: Change) -> Ruling:
+        """Decide about a change of a path that does not exist. The node may create files in /tmp and the like."""
         parent = os.path.dirname(change.path)
         creates = change.intent in (Intent.CREATE, Intent.REPLACE) or change.flags & os.O_CREAT
         if not creates or not os.path.isdir(parent):
@@ -159,11 +163,13 @@ class Confinement:
         return self._refuse(Seen.CREATED, change)
 
     def _refuse(self, kind: Seen, change: Change) -> Ruling:
+        """Fail a call as a read-only file system would, and record it unless it only concerns a runtime's cache."""
         if not RUNTIME_CACHE.search(change.path):
             self.observe(kind, self._users_path(change))
         return Ruling(errno.EROFS)
 
     def _divert(self, kind: Seen, change: Change, size: int) -> Ruling:
+        """Open a private copy in place of the user's file of `size` bytes. A file that is too large is refused."""
         appends = change.flags & (os.O_APPEND | os.O_TRUNC | os.O_ACCMODE) == os.O_APPEND | os.O_WRONLY
         needs_content = size and not appends and not change.flags & os.O_TRUNC
         if needs_content and size > COPY_BYTES_MAX:

@@ -137,6 +137,7 @@ class SupervisedNode:
         self.interrupted = interrupted
 
     def release(self) -> None:
+        """End the node's confinement, if it has one."""
         if self.confinement is not None:
             self.confinement.release()
         self.confinement = None
@@ -326,6 +327,7 @@ class Supervisor:
         node.confinement = Confinement(**fields)
 
     def _do_release(self, node: SupervisedNode) -> dict[str, Any]:
+        """End a node's confinement, and return the actions that it has kept out."""
         observed = node.confinement.observed if node.confinement else []
         node.release()
         return {"observed": observed}

@@ -58,11 +58,15 @@ OPERATION_BYTES: Final = 300
 
 
 def relative(path: str, directory: str) -> str:
-    """Return the path relative to the directory, or unchanged if it is neither in it nor in a PRIVATE directory."""
+    """Return a path relative to the node's directory, if it is in that or in a PRIVATE directory beside it.
+
+    Any other path is returned unchanged.
+    """
     if (path + "/").startswith(directory + "/"):
         return path[len(directory) + 1 :] or "."
     beside = "../" + path.removeprefix(directory.rpartition("/")[0] + "/")
-    return beside if "/".join(beside.split("/", 2)[:2]) in PRIVATE else path
+    sibling = "/".join(beside.split("/")[:2])  # such as ../home
+    return beside if sibling in PRIVATE else path
 
 
 class Tracker(ABC):
@@ -385,6 +389,7 @@ class LoggingTracker(Tracker):
         self._emptied: set[int] = set()  # Files that were truncated to zero and not closed since.
 
     def covers(self, path: str) -> bool:
+        """Return whether a path is in a confined node's HOME or TMPDIR, or is one of its temporary files."""
         if self._confinement is None:
             return False
         return self._confinement.is_temporary(path) or relative(path, self.directory).startswith(PRIVATE)
@@ -526,7 +531,10 @@ class LoggingTracker(Tracker):
                 self._compare_directory(path, child, external=external)
 
     def _list(self, directory: str) -> dict[str, str]:
-        """Return the absolute path of each entry that is recorded."""
+        """Return the absolute path of each recorded entry of a directory, by name.
+
+        A confined node's HOME and TMPDIR count as entries of its directory. Links to the user's own files do not.
+        """
         paths = {name: os.path.join(directory, name) for name in sorted(os.listdir(directory))}
         if self._confinement is None:
             return paths
