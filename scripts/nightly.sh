@@ -22,6 +22,8 @@ step scripts/fetch-kafka-clients.sh
 step tests -n 4 -m 'not nightly'
 step tests -n 2 -m nightly
 step make scenarios-sim
+step .venv/bin/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local
+step make docs
 step make client-versions
 step .venv/bin/seatrial sim --level core --seeds 20000 --coverage
 step .venv/bin/seatrial sim --seeds 2000 --coverage

@@ -186,7 +186,7 @@ def check_lives_until_interrupted(words: list[str], directory: Path, shows: str)
                 break
         assert any(shows in line for line in said), "".join(said)
         process.send_signal(signal.SIGINT)
-        assert process.wait(timeout=15) in (0, 130)
+        assert process.wait(timeout=15) == 0
     finally:
         process.kill()
         process.wait()
