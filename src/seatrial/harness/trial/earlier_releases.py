@@ -31,7 +31,7 @@ def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, A
     if trial.faults and trial.planner is None:
         fields["planner"] = 1
     if trial.generated is not None:
-        plan = tuple(without_obligations(trial.generated.plan))
+        plan = tuple(map(dict, without_obligations(trial.generated.plan)))
         return fields | {"generated": replace(trial.generated, plan=plan)}
     if options.get("system", trial.system) != trial.system:
         return fields
