@@ -45,7 +45,6 @@ FAILOVERS: Final = (10, 22)  # the length of a storm
 RECOVERY_FAILOVERS: Final = 2  # an estimate of the time after it
 PATIENCE: Final = (1.5, 5.0)
 STANDSTILL: Final = (0.08, 0.4)
-STANDSTILL_ENDS_CHANCE: Final = 0.95
 FAILOVER_MS_MIN: Final = 50.0
 LOAD_SHARE_MIN: Final = 0.1
 LOAD_FAILOVER_MS: Final = 1000.0  # A slower system gets a lower load, and so as many requests in a storm.
@@ -79,7 +78,7 @@ def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: flo
         reactions=tuple(reactions),
         failover_ms=failover_ms,
         patience=round(rng.uniform(*PATIENCE), 1),
-        standstill=round(log_uniform(STANDSTILL, rng), 2) if rng.chance(STANDSTILL_ENDS_CHANCE) else None,
+        standstill=round(log_uniform(STANDSTILL, rng), 2),
         load=round(log_uniform(beat.load, rng) * load_share, 2),
     )
     duration_us = round(duration_ms * 1000)
