@@ -6,10 +6,11 @@ Timestamps inside a log cannot be used for that: their format is unknown, and a 
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import msgspec
 
@@ -22,12 +23,17 @@ LISTING_NS: Final = 2_000_000_000  # between two searches for new files
 
 
 class LogSizes:
-    """Appends a record to log-sizes.jsonl for each log file whose size has changed."""
+    """Appends a record to log-sizes.jsonl for each log file whose size has changed.
+
+    The files stay open, because `lseek` is the only way to a file's size that does not stop in the exact engine.
+    """
 
     def __init__(self, run: RunDirectory) -> None:
         self._run = run
         self._sizes: dict[Path, int] = {}
-        self._paths: list[Path] = []
+        self._logs: dict[Path, BinaryIO] = {}
+        self._records: BinaryIO | None = None
+        self._files = ExitStack()
         self._listed_ns = -LISTING_NS
 
     def sample(self, time_ns: int) -> None:
@@ -35,17 +41,27 @@ class LogSizes:
         with suppress(OSError):
             if time_ns - self._listed_ns >= LISTING_NS:
                 self._listed_ns = time_ns
-                self._paths = list(self._run.node(0).parent.glob("*/*.log"))
-            sizes = {path: path.stat().st_size for path in self._paths}
-            changed = [
-                LogSize(time_ns, int(path.parent.name), path.name, size)
-                for path, size in sizes.items()
-                if path.parent.name.isdecimal() and size != self._sizes.get(path, 0)
-            ]
+                self._reopen()
+            changed = []
+            for path, log in self._logs.items():
+                size = log.seek(0, os.SEEK_END)
+                if size != self._sizes.get(path, 0):
+                    self._sizes[path] = size
+                    changed.append(LogSize(time_ns, int(path.parent.name), path.name, size))
             if changed:
-                with self._run.log_sizes.open("ab") as file:
-                    file.write(msgspec.json.Encoder().encode_lines(changed))
-            self._sizes = sizes
+                self._records = self._records or self._files.enter_context(self._run.log_sizes.open("ab", buffering=0))
+                self._records.write(msgspec.json.Encoder().encode_lines(changed))
+
+    def _reopen(self) -> None:
+        self.close()
+        for path in self._run.node(0).parent.glob("*/*.log"):
+            if path.parent.name.isdecimal() and path.is_file():
+                self._logs[path] = self._files.enter_context(path.open("rb", buffering=0))
+
+    def close(self) -> None:
+        self._logs.clear()
+        self._records = None
+        self._files.close()
 
 
 @asynccontextmanager
@@ -58,10 +74,10 @@ async def sampling_logs(run: RunDirectory) -> AsyncIterator[Callable[[Callable[[
     tasks: list[asyncio.Task[None]] = []
 
     async def sample(now_ns: Callable[[], int]) -> None:
-        sizes = LogSizes(run)
-        while True:
-            sizes.sample(now_ns())
-            await asyncio.sleep(INTERVAL_S)
+        with closing(LogSizes(run)) as sizes:
+            while True:
+                sizes.sample(now_ns())
+                await asyncio.sleep(INTERVAL_S)
 
     try:
         yield lambda now_ns: tasks.append(asyncio.create_task(sample(now_ns), name="log sizes"))

@@ -137,6 +137,33 @@ def test_cpuid_hides_the_core_and_the_random_numbers_in_every_process(engine, tm
     assert output == "core 0, rdrand 0, rdseed 0, sse2 1\n" * 2
 
 
+@pytest.mark.parametrize(
+    "closing",
+    [
+        "os.close(writer)",
+        "os.dup2(0, writer)",
+        "os.dup2(0, writer, inheritable=False)",
+        "os.closerange(writer, writer + 1)",
+        "os.execv('/bin/sleep', ['sleep', '9'])",
+        "os.kill(os.getpid(), 9)",
+        "os._exit(0)",
+    ],
+)
+def test_a_used_descriptor_is_closed_when_the_program_closes_it(closing, engine):
+    script = f"""
+import os, select, time
+reader, writer = os.pipe()
+if not os.fork():
+    os.write(writer, b"x")
+    {closing}
+    time.sleep(9)
+os.close(writer)
+assert os.read(reader, 1) == b"x"
+print(select.select([reader], [], [], 1)[0] == [reader])
+"""
+    assert run([sys.executable, "-IS", "-c", script], engine)[1] == "True\n"
+
+
 def test_only_a_thread_that_does_nothing_but_nap_wakes_later(engine, tmp_path):
     source = """
         #include <stdio.h>

@@ -2,6 +2,7 @@
 
 import json
 import re
+from contextlib import closing
 
 import pytest
 
@@ -78,6 +79,7 @@ def test_the_report_has_the_faults_and_log_lines_around_the_first_anomaly(synthe
         with (run.node(node) / "stdout.log").open("a") as log:
             log.write(text)
         sizes.sample(second * SECOND)
+    sizes.close()
     run.command_line(1).write_text("store --port 7 --password hunter2\n")
     (run.node(1) / "store.conf").write_text("fsync never\n")
     section = render(run).read_text().partition('id="bug-report"')[2].partition("</section>")[0]
@@ -140,6 +142,7 @@ def test_a_lost_write_is_explained_by_the_fault_that_followed_it(synthetic):
         with (run.node(1) / "stdout.log").open("a") as log:
             log.write(text)
         sizes.sample(time_ns)
+    sizes.close()
     page = render(run).read_text()
     section = page.partition('id="bug-report"')[2].partition("</section>")[0]
     assert fault.description in section and "node 1  recovering\n" in section and "start-up" not in section
@@ -165,7 +168,8 @@ def test_the_logs_of_nodes_beyond_the_ninth_are_sampled(synthetic):
     run = synthetic(seconds=1.0, rate=1.0).write("VALID")
     run.node(12).mkdir(parents=True)
     (run.node(12) / "stdout.log").write_text("started\n")
-    LogSizes(run).sample(SECOND)
+    with closing(LogSizes(run)) as sizes:
+        sizes.sample(SECOND)
     assert '"node":12' in run.log_sizes.read_text()
 
 

@@ -24,7 +24,7 @@ from seatrial.harness.environments.exact.blocks.cache import table_directory
 from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.cues import watching_nodes
 from seatrial.harness.environments.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
-from seatrial.harness.environments.exact.lean_transport import LeanTransport
+from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
 from seatrial.harness.environments.exact.links import ExactLinks
 from seatrial.harness.environments.exact.machines import ExactMachines
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -59,7 +59,7 @@ class ExactCluster(ProcessCluster):
         self.spawn_tree = partial(spawn_tree, stays_forked=True)
 
     def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
-        return http_client(timeout, self.http_headers, LeanTransport(timeout))
+        return http_client(timeout, self.http_headers, LeanTransport(timeout), LeanClient)
 
     def attach(self, links: Links) -> None:
         self._carried.clients = links

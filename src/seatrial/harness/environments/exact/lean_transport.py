@@ -2,11 +2,43 @@
 
 from __future__ import annotations
 
+from typing import Any, Final
+
 import httpx
 
 from seatrial.harness.workloads.lean_http import LeanHttp
 
-SET_BY_LEAN_HTTP = ("host", "content-length")
+SET_BY_LEAN_HTTP: Final = ("host", "content-length")
+REQUESTS_KEPT: Final = 256
+
+
+class LeanClient(httpx.AsyncClient):
+    """A client that builds a repeated request, such as a status poll, only once, and passes it straight to `plain`.
+
+    A request with credentials, cookies or options other than `json` takes httpx's own path.
+    """
+
+    def __init__(self, *, mounts: dict[str, httpx.AsyncBaseTransport], **options: Any) -> None:
+        super().__init__(mounts=mounts, **options)
+        self._plain = mounts["http://"]
+        self._built: dict[tuple[str, str, str], httpx.Request] = {}
+
+    async def request(self, method: str, url: httpx.URL | str, **options: Any) -> httpx.Response:
+        is_plain = isinstance(url, str) and url.startswith("http://") and "@" not in url
+        if not is_plain or options.keys() - {"json"} or self.cookies:
+            return await super().request(method, url, **options)
+        key = (method, str(url), repr(options))
+        if key not in self._built:
+            if len(self._built) >= REQUESTS_KEPT:
+                self._built.clear()
+            self._built[key] = self.build_request(method, url, **options)
+        request = self._built[key]
+        response = await self._plain.handle_async_request(request)
+        response.request = request
+        if "set-cookie" in response.headers:
+            self.cookies.extract_cookies(response)
+        response.read()
+        return response
 
 
 class LeanTransport(httpx.AsyncBaseTransport):

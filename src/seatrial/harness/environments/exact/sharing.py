@@ -81,13 +81,11 @@ class Sharing:
     def allows(self, name: str) -> bool:
         """Return whether the file at a path may be shared. A link must be allowed under both of its names."""
         path = Path(os.path.realpath(name))
-        if not {path, *path.parents}.isdisjoint(self._included):
+        if self._included and not {path, *path.parents}.isdisjoint(self._included):
             return True
         if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):
             return False
-        if self._is_in(path, self._checkouts):
-            return True
-        if PACKAGE_FILES.search(str(path)) or _is_program(str(path)):
+        if PACKAGE_FILES.search(str(path)) or self._is_in(path, self._checkouts) or _is_program(str(path)):
             return True
         return self._is_installed(path) and not _holds_key(path)
 

@@ -67,11 +67,14 @@ def _certificates() -> ssl.SSLContext:
 
 
 def http_client(
-    timeout: float, headers: Mapping[str, str] | None = None, plain: httpx.AsyncBaseTransport | None = None
+    timeout: float,
+    headers: Mapping[str, str] | None = None,
+    plain: httpx.AsyncBaseTransport | None = None,
+    kind: Callable[..., httpx.AsyncClient] = httpx.AsyncClient,
 ) -> httpx.AsyncClient:
     """Return an HTTP client for local nodes, which ignores the environment's proxies. `plain` serves http:// URLs."""
     mounts = {"http://": plain}
-    return httpx.AsyncClient(verify=_certificates(), trust_env=False, timeout=timeout, headers=headers, mounts=mounts)
+    return kind(verify=_certificates(), trust_env=False, timeout=timeout, headers=headers, mounts=mounts)
 
 
 class Command(NamedTuple):

@@ -131,7 +131,7 @@ typedef struct Thread {
     u64 last_file_call; /* A hash of its latest file operation. */
     struct Block *held_at;  /* The block at which its latest turn has ended, if any. */
     struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
-    size_t watched_count;
+    size_t watched_count, watched_capacity;
 } Thread;
 
 typedef long Handler(Thread *t);
@@ -234,6 +234,14 @@ int borrow(const Thread *t, int fd);
 long with_descriptor(Thread *t, long handler(Thread *t, int fd));
 long or_error(long result);
 bool read_proc(pid_t tid, const char *name, char *text, size_t size);
+
+/* duplicates.c */
+int use_duplicate(const Thread *t, unsigned number);
+int adopt_duplicate(int fd);
+void release_duplicate(int fd);
+struct stat status_of_duplicate(int fd);
+void forget_duplicates(const Process *process);
+void forget_closed_duplicates(const Thread *t, long call, unsigned first, unsigned second);
 
 /* calls.c and control.c */
 #define SYS_control 1000

@@ -25,6 +25,13 @@
         BPF_JUMP(BPF_JMP | BPF_JGT, LARGE_MAPPING - PAGE_SIZE, 1, 0), RETURN(SECCOMP_RET_ALLOW),                       \
         RETURN(SECCOMP_RET_TRACE)
 
+/* Go's scheduler asks for 128 events without waiting whenever it has nothing to run, which is a sixth of a node's calls.
+ * It needs no stop, because Go never loops on it and treats a hang-up like an error. The C libraries always pass the
+ * size of a signal mask, and Go does not. */
+#define ALLOW_NETPOLL_OF_GO                                                                                            \
+    IF_EQUAL(SYS_epoll_pwait, 0, 8), LOAD(args[2]), IF_EQUAL(128, 0, 5), LOAD(args[3]), IF_EQUAL(0, 0, 3),             \
+        LOAD(args[5]), IF_EQUAL(sizeof(u64), 1, 0), RETURN(SECCOMP_RET_ALLOW), RETURN(SECCOMP_RET_TRACE)
+
 /* The allowed calls never block, wake nobody and have reproducible results, so they run without a stop. */
 /* clang-format off */
 static struct sock_filter filter[] = {
@@ -33,6 +40,7 @@ static struct sock_filter filter[] = {
     IF_EQUAL(SYS_mmap, 0, 4),
     LOAD(args[2]), IF_EQUAL(PROT_READ | PROT_EXEC, 0, 1), RETURN(SECCOMP_RET_TRACE), LOAD(nr),
     ALLOW_IF_SMALL(mmap, args[1]), ALLOW_IF_SMALL(mremap, args[2]),
+    ALLOW_NETPOLL_OF_GO,
     ALLOW(munmap), ALLOW(mprotect), ALLOW(madvise), ALLOW(brk),
     ALLOW(rt_sigprocmask), ALLOW(rt_sigaction), ALLOW(rt_sigreturn), ALLOW(sigaltstack),
     ALLOW(getpid), ALLOW(gettid), ALLOW(getppid), ALLOW(getuid), ALLOW(geteuid), ALLOW(getgid), ALLOW(getegid),

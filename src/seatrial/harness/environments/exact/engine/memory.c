@@ -36,10 +36,10 @@ int borrow(const Thread *t, int fd) {
 
 /* Call `handler` with a duplicate of the descriptor in the call's first argument. */
 long with_descriptor(Thread *t, long handler(Thread *t, int fd)) {
-    int fd = borrow(t, t->call.args[0]);
+    int fd = use_duplicate(t, t->call.args[0]);
     if (fd < 0) return -EBADF;
     long result = handler(t, fd);
-    close(fd);
+    release_duplicate(fd);
     return result;
 }
 

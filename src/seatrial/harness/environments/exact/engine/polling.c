@@ -7,15 +7,18 @@
 #define EVENTS_MAX 1024 /* The kernel keeps further events for the next call. */
 #define DESCRIPTORS_MAX (1 << 20)
 
-/* Take over the engine's descriptor `fd`, and block the thread until it is ready. */
+/* Take over the caller's use of a duplicate, and block the thread until it is ready. */
 long watch(Thread *t, int fd, short events) {
-    t->watched = resize(t->watched, t->watched_count + 1, sizeof *t->watched);
+    if (t->watched_count == t->watched_capacity) {
+        t->watched_capacity = 2 * t->watched_count + 1;
+        t->watched = resize(t->watched, t->watched_capacity, sizeof *t->watched);
+    }
     t->watched[t->watched_count++] = (struct pollfd){fd, events, 0};
     return BLOCK;
 }
 
 void unwatch(Thread *t) {
-    for (; t->watched_count; t->watched_count--) close(t->watched[t->watched_count - 1].fd);
+    for (; t->watched_count; t->watched_count--) release_duplicate(t->watched[t->watched_count - 1].fd);
 }
 
 static int poll_now(struct pollfd *list, size_t count) {
@@ -87,11 +90,11 @@ long call_epoll_wait(Thread *t) {
     if (t->call.number != SYS_epoll_wait) t->call.mask_address = args[4];
     long error = t->call.number == SYS_epoll_pwait2 ? peek_time(t, args[3], 1, &timeout) : 0;
     if (error) return error;
-    int fd = borrow(t, args[0]), count = epoll_wait(fd, events, MIN((int)args[2], EVENTS_MAX), 0);
+    int fd = use_duplicate(t, args[0]), count = epoll_wait(fd, events, MIN((int)args[2], EVENTS_MAX), 0);
     if (count < 0) count = -errno;
     if (!count && !timed_out(t, timeout)) return watch(t, fd, POLLIN);
     if (has_hang_up(events, count)) correct_socket_events(fd, events, count);
-    close(fd);
+    release_duplicate(fd);
     if (count <= 0) return count;
     if (!poke(t, args[1], events, count * sizeof *events)) return -EFAULT;
     return count;
@@ -101,7 +104,7 @@ long call_epoll_wait(Thread *t) {
 static long poll_for(Thread *t, struct pollfd *list, size_t count) {
     long ready = 0;
     for (size_t i = 0; i < count; i++) {
-        int fd = borrow(t, list[i].fd);
+        int fd = use_duplicate(t, list[i].fd);
         refresh_signalfd(t, fd);
         watch(t, fd, list[i].events);
     }
@@ -155,7 +158,7 @@ static long select_ready(Thread *t, int limit) {
             else sets[set][list[i].fd / 8] &= ~(1 << list[i].fd % 8);
         }
         if (list[i].revents && ready == before) { /* A hang-up that select ignores must not wake the thread. */
-            close(t->watched[i].fd);
+            release_duplicate(t->watched[i].fd);
             t->watched[i].fd = -1;
         }
     }

@@ -41,10 +41,10 @@ static void register_socket(const Thread *t, int number, Socket *socket) {
 }
 
 long with_socket(Thread *t, SocketHandler *handler) {
-    int fd = borrow(t, t->call.args[0]);
+    int fd = use_duplicate(t, t->call.args[0]);
     Socket *socket = socket_of(fd);
     long result = socket ? handler(t, socket, fd) : native(t);
-    close(fd);
+    release_duplicate(fd);
     return result;
 }
 

@@ -27,6 +27,7 @@ typedef struct Segment {
 typedef struct End {
     struct End *other;
     Socket *socket;
+    Link *link;      /* The one on which it sends. */
     int fd;          /* -1 once this side has been closed or reset. */
     uint32_t events; /* What the engine polls `fd` for. */
     bool sent_last, sent_reset;
@@ -46,10 +47,6 @@ static Connection *connections;
 static int senders = -1; /* An epoll instance with the ends that the engine reads from. */
 static size_t connection_count;
 
-static Link *link_from(const End *end) {
-    return link_between(link_end(end->socket), link_end(end->other->socket));
-}
-
 static bool can_send(const End *end) {
     if (end->sent_last) return false;
     if (end->queued < SEGMENT_BYTES) return true;
@@ -67,7 +64,7 @@ static void update_reading(End *end) {
 
 static void enqueue(End *end, Kind kind, const char *data, size_t size) {
     Segment *segment = allocate(sizeof *segment + size);
-    *segment = (Segment){.kind = kind, .due = arrival_time(link_from(end), size), .size = size};
+    *segment = (Segment){.kind = kind, .due = arrival_time(end->link, size), .size = size};
     memcpy(segment->data, data, size);
     static const char *const kinds[] = {[DATA] = "data", [FINISH] = "close", [RESET] = "reset"};
     segment->message = log_segment(kinds[kind], end->socket, end->other->socket, data, size);
@@ -148,7 +145,7 @@ static void break_end(End *end, int error) {
     end->socket->was_reset = true;
     close_end(end);
     if (!end->first) return;
-    if (end->first->was_stalled || link_from(end)->settings[LINK_HELD])
+    if (end->first->was_stalled || end->link->settings[LINK_HELD])
         while (end->first) dequeue(end);
 }
 
@@ -213,13 +210,14 @@ long open_connection(Socket *client, int fd, Address dialed) {
     connection_count++;
     for (int side = 0; side < 2; side++) {
         ends[side].socket->end = &ends[side];
+        ends[side].link = link_between(link_end(ends[side].socket), link_end(ends[side].other->socket));
         ends[side].timers = (TcpTimers){.unacknowledged_since = NEVER, .heard_at = NOW};
         update_reading(&ends[side]);
     }
     next_segment = NOW;
     for (int side = 0; side < 2; side++) {
-        if (!link_from(&ends[side])->settings[LINK_RESETS]) continue;
-        reset(connection, link_from(&ends[side]));
+        if (!ends[side].link->settings[LINK_RESETS]) continue;
+        reset(connection, ends[side].link);
         break;
     }
     io_happened = true;
@@ -317,7 +315,7 @@ static bool deliver(Segment *segment, End *to) {
         send_reset(to);
         return true;
     }
-    if (taken) to->other->progressed_at = link_from(to->other)->last_delivered = NOW;
+    if (taken) to->other->progressed_at = to->other->link->last_delivered = NOW;
     segment->delivered += taken;
     segment->due = NOW + FULL_RETRY_NS;
     segment->was_stalled = segment->delivered < segment->size;
@@ -325,7 +323,7 @@ static bool deliver(Segment *segment, End *to) {
 }
 
 static void deliver_from(End *end) {
-    Link *link = link_from(end);
+    Link *link = end->link;
     if (link->settings[LINK_HELD]) {
         if (end->last->was_held) return;
         for (Segment *segment = end->first; segment; segment = segment->next) {
@@ -345,7 +343,7 @@ static void deliver_from(End *end) {
 static void check_timeouts(End *end) {
     TcpTimers *timers = &end->timers;
     if (end->fd < 0) return;
-    bool is_cut = link_from(end)->settings[LINK_HELD] || link_from(end->other)->settings[LINK_HELD];
+    bool is_cut = end->link->settings[LINK_HELD] || end->other->link->settings[LINK_HELD];
     set_path_state(end->socket, timers, is_cut, end->other->fd < 0 && !end->other->first);
     if (!is_cut && timers->unacknowledged_since != NEVER) {
         note_answer(timers);

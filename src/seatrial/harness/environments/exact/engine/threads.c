@@ -69,6 +69,7 @@ static void wait_for_dying(void) {
 static void announce_death(const Process *process) {
     drop_timers(process, false);
     drop_signalfds(process);
+    forget_duplicates(process);
     close(process->pidfd);
     wake_shared_futexes(process->node);
     EACH_THREAD(t) {

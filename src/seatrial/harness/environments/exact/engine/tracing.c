@@ -199,8 +199,8 @@ static void adopt_child(Thread *t, int event) {
     if (event == PTRACE_EVENT_VFORK) t->vfork_child = tid;
 }
 
-/* Let the kernel execute the thread's call, which must not block. */
-long native(Thread *t) {
+/* Let the kernel execute the call in the thread's registers. */
+static long execute_call(Thread *t) {
     bool replaced = false;
     t->call.executed = io_happened = true;
     for (;;) {
@@ -223,6 +223,12 @@ long native(Thread *t) {
     return 0;
 }
 
+/* Let the kernel execute the thread's call, which must not block. */
+long native(Thread *t) {
+    forget_closed_duplicates(t, t->call.number, t->call.args[0], t->call.args[1]);
+    return execute_call(t);
+}
+
 /* Let the kernel execute another call in place of the thread's own. The fifth and sixth arguments stay. */
 long native_as(Thread *t, long number, u64 a, u64 b, u64 c, u64 d) {
     if (t->call.executed) rewind_call(t);
@@ -233,5 +239,6 @@ long native_as(Thread *t, long number, u64 a, u64 b, u64 c, u64 d) {
     regs.rdx = c;
     regs.r10 = d;
     ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
-    return native(t);
+    forget_closed_duplicates(t, number, a, b);
+    return execute_call(t);
 }

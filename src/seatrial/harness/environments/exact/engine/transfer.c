@@ -79,7 +79,7 @@ long wait_on_socket(Thread *t, int fd, bool writing) {
     t->call.on_signal = timeout == NEVER ? RESTARTS : INTERRUPTS;
     int copy = dup(fd);
     MUST(copy >= 0);
-    return watch(t, copy, writing ? POLLOUT : POLLIN);
+    return watch(t, adopt_duplicate(copy), writing ? POLLOUT : POLLIN);
 }
 
 static bool may_block(const Transfer *x) {
@@ -283,9 +283,9 @@ static long transfer_on(Thread *t, Transfer *x) {
 
 /* Return the call's result, and set `by_engine` unless the kernel has filled in the thread's structures. */
 static long transfer(Thread *t, Transfer *x, bool needs_socket, bool *by_engine) {
-    x->fd = borrow(t, x->number);
+    x->fd = use_duplicate(t, x->number);
     if (x->fd < 0) return -EBADF;
-    MUST(!fstat(x->fd, &x->status));
+    x->status = status_of_duplicate(x->fd);
     bool is_socket = S_ISSOCK(x->status.st_mode);
     x->socket = is_socket ? find_socket(x->status.st_ino) : NULL;
     if (is_socket && !x->socket) x->reads_netlink = !x->writing && is_netlink(x->fd);
@@ -294,7 +294,7 @@ static long transfer(Thread *t, Transfer *x, bool needs_socket, bool *by_engine)
     if (needs_socket && !is_socket) result = -ENOTSOCK;
     else if (x->status.st_dev == proc_device) result = native(t); /* The kernel checks who writes these files. */
     else result = *by_engine ? transfer_on(t, x) : in_thread(t, x);
-    close(x->fd);
+    release_duplicate(x->fd);
     return result;
 }
 

@@ -49,7 +49,8 @@ from seatrial.inputs.plugins import file_of, local_imports
 SPARE_S: Final = 1800
 SPARE_DURATIONS: Final = 5
 OUTPUT_LINES_KEPT: Final = 10
-ARGUMENTS: Final = ("-c", f"import {exact_inside.__name__} as inside; inside.main()")
+RARE_COLLECTIONS: Final = "import gc; gc.set_threshold(200_000, 20, 50)"  # as in the `seatrial` command
+ARGUMENTS: Final = ("-c", f"{RARE_COLLECTIONS}; import {exact_inside.__name__} as inside; inside.main()")
 
 
 class ExactRun:
