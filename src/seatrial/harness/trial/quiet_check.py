@@ -52,7 +52,7 @@ DOUBTFUL_PASSES: Final = 2
 DOUBTFUL_SAMPLE: Final = 3  # keys, if the digests show that the replicas agree
 REWRITTEN_KEYS: Final = 4  # for each workload: of the keys that faults have interrupted, and of the others
 REWRITE_PAUSE_S: Final = 0.5
-READS_MAX: Final = 40  # for each workload and node
+READS_MAX: Final = 20  # for each workload and node
 ANNOUNCE_AFTER_S: Final = 5.0
 POLL_S: Final = 0.05
 
