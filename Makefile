@@ -69,8 +69,8 @@ mutation: $(STAMP) ## plant one-line bugs in the code that decides verdicts; the
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements.lock -e '.[dev,mutation]'
 	$(BIN)/python scripts/mutation.py $(ARGS)
 
-bench: $(STAMP)  ## all benchmarks but bugs.py, which takes hours
-	for b in $(filter-out %/bugs.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
+bench: $(STAMP)  ## all benchmarks but those of whole searches, which take hours
+	for b in $(filter-out %/bugs.py %/first_findings.py %/learning.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
 
 bench-kafka: $(STAMP) ## our server and Apache Kafka side by side (needs java, and mvn the first time; over an hour)
 	$(BIN)/python benchmarks/kafka/run.py

@@ -6,7 +6,7 @@ Invariant: a trial depends only on the search's options and on its seed, apart f
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
@@ -51,7 +51,8 @@ OTHER_SIZES: Final = {1: 1, 5: 1}
 STORMS: Final = {6: 3, 1: 1}  # by their number in a trial
 EXTREMES: Final = {Extreme.NONE: 20, Extreme.BACKLOG: 4, Extreme.LARGE_VALUES: 4, Extreme.LONG_OUTAGE: 1}
 FIRST_EXTREMES: Final = (Extreme.BACKLOG, Extreme.LARGE_VALUES)  # Even the shortest search has these.
-LARGE_VALUE_ROUNDS: Final = 2  # after the absence, because every later request and snapshot is large too
+LARGE_ROUNDS: Final = 2  # after a large absence, because every later snapshot and check is large too
+SMALLEST_WEIGHT: Final = 2  # of a tunable's smallest number, because a trial has too few writes for larger limits
 SMALL_LIMITS: Final = {True: 7, False: 3}
 REGISTER_WORKLOADS: Final = {"kv": 4, "set": 1.5}  # Any other workload has the weight 1.
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
@@ -177,8 +178,8 @@ class Space:
         rounds = draw_rounds(choices, setting, rng.child("rounds"), count=count, has_sites=has_sites, turn=number)
         extreme = absence(settings.extreme, catalogue, RATE, rng.child("extreme"))
         usual = [*storms, *rounds]
-        is_costly = bool(extreme) and settings.extreme is Extreme.LARGE_VALUES and trial.value_size is not None
-        plan = plan_of([*extreme, *(usual[:LARGE_VALUE_ROUNDS] if is_costly else usual)])
+        is_large = settings.extreme is Extreme.BACKLOG or trial.value_size != self.base.value_size
+        plan = plan_of([*extreme, *(usual[:LARGE_ROUNDS] if extreme and is_large else usual)])
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
         return with_plan(replace(trial, faults=()), plan)
@@ -220,8 +221,9 @@ class Space:
             del extremes[Extreme.LONG_OUTAGE]
         sizes = self._sizes()
         factors: list[Mapping[Any, float]] = [sizes, STORMS, extremes, self._workloads(), SMALL_LIMITS]
-        factors += [dict.fromkeys(range(len(values)), 1) for values in tunables.values()]
-        opening = [{factors.index(sizes): self.base.nodes, factors.index(extremes): one} for one in FIRST_EXTREMES]
+        factors += map(_weights_of, tunables.values())
+        # These trials are short, so they count as having few storms.
+        opening = [dict(enumerate((self.base.nodes, min(STORMS), extreme))) for extreme in FIRST_EXTREMES]
         for values in covering(factors, Rng(self.base.seed).child("cover"), opening):
             nodes, storms, extreme, workloads, has_small_limits, *places = values
             options = {name: tunables[name][place] for name, place in zip(tunables, places, strict=True)}
@@ -266,6 +268,13 @@ class _Lazy(Generic[T]):
     def __getitem__(self, index: int) -> T:
         self._generated.extend(islice(self._items, max(0, index + 1 - len(self._generated))))
         return self._generated[index]
+
+
+def _weights_of(values: Sequence[object]) -> dict[int, float]:
+    """Return the weight of each of a tunable's values, by its place."""
+    numbers = [value for value in values if isinstance(value, int | float) and not isinstance(value, bool)]
+    smallest = min(numbers) if len(numbers) > 1 else object()
+    return {place: SMALLEST_WEIGHT if value == smallest else 1 for place, value in enumerate(values)}
 
 
 def _single_workloads(base: Trial, driver: Driver) -> tuple[str, ...]:
