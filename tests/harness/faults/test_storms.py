@@ -75,6 +75,13 @@ def test_a_wrong_rule_is_rejected(reaction, message):
         FaultPlan.from_data([{"kind": "storm", "target": "all", "at_us": 0, "duration_us": 1, "settings": settings}])
 
 
+@pytest.mark.parametrize(("nodes", "kinds"), [(3, set()), (5, {"partition"})])
+def test_in_a_large_cluster_a_leader_may_be_cut_off_with_a_follower(nodes, kinds):
+    catalogue = Catalogue(parse_kinds("kill,isolate,partition"), Setting(nodes=nodes, duration_range_us=(1, 10**6)))
+    reactions = [rule for seed in range(20) for rule in catalogue.storm(Rng(seed)).faults[0].build().reactions]
+    assert {rule.kind for rule in reactions if rule.aim is Aim.MINORITY} == kinds
+
+
 def test_only_the_least_frequent_log_lines_are_rare():
     cues, heard = Cues(), []
     with cues.listening(heard.append):

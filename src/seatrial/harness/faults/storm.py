@@ -28,6 +28,7 @@ class Aim(StrEnum):
     OTHER = "other"  # one of the other nodes
     OTHERS = "others"
     LEADER = "leader"
+    MINORITY = "minority"  # the leader, and as many random nodes as leave a majority of others
     ONE = "one"
     ALL = "all"
 

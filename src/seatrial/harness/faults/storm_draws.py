@@ -35,8 +35,9 @@ from seatrial.harness.faults.storm_patterns import (
     Suits,
     is_crash,
     only_slows_links,
+    splits_the_cluster,
 )
-from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.targets import Target, budget_of
 
 T = TypeVar("T")
 
@@ -49,6 +50,7 @@ FAILOVER_MS_MIN: Final = 50.0
 LOAD_SHARE_MIN: Final = 0.1
 LOAD_FAILOVER_MS: Final = 1000.0  # A slower system gets a lower load, and so as many requests in a storm.
 KIND_CHANCE: Final = 0.85
+SPLIT_CHANCE: Final = 0.6
 FREE_KINDS: Final = (1, 2, 2, 3)
 FREE_RULES: Final = (0, 0, 1, 1, 2)
 CUES: Final = {CueKind.LOG: 4, CueKind.ELECTION: 2, CueKind.COMMIT: 1, CueKind.RECOVERY: 1}
@@ -68,7 +70,7 @@ def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: flo
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
     duration_ms = min(failover_ms * rng.uniform(*FAILOVERS), longest_us / 1000)
     beat = _weighted([(one, one.weight) for one in BEATS], rng)
-    draws = _Draws(_subset(kinds, rng), failover_ms, rng)
+    draws = _Draws(_subset(kinds, rng), setting.nodes, failover_ms, rng)
     cues = ENGINE_CUES if setting.has_engine else CUES
     reactions = [rule for pattern in (*beat.patterns, *AT_RARE_LINES) if (rule := draws.rule(pattern))]
     reactions += draws.slow_network(beat.slow_network, duration_ms)
@@ -106,11 +108,14 @@ def planned_storm(storm: Storm, duration_us: int) -> PlannedFault:
 class _Draws:
     """The random choices of one storm."""
 
-    def __init__(self, kinds: Sequence[str], failover_ms: float, rng: Rng) -> None:
+    def __init__(self, kinds: Sequence[str], nodes: int, failover_ms: float, rng: Rng) -> None:
         self._kinds = kinds
         self._failover_ms = failover_ms
         self._rng = rng
         self._free_kinds = [self._one_of(kinds) for _ in range(rng.choice(FREE_KINDS))]
+        # In some storms of a large cluster, a leader that is cut off keeps a few followers.
+        keeps_followers = budget_of(nodes) > 1 and rng.chance(SPLIT_CHANCE)
+        self._splits = self._kinds_that(splits_the_cluster) if keeps_followers else []
 
     def rule(self, pattern: Pattern) -> Reaction | None:
         """Return a rule of this pattern, unless this storm omits it or no requested fault suits it."""
@@ -119,10 +124,13 @@ class _Draws:
         if not (candidates and rng.chance(pattern.share)):
             return None
         kind = self._one_of(rng.choice(candidates))
+        aim = rng.choice(pattern.aims)
+        if aim is Aim.LEADER and self._splits:
+            kind, aim = self._one_of(self._splits), Aim.MINORITY
         return Reaction(
             on=pattern.cue,
             kind=kind,
-            aim=rng.choice(pattern.aims),
+            aim=aim,
             settings=self._settings(kind),
             chance=rng.choice(pattern.chances),
             delay_ms=self._in_ms(rng.choice(pattern.delays)),

@@ -15,6 +15,7 @@ from typing import Final
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.storm import Aim
+from seatrial.harness.faults.targets import Target
 from seatrial.inputs.fault_traits import Trait
 
 Range = tuple[float, float]
@@ -54,6 +55,11 @@ def _cuts_one_direction(fault: type[Fault]) -> bool:
 
 def _only_burdens_a_node(fault: type[Fault]) -> bool:
     return fault.needs != "links" and not fault.takes_out
+
+
+def splits_the_cluster(fault: type[Fault]) -> bool:
+    """Return whether the fault's targets can still reach each other."""
+    return fault.needs == "links" and Target.MINORITY in fault.targets
 
 
 def only_slows_links(fault: type[Fault]) -> bool:

@@ -182,6 +182,7 @@ class StormRunner:
             Aim.OTHER: (rng.choice(others),),
             Aim.OTHERS: others,
             Aim.LEADER: (leader,),
+            Aim.MINORITY: _minority_with(leader, everyone, rng),
             Aim.ONE: (rng.choice(everyone),),
             Aim.ALL: everyone,
         }
@@ -214,6 +215,12 @@ class StormRunner:
             self._healed_at = self._loop.time()
         for node in strike.nodes if strike.fault.takes_out else ():
             self._on_cue(Cue(CueKind.RECOVERY, node, f"was back after a {strike.fault.name}"))
+
+
+def _minority_with(node: int, everyone: Sequence[int], rng: Rng) -> tuple[int, ...]:
+    others = [other for other in everyone if other != node]
+    companions = max(0, budget_of(len(everyone)) - 1)
+    return tuple(sorted((node, *rng.sample(others, companions))))
 
 
 def _suspends(strike: Strike) -> bool:
