@@ -87,9 +87,9 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     if summary.anomaly_count > 1:
         counts = ", ".join(f"{count:,} {name}" for name, count in _anomaly_counts(summary).most_common())
         parts.append(Paragraph("", f"In all: {counts}." + ("" if verbose else " --verbose shows more."), keep=2))
-    for one in summary.ranked_explanations if verbose else summary.ranked_explanations[:1]:
-        subject = "" if one.anomaly == found[0][1].name else f"{one.anomaly}: "
-        parts.append(Paragraph("why", subject + one.sentence, "bold"))
+    for explanation in summary.ranked_explanations if verbose else summary.ranked_explanations[:1]:
+        subject = "" if explanation.anomaly == found[0][1].name else f"{explanation.anomaly}: "
+        parts.append(Paragraph("why", subject + explanation.sentence, "bold"))
     for statement in summary.documented:
         names = [name for name in statement.anomalies if any(one.name == name for _, one in found)]
         text = f"Documented behavior ({', '.join(names or statement.anomalies)}): {statement.statement}"
