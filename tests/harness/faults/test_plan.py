@@ -244,6 +244,7 @@ def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
         every_kind(nodes=5, has={*REAL, *NEEDS, "clients", "packets", "companions", "failpoints"})
     ) == {
         "reorder",
+        "preempt",
         "bit-flip",
         "truncate",
         "ext4-power-failure",
@@ -259,6 +260,7 @@ def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
         "majorities-ring",
         "messages",
         "reorder",
+        "preempt",
         *of_drivers,
         *of_requests,
         *on_machines,

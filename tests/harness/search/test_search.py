@@ -15,10 +15,11 @@ from seatrial.harness.faults.plan import Choice, FaultPlan, PlannedFault
 from seatrial.harness.faults.shapes import STEP_WEIGHTS
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.contention import NAME as CONTENTION
 from seatrial.harness.search.findings import Examination, Failure, logged_exceptions, symptoms_of
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.summary import format_summary
-from seatrial.harness.search.trials import ROUNDS, ROUNDS_PER_STORM, STORMS, Space, exact_obstacle
+from seatrial.harness.search.trials import LARGE_ROUNDS, ROUNDS, ROUNDS_PER_STORM, STORMS, Space, exact_obstacle
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
 from seatrial.harness.trial.resolver import resolve
@@ -35,9 +36,9 @@ def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
         trial.save(tmp_path / "trial.toml")
         assert resolve({"seed": trial.seed}, Trial.read_fields(tmp_path / "trial.toml")) == trial
         rounds = [ROUNDS - (ROUNDS_PER_STORM - 1) * storms for storms in (0, *STORMS)]
-        episodes = len(Prepared.of(trial).plan.episodes())
-        # One more round may leave a node far behind. A trial with large values is short.
-        assert episodes in rounds or episodes - 1 in rounds or trial.value_size
+        episodes = len({fault.episode for fault in Prepared.of(trial).plan.faults if fault.episode_name != CONTENTION})
+        # One more round may leave a node far behind. A trial with a backlog or large values is short.
+        assert episodes in rounds or episodes - 1 in (*rounds, LARGE_ROUNDS)
     assert Space.of(ETCD | {"seed": 0}).trial(7) == trials[7]
     assert {trial.nodes for trial in trials} == {1, 3, 5}
     assert len({str(trial.tunables) for trial in trials}) > 3
@@ -51,7 +52,7 @@ def test_some_trials_of_an_interpreter_run_without_the_engine_unless_the_user_ch
         trials = [space.for_seed(seed, is_interpreted=is_interpreted).trial(seed) for seed in range(10, 14)]
         return [Prepared.of(trial).trial.environment for trial in trials]
 
-    assert environments(free, True) == ["exact", "local", "exact", "exact"]
+    assert environments(free, True) == ["exact", "exact", "local", "exact"]
     assert environments(free, False) == environments(chosen, True) == ["exact"] * 4
 
 

@@ -27,7 +27,7 @@ from seatrial.harness.cluster.driver_calls import encodable
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import SHARE, LinkFault, Message
 from seatrial.harness.cluster.log_tail import LogTail, emit_rare_lines
-from seatrial.harness.cluster.machine_faults import WITHOUT_PACKETS, Machines, simulation_lacks
+from seatrial.harness.cluster.machine_faults import WITHOUT_ENGINE, WITHOUT_PACKETS, Machines, simulation_lacks
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import NodeGroup
@@ -121,13 +121,15 @@ class Cluster(NodeGroup):
     def unsupported_reason(self, need: str) -> str | None:
         """Return why this cluster lacks a capability, or None if it has it.
 
-        `need` is "links", "packets", "clients", "messages", "logs", "leaders", "companions", or a key of
+        `need` is "links", "packets", "clients", "messages", "logs", "leaders", "companions", "engine", or a key of
         `machine_faults.NEEDS`.
         """
         if need in (*DRIVER_NEEDS, "logs", "companions"):
             return driver_lacks(self.driver, need)
         if need == "packets":
             return None if self.has_packets else WITHOUT_PACKETS
+        if need == "engine":
+            return None if self.has_engine else WITHOUT_ENGINE
         if need == "links":
             return None if self.has_links else "the cluster was started without links (ClusterSpec.links)"
         if need == "clients":

@@ -30,6 +30,7 @@ NEEDS: Final = {
 }
 WITHOUT_SITES: Final = "a `site` trigger requires --env exact"
 WITHOUT_PACKETS: Final = "packet faults require network namespaces: use --env netns, or --cluster-env=netns in pytest"
+WITHOUT_ENGINE: Final = "only the engine can hold threads: use --env exact, or --cluster-env=exact in pytest"
 NO_RINGS: Final = "no-rings"  # Not a capability: a cluster with this need starts its nodes without io_uring.
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
@@ -149,6 +150,12 @@ class Machines(ABC):
     def held_thread(self, nodes: Sequence[int], site: str, linger_us: int) -> AbstractAsyncContextManager[HeldThread]:
         """Suspend one thread of one of these nodes at a site, until `linger_us` after the block. See `Trigger.site`."""
         raise CannotRunHere(WITHOUT_SITES)
+
+    def preempting(
+        self, node: int, rarity: int, longest_ms: float, counted: Counter[str]
+    ) -> AbstractAsyncContextManager[None]:
+        """Hold the node's threads during the block, about once in `rarity` turns. `counted` receives the holds."""
+        raise CannotRunHere(WITHOUT_ENGINE)
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         """Corrupt a file of a stopped node by flipping one bit or, with `cut`, by truncating it.

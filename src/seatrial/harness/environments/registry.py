@@ -45,12 +45,14 @@ class Environment:
         `need` names a capability that a fault requires, such as "packets" or "logs".
         """
         from seatrial.harness.cluster.driver import driver_lacks
-        from seatrial.harness.cluster.machine_faults import NEEDS, WITHOUT_PACKETS
+        from seatrial.harness.cluster.machine_faults import NEEDS, WITHOUT_ENGINE, WITHOUT_PACKETS
 
         if need in NEEDS:
             return self._machines_lack(need)
         if need == "packets":
             return None if self.has_namespaces else WITHOUT_PACKETS
+        if need == "engine":
+            return None if self.has_engine else WITHOUT_ENGINE
         if need == "clients" and not driver.proxied_ports:
             return f"{driver.name} has no port that clients alone use"
         return driver_lacks(driver, need)

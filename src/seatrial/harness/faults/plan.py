@@ -40,6 +40,8 @@ class Load(StrEnum):
     # They pause before the first fault, because the next request would sync what a background task has left unsynced.
     IDLE = "idle"
     SINGLE_WRITES = "single-writes"  # Each write gets a key of its own, so that none repairs an interrupted one.
+    VOLLEYS = "volleys"  # Several of them send at the same moment, mostly to one key and node.
+    OVERWRITING_VOLLEYS = "overwriting-volleys"  # Those use few keys, so that the garbage starts compactions.
     QUIET_RECOVERY = "quiet-recovery"  # They stop during the last fault, so that no new write repairs its target.
 
 

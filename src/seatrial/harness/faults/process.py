@@ -153,6 +153,32 @@ class Pause(Fault):
             effect.bit = all(state == "stopped" for state in states.values())
 
 
+class Preempt(Fault):
+    """Hold the targets' threads at many places in their code, each for a short time, while the others run on.
+
+    A thread is held about once in `rarity` system calls, for up to `longest_ms`. It requires --env exact.
+    """
+
+    needs: ClassVar[str] = "engine"
+    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
+    takes_out: ClassVar[bool] = False
+    explicit_only: ClassVar[bool] = True
+    rarity: Annotated[int, msgspec.Meta(ge=2, le=10**6)] = 6
+    longest_ms: Annotated[float, msgspec.Meta(ge=1, le=50)] = 20
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"rarity": rng.choice((3, 6, 12)), "longest_ms": rng.choice((10, 20, 40))}
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=f"preempt the threads of {node_names(nodes)}")
+        async with contextlib.AsyncExitStack() as stack:
+            for node in nodes:
+                preempting = cluster.machines.preempting(node, self.rarity, self.longest_ms, effect.counted)
+                await stack.enter_async_context(preempting)
+            yield effect
+
+
 class Cpu(Fault):
     """Limit the targets to a share of the CPU time by stopping and continuing them in each period."""
 

@@ -48,6 +48,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         process.Pause,
         process.Restart,
         process.Cpu,
+        process.Preempt,
         messages.Messages,
         single_requests.RequestError,
         single_requests.DropResponse,

@@ -28,9 +28,11 @@ from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import FAILOVERS
 from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, Choice, FaultPlan, parse_kinds
+from seatrial.harness.faults.process import Preempt
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
+from seatrial.harness.search.contention import contention_rounds
 from seatrial.harness.search.cover import covering
 from seatrial.harness.search.extremes import Extreme, absence
 from seatrial.harness.search.rounds import draw_rounds, plan_of
@@ -117,6 +119,8 @@ class Space:
             base = replace(base, faults=(*base.faults, "replace-node"))
         if "faults" not in fixed and Latency.name in base.faults:
             base = replace(base, faults=(*base.faults, Reorder.name))
+        if "faults" not in fixed and base.runs_in.has_engine:
+            base = replace(base, faults=(*base.faults, Preempt.name))
         if "workloads" not in fixed:
             base = replace(base, workloads=_single_workloads(base, driver))
         Prepared.of(base)
@@ -135,7 +139,7 @@ class Space:
 
     def for_seed(self, seed: int, *, is_interpreted: bool) -> Space:
         """Return the space from which to draw. The engine cannot preempt interpreted code, but the kernel does."""
-        is_due = is_interpreted and (seed - self.base.seed) % REAL_TIME_PERIOD == 1
+        is_due = is_interpreted and (seed - self.base.seed) % REAL_TIME_PERIOD == len(FIRST_EXTREMES)
         return self._without_engine if is_due and "environment" not in self.fixed else self
 
     @cached_property
@@ -172,14 +176,18 @@ class Space:
         has_sites = trial.runs_in.has_engine
         choices = self._choices_for(nodes)
         choices = [choice for choice in choices if by_name(choice.kind).name not in avoided] or choices
+        contended = contention_rounds(choices, setting, rng.child("contention"))
+        choices = [choice for choice in choices if not choice.is_a(Preempt)]
         catalogue = Catalogue(choices, setting)
         storms = [catalogue.storm(rng.child(f"storm {n}")) for n in range(settings.storms) if catalogue.storm_kinds]
         count = ROUNDS - ROUNDS_PER_STORM * len(storms)
         rounds = draw_rounds(choices, setting, rng.child("rounds"), count=count, has_sites=has_sites, turn=number)
         extreme = absence(settings.extreme, catalogue, RATE, rng.child("extreme"))
         usual = [*storms, *rounds]
-        is_large = settings.extreme is Extreme.BACKLOG or trial.value_size != self.base.value_size
-        plan = plan_of([*extreme, *(usual[:LARGE_ROUNDS] if extreme and is_large else usual)])
+        has_large_values = trial.value_size != self.base.value_size
+        is_large = settings.extreme is Extreme.BACKLOG or has_large_values
+        opening = extreme if has_large_values else [*contended, *extreme]  # A hang would pass for a limit on values.
+        plan = plan_of([*opening, *(usual[:LARGE_ROUNDS] if extreme and is_large else usual)])
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
         return with_plan(replace(trial, faults=()), plan)

@@ -214,18 +214,23 @@ async def _nemesis(prepared: Prepared, quiet: QuietCheck, sinks: Sinks) -> None:
     collected = quiet.collected
     collected.recorder.on_write = cluster.cues.observe_write
     cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
-    await run_plan(
-        prepared.plan,
-        cluster,
-        partial(_record_fault, collected, sinks, quiet.poll),
-        now_ns=collected.recorder.now_ns,
-        rng=Rng(trial.seed).child("faults"),
-        stop=collected.enough,
-        observer=quiet,
-        patience=trial.duration_s + LATE_S_MAX,
-        overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
-        spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
-    )
+    contending = quiet.contention.run(prepared.plan, quiet.workloads, quiet.endpoints, quiet.rng.child("volleys"))
+    volleys = asyncio.ensure_future(contending)
+    try:
+        await run_plan(
+            prepared.plan,
+            cluster,
+            partial(_record_fault, quiet, sinks),
+            now_ns=collected.recorder.now_ns,
+            rng=Rng(trial.seed).child("faults"),
+            stop=collected.enough,
+            observer=quiet,
+            patience=trial.duration_s + LATE_S_MAX,
+            overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
+            spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
+        )
+    finally:
+        await cancel_and_wait([volleys])
     if not collected.unfinished:
         collected.unfinished.extend(_missed_upgrades(prepared, cluster))
 
@@ -237,12 +242,14 @@ def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:
         collected.recovery.add(op)
 
 
-def _record_fault(collected: Collected, sinks: Sinks, poll: StatusPoll, event: FaultEvent) -> None:
+def _record_fault(quiet: QuietCheck, sinks: Sinks, event: FaultEvent) -> None:
+    collected = quiet.collected
     collected.faults.append(event)
     sinks.faults(event)
     collected.shape.on_fault(event)
     collected.activity.on_fault(event)
-    poll.on_fault(event)
+    quiet.poll.on_fault(event)
+    quiet.contention.on_fault(event)
     if event.type == "heal":
         collected.recovery.since_ns = event.time_ns
         if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.

@@ -28,6 +28,7 @@ from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.audit import Audit, auditable
 from seatrial.harness.trial.collected import Collected
+from seatrial.harness.trial.contention import Contention
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
@@ -83,6 +84,7 @@ class QuietCheck(Observer):
         self._writer: int | None = None  # the node that accepted the last write of a check
         retrying = [one for one in auditable(self.workloads) if one.retries_across_failovers(self.endpoints)]
         self.retries = RetryCheck(retrying[0], self.endpoints, self.rng.child("retries")) if retrying else None
+        self.contention = Contention(self.cluster, self.collected, self.timeout, self._stop_at_outage)
 
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
@@ -152,6 +154,7 @@ class QuietCheck(Observer):
             self.collected.enough.set()
 
     async def after_episode(self) -> None:
+        await self.contention.ended()
         healed_ns = self.collected.recorder.now_ns()
         self._retire_keys()
         # Clients that are sending continue until the outage is over, because it could not be measured without them.

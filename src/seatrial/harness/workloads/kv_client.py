@@ -41,6 +41,7 @@ class KvClient:
         open_http: Opens an httpx client, or one with the same responses and exceptions.
         payload: The encoding of values. The default is plain decimal text.
         retry_pause_s: The shortest time from one attempt to the next, so that a retry can reach a new leader.
+        timeout_s: The longest wait for a response, in place of the usual one.
     """
 
     def __init__(
@@ -53,11 +54,13 @@ class KvClient:
         open_http: Callable[[], Any] = open_client,
         payload: Payload | None = None,
         retry_pause_s: float = 0.0,
+        timeout_s: float | None = None,
     ) -> None:
         self._nodes = nodes
         self._rng = rng
         self._sessions = session
         self._retry_pause_s = retry_pause_s
+        self._timeout_s = timeout_s or 2 * SERVER_TIMEOUT_MS / 1000
         self._compares = compares
         self._payload = payload if payload is not None else Payload()
         self._open_http = open_http
@@ -135,7 +138,7 @@ class KvClient:
                 parameters={"timeout_ms": str(SERVER_TIMEOUT_MS)},
                 content=content,
                 headers={**at.http_headers, **headers},
-                timeout_s=2 * SERVER_TIMEOUT_MS / 1000,
+                timeout_s=self._timeout_s,
             )
         except (TimeoutError, httpx.HTTPError) as error:
             cause = error if isinstance(error, httpx.HTTPError) else httpx.ReadTimeout("the response timed out")

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -93,6 +94,7 @@ class KvWorkload:
         self.is_leader_only = False
         self.sessions_span_nodes = False
         self._compares = True
+        self._timeout_s: float | None = None
         self._nodes: Sequence[int] = ()
         self._generator: RegisterGenerator | None = None
 
@@ -153,6 +155,17 @@ class KvWorkload:
         may_tour = self.tours and self.may_change_nodes and self.consistency != "eventual"
         return TouringClient(client, places) if may_tour and is_last_of_several else client
 
+    def with_timeout(self, seconds: float) -> KvWorkload:
+        """Return a copy whose clients wait this long for a response, unless their library has a shorter limit."""
+        patient = copy(self)
+        patient._timeout_s = seconds
+        if self.kind is not None:
+            limits = {"timeout": seconds, "open_timeout": self.kind.open_timeout or self.kind.timeout}
+            patient.kind = type(self.kind.__name__, (self.kind,), {"__module__": self.kind.__module__, **limits})
+        if self.open_fast_http is not None:
+            patient.open_fast_http = partial(self.open_fast_http, answer_s=seconds)
+        return patient
+
     @property
     def may_change_nodes(self) -> bool:
         """Whether a client may use another node although it has had no error."""
@@ -178,7 +191,13 @@ class KvWorkload:
         # A retry on another node would continue a session of the history there.
         session = number % 2 == 0 and not self.needs_quiet and all(endpoint.sessions for endpoint in speaking)
         client = KvClient(
-            nodes, rng, session=session, compares=self._compares, open_http=open_http, retry_pause_s=self.retry_pause_s
+            nodes,
+            rng,
+            session=session,
+            compares=self._compares,
+            open_http=open_http,
+            retry_pause_s=self.retry_pause_s,
+            timeout_s=self._timeout_s,
         )
         return TolerantClient(client)
 

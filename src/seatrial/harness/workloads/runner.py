@@ -104,7 +104,7 @@ class _Load:
     async def perform(self, client: Client, request: Request, logical: int | None = None) -> Completion:
         """Perform a request, and record it under the client number `logical`, or a new one."""
         padded = client if self.value_size is None else PaddingClient(client, self.value_size)
-        return await _attempt(padded, request, self.record, self.record.new_client() if logical is None else logical)
+        return await attempt(padded, request, self.record, self.record.new_client() if logical is None else logical)
 
     def missed_rate(self) -> float:
         """Return the requests per second that the clients would send if they were not waiting for responses."""
@@ -186,12 +186,12 @@ async def run_one(
     """Send one request from a new client, and record it."""
     client = workload.client(endpoints, workload.clients, rng)
     try:
-        return await _attempt(client, request, record, record.new_client())
+        return await attempt(client, request, record, record.new_client())
     finally:
         await client.close()
 
 
-async def _attempt(client: Client, request: Request, record: Recorder, logical: int) -> Completion:
+async def attempt(client: Client, request: Request, record: Recorder, logical: int) -> Completion:
     """Perform one request, and record it in the history under the client number `logical`.
 
     A completion is always recorded. If the client raises, the completion is `info` and the exception propagates.
@@ -302,7 +302,7 @@ class _FinalReads:
             try:
                 async with asyncio.timeout(left):
                     # Every attempt needs a new client number, because it may end as `info`.
-                    completion = await _attempt(client, request, self._record, self._record.new_client())
+                    completion = await attempt(client, request, self._record, self._record.new_client())
             except TimeoutError:
                 last = f"the time limit expired during a request; the previous error was: {last}"
                 continue

@@ -64,6 +64,24 @@ def test_a_stripped_go_program_has_lines_too(as_node, stripped_go, tmp_path):
 
 
 @pytest.mark.external
+@pytest.mark.nightly
+@needs_go
+@pytest.mark.parametrize("twin", ["sound", "buggy"])
+def test_the_lines_of_a_go_program_agree_with_its_own_coverage_tool(twin, as_node, stripped_go, tmp_path):
+    ours = lines_of(as_node, tmp_path, [stripped_go, "gap", twin])
+    shutil.copy(PROGRAMS / "races.go", tmp_path)
+    steps = f"go build -cover races.go && GOCOVERDIR=. ./races gap {twin} && go tool covdata textfmt -i=. -o=profile"
+    subprocess.run(steps, shell=True, cwd=tmp_path, check=True)
+    blocks = re.findall(r":(\d+)\.\d+,(\d+)\.\d+ \d+ (\d+)$", (tmp_path / "profile").read_text(), re.MULTILINE)
+    theirs = {}
+    for first, last, count in blocks:  # A line in two blocks has run if either has.
+        theirs |= {line: theirs.get(line, False) or count != "0" for line in range(int(first), int(last) + 1)}
+    source = (PROGRAMS / "races.go").read_text().splitlines()
+    statements = {line: ran for line, ran in ours.items() if not source[line - 1].strip().startswith("}")}
+    assert {line: theirs.get(line) for line in statements} == statements
+
+
+@pytest.mark.external
 @needs_go
 @pytest.mark.skipif(not shutil.which("gdb"), reason="gdb is not installed")
 def test_gdb_finds_the_functions_of_a_stripped_go_program(stripped_go, tmp_path):

@@ -37,3 +37,9 @@ def test_a_different_function_at_each_violation_is_no_pattern():
 
 def test_violations_between_holds_have_no_pattern():
     assert pattern_of([(200, 210)], [(100, 0), (300, 0)]) is None
+
+
+def test_a_function_that_is_held_all_the_time_is_not_the_first_suspect():
+    constant = [(at, number) for at in range(0, 2000, 20) for number in (1, 2)]
+    pattern = pattern_of([(110, 115), (510, 515), (910, 915)], [*constant, (100, 0), (500, 0), (900, 0)])
+    assert pattern.places[0].function == "function0"

@@ -101,11 +101,12 @@ def test_a_thread_bug_in_a_rust_program_is_found_and_named(as_node, tmp_path):
     assert any(place.endswith(f"add (races.rs:{line_of_gap('races.rs')})") for place in places), places
 
 
-def test_a_thread_that_spins_on_the_lock_of_a_held_one_does_not_change_the_replay(as_node, tmp_path):
+@pytest.mark.parametrize("loop", ["spin", "back-off"])
+def test_a_thread_that_spins_on_the_lock_of_a_held_one_does_not_change_the_replay(loop, as_node, tmp_path):
     program = build_c(tmp_path, "-O1")
-    execution, output = as_node(program, "spin", "sound")
+    execution, output = as_node(program, loop, "sound")
     assert (output, bool(execution.coverage.holds)) == ("passed\n", True)
-    assert as_node(program, "spin", "sound") == (execution, output)
+    assert as_node(program, loop, "sound") == (execution, output)
 
 
 def test_no_breakpoint_is_put_into_data_or_inside_an_instruction(as_node, tmp_path):

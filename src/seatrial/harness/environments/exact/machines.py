@@ -51,6 +51,7 @@ class ExactMachines(Machines):
         self._configuration = configuration
         # The values of the active faults, which add up.
         self._skews: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)
+        self._preemptions: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)
         self._disks: defaultdict[tuple[int, DiskSetting], list[int]] = defaultdict(list)
 
     def attach_disk(self, node: int) -> None:
@@ -132,6 +133,18 @@ class ExactMachines(Machines):
 
     def held_thread(self, nodes: Sequence[int], site: str, linger_us: int) -> AbstractAsyncContextManager[HeldThread]:
         return holds.held_thread(nodes, site, linger_us)
+
+    @asynccontextmanager
+    async def preempting(self, node: int, rarity: int, longest_ms: float, counted: Counter[str]) -> AsyncIterator[None]:
+        active = self._preemptions[node]
+        settings = rarity, round(longest_ms * 1e6)
+        active.append(settings)
+        before = control(Request.PREEMPT_DENSELY, node, *settings)
+        try:
+            yield
+        finally:
+            active.remove(settings)
+            counted["threads_held"] += control(Request.PREEMPT_DENSELY, node, *min(active, default=(0, 0))) - before
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         return damaged(self._data(node), files, rng, cut=cut, spared=self._configuration)

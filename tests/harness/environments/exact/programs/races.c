@@ -42,6 +42,13 @@ static void spin(long who) {
     __atomic_store_n(&s->spinlock, 0, __ATOMIC_RELEASE);
 }
 
+/* The counter makes every round of the loop differ. */
+static void back_off(long who) {
+    for (volatile long rounds = 0; __atomic_exchange_n(&s->spinlock, 1, __ATOMIC_ACQUIRE); rounds++) __asm__("pause");
+    s->count++;
+    __atomic_store_n(&s->spinlock, 0, __ATOMIC_RELEASE);
+}
+
 static void order(long who) {
     int swaps = is_buggy && who;
     pthread_mutex_lock(swaps ? &s->second : &s->first);
@@ -93,6 +100,7 @@ int race(char **argv) {
     if (!strcmp(argv[1], "order")) act = order;
     if (!strcmp(argv[1], "wake")) act = wake;
     if (!strcmp(argv[1], "spin")) act = spin;
+    if (!strcmp(argv[1], "back-off")) act = back_off;
     if (!strcmp(argv[1], "fork")) {
         work_in_two_processes();
     } else {

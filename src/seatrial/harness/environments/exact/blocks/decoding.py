@@ -17,7 +17,7 @@ HOST_INSTRUCTIONS: Final = frozenset({Mnemonic.CPUID, Mnemonic.RDRAND, Mnemonic.
 UNSUITABLE: Final = frozenset({Mnemonic.SYSCALL, Mnemonic.INT3, Mnemonic.UD2, Mnemonic.HLT})
 CALLS: Final = frozenset({FlowControl.CALL, FlowControl.INDIRECT_CALL})
 FALLS_THROUGH: Final = frozenset({FlowControl.CONDITIONAL_BRANCH, *CALLS})
-NOTABLE: Final = frozenset({Mnemonic.XCHG, Mnemonic.HLT, *HOST_INSTRUCTIONS})
+NOTABLE: Final = frozenset({Mnemonic.XCHG, Mnemonic.HLT, Mnemonic.PAUSE, *HOST_INSTRUCTIONS})
 
 
 class Call(NamedTuple):
@@ -36,12 +36,14 @@ class Decoded:
         blocks: The first instruction of each basic block. A call ends a block.
         around_atomics: Each atomic instruction, and the instruction after it.
         host_instructions: Those whose results come from the host's CPU.
+        pauses: The hints that a loop is waiting for another thread.
         instructions: All those that can take a breakpoint.
     """
 
     blocks: set[int] = field(default_factory=set)
     around_atomics: set[int] = field(default_factory=set)
     host_instructions: set[int] = field(default_factory=set)
+    pauses: set[int] = field(default_factory=set)
     calls: list[Call] = field(default_factory=list)
     instructions: set[int] = field(default_factory=set)
 
@@ -82,6 +84,8 @@ class _Sweep:
     def _note_special(self, instruction: Instruction) -> None:
         if instruction.mnemonic in HOST_INSTRUCTIONS:
             self._found.host_instructions.add(instruction.ip)
+        elif instruction.mnemonic == Mnemonic.PAUSE:
+            self._found.pauses.add(instruction.ip)
         elif instruction.mnemonic == Mnemonic.HLT:
             self._note_transfer(instruction)
         elif OpKind.MEMORY in (instruction.op0_kind, instruction.op1_kind):
@@ -162,6 +166,7 @@ class _Sweep:
             blocks=found.blocks.union(roots) & suitable,
             around_atomics=found.around_atomics & suitable,
             host_instructions=found.host_instructions & suitable,
+            pauses=found.pauses & suitable,
             calls=[call for call in found.calls if call.address in suitable],
             instructions=suitable,
         )

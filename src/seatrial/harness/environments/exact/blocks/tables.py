@@ -30,6 +30,7 @@ class Trait(IntFlag):
     NEAR_SYNC = 1
     OWN_CODE = 2
     EMULATED = 4
+    PAUSE = 8
 
 
 def table_of(content: bytes) -> bytes:
@@ -68,6 +69,7 @@ def find_blocks(program: Program) -> dict[int, int]:
         own = Trait.OWN_CODE.value if program.origin_of(function) is Origin.OWN else 0
         traits = dict.fromkeys(found.blocks, own)
         traits |= dict.fromkeys(_near_sync(found, synchronizing), own | Trait.NEAR_SYNC.value)
+        traits |= dict.fromkeys(found.pauses, Trait.PAUSE.value)
         blocks |= {address: value for address, value in traits.items() if address not in found.host_instructions}
     return blocks
 

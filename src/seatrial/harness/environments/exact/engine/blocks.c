@@ -4,6 +4,7 @@
 
 #include <sys/mman.h>
 
+#define PAUSE_BYTES 2
 #define INSTRUCTION_POINTER offsetof(struct user_regs_struct, rip)
 
 /* Return the index of the first entry at or after an offset. */
@@ -162,6 +163,12 @@ Visit visit_block(Thread *t) {
     Block *block = block_at(t->process, address);
     if (!block) return NO_BLOCK;
     const Entry *entry = entry_of(block);
+    bool is_pause = entry->traits & PAUSE && !memcmp(entry->code, "\xf3\x90", PAUSE_BYTES);
+    if (is_pause && replace_byte(t, address, entry, INT3, INT3) && await_held_threads(t)) {
+        count_visit(block);
+        ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, address + PAUSE_BYTES);
+        return HELD_AT_BLOCK;
+    }
     bool is_emulated = entry->traits & EMULATED;
     if (!replace_byte(t, address, entry, INT3, is_emulated ? INT3 : *entry->code)) return NO_BLOCK;
     if (is_emulated) {

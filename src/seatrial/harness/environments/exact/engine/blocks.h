@@ -10,7 +10,7 @@
 #define INT3 0xcc
 
 /* These three definitions are those of blocks/tables.py. */
-enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4 };
+enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4, PAUSE = 8 };
 
 typedef struct {
     uint32_t offset, traits; /* The offset is in the file. */
@@ -66,8 +66,11 @@ void hide_breakpoints(const Process *process, u64 address, void *data, size_t si
 
 /* preemption.c */
 void start_preemption(void);
+long preempt_densely(int node, u64 rarity, u64 longest);
+void preempt_call(Thread *t);
 void choose_blocks(const Thread *t);
 void arm_by_key(uint32_t key);
 void queue_block(Block *block);
 bool preempt(Thread *t, Block *block);
+bool await_held_threads(Thread *t);
 void end_preemptions(int node);

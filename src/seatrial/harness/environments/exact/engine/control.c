@@ -29,6 +29,7 @@ enum {
     START_PREEMPTION,
     WATCH_CUES,
     FORWARD,
+    PREEMPT_DENSELY,
 };
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -75,6 +76,7 @@ long call_control(Thread *t) {
     case RELEASE_SITE: return release_site(args[0], args[1]);
     case SET_BLOCK_TABLES: return set_table_directory(t, args[0]);
     case START_PREEMPTION: start_preemption(); return 0;
+    case PREEMPT_DENSELY: return preempt_densely(node, args[0], args[1]);
     case WATCH_CUES: return watch_cues(t, args[0]);
     case FORWARD: add_forwarding(unpack_address(args[0]), unpack_address(args[1])); return 0;
     case SET_LINK:

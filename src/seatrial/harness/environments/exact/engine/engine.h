@@ -129,6 +129,7 @@ typedef struct Thread {
     u64 empty_polls;    /* The number of its latest calls that polled and found nothing. */
     u64 naps;           /* The number of its very short sleeps since it last did anything but wait. */
     u64 last_file_call; /* A hash of its latest file operation. */
+    u64 hold_debt_until;
     struct Block *held_at;  /* The block at which its latest turn has ended, if any. */
     struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count, watched_capacity;

@@ -111,6 +111,7 @@ static void take_turn(Thread *t) {
         apply_rules(t);
         visit_site(t);
         cue_call(t);
+        preempt_call(t);
     }
     if (turn != TURN_BEFORE_STALL || !t->in_call) return;
     bool stalls = t->call.number == SYS_sched_yield;

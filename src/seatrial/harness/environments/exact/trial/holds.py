@@ -20,7 +20,7 @@ from seatrial.harness.output.report.summary import AnomalySummary, Explanation, 
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import History, Json
 
-SHARE_MIN: Final = 0.75  # A node's threads are held for at most a third of the time.
+SHARE_MIN: Final = 0.75  # Without the fault `preempt`, threads are held for at most a third of the time.
 BEFORE_NS: Final = 5_000_000  # A hold that ends this soon before an event counts as active.
 VIOLATIONS_FOR_A_PATTERN: Final = 3
 HOLD_NS_MAX: Final = 50_000_000
@@ -58,6 +58,7 @@ class Pattern(NamedTuple):
 
     violations: list[Sequence[Window]]
     holds: list[Hold]
+    places: list[Place]  # of those holds, the most suspicious first
     is_repeated: bool
 
 
@@ -72,12 +73,11 @@ def explanations_of(
     violations = windows_of([one for _, one in summary.anomalies if one.name == name], run.load_history())
     if not violations and crash:
         violations = [[Window(crash.time_ns, crash.time_ns, crash.node)]]
-    holds = _holds_during([window for some in violations for window in some], coverage.holds)
-    places = describe_blocks({hold.block for hold in holds}, coverage.programs, find_file)
-    pattern = find_pattern(violations, holds, places)
+    places = describe_blocks({hold.block for hold in coverage.holds}, coverage.programs, find_file)
+    pattern = find_pattern(violations, coverage.holds, places)
     if pattern is None:
         return {}
-    found = _explain(name, pattern, len(violations), places)
+    found = _explain(name, pattern, len(violations))
     # A single violation overlaps a hold by chance too often for that to displace a fault as the explanation.
     ordered = [found, *summary.explanations] if pattern.is_repeated else [*summary.explanations, found]
     return {"explanations": msgspec.to_builtins(ordered)}
@@ -109,7 +109,9 @@ def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], 
     """Return the one or two functions in which threads were held during most violations, unless chance explains it."""
     overlapping = [_holds_during(windows, holds) for windows in violations]
     functions = Counter(name for some in overlapping for name in dict.fromkeys(_functions(some, places)))
-    named = [name for name, _ in functions.most_common(FUNCTIONS_NAMED)]
+    suspects = _by_surprise(overlapping, holds, places)
+    frequent = [place.function for place in suspects if 2 * functions[place.function] > len(violations)]
+    named = list(dict.fromkeys([*frequent, *(name for name, _ in functions.most_common())]))[:FUNCTIONS_NAMED]
     covered = [windows for windows, some in zip(violations, overlapping, strict=True) if _any_in(named, some, places)]
     if not covered or len(covered) < SHARE_MIN * len(violations):
         return None
@@ -117,7 +119,21 @@ def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], 
     if times < VIOLATIONS_FOR_A_PATTERN and len(functions) > FUNCTIONS_NAMED:
         return None
     chosen = [hold for some in overlapping for hold in some if places[hold.block].function in named]
-    return Pattern(covered, chosen, is_repeated=times > 1)
+    return Pattern(covered, chosen, [place for place in suspects if place.function in named], is_repeated=times > 1)
+
+
+def _by_surprise(overlapping: Sequence[Sequence[Hold]], holds: Sequence[Hold], places: Places) -> list[Place]:
+    """Order the places by how unlikely it is that holds of such lengths at them overlap the violations by chance."""
+    lengths_ns: dict[Place, list[int]] = defaultdict(list)
+    for hold in holds:
+        lengths_ns[places[hold.block]].append(hold.duration_ns)
+    surprise: dict[Place, float] = defaultdict(float)
+    for some in overlapping:
+        longest = {places[hold.block]: hold.duration_ns for hold in sorted(some, key=lambda hold: hold.duration_ns)}
+        for place, duration_ns in longest.items():
+            as_long = sum(length_ns >= duration_ns for length_ns in lengths_ns[place])
+            surprise[place] -= math.log(min(1, as_long * len(some) / len(holds)))
+    return sorted(surprise, key=lambda place: -surprise[place])
 
 
 def _functions(holds: Sequence[Hold], places: Places) -> list[str]:
@@ -138,8 +154,8 @@ def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
     return count
 
 
-def _explain(anomaly: str, pattern: Pattern, total: int, places: Places) -> Explanation:
-    ranked = [text for text, _ in Counter(places[hold.block].text for hold in pattern.holds).most_common()]
+def _explain(anomaly: str, pattern: Pattern, total: int) -> Explanation:
+    ranked = [place.text for place in pattern.places]
     where = " or ".join(ranked) if len(ranked) <= PLACES_NAMED else f"{', '.join(ranked[:PLACES_NAMED])} or nearby"
     when = "the violation" if total == 1 else f"{len(pattern.violations)} of {total} violations"
     ops = [window.op for some in pattern.violations for window in some if window.op is not None]

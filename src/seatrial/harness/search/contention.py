@@ -1,0 +1,54 @@
+"""Draws the rounds that look for races between threads. In each, volleys of requests meet threads that are preempted.
+
+Every second round ends with a crash, which shows whether the files agree with the acknowledgements. The others must
+not, because a restart would end a deadlock before it is seen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.faults.episodes import ARMED_US, Episode, Setting, beyond_budget, is_crash, untargeted
+from seatrial.harness.faults.plan import STEADY, Choice, Load, PlannedFault, plan_one
+from seatrial.harness.faults.process import Cpu, Preempt
+from seatrial.harness.faults.targets import Target
+from seatrial.inputs.fault_traits import Trait
+
+NAME: Final = "contention"
+ROUNDS: Final = 2
+SINGLE_NODE_ROUNDS: Final = 8  # A single node has no storms, and its requests are cheap.
+DURATION_US: Final = (700_000, 2_500_000)
+DOWN_US: Final = 5000
+THROTTLE: Final = {"share": 0.5, "period_ms": 10}
+
+
+def contention_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng) -> list[Episode]:
+    """Return the rounds, or none if the faults do not allow them. Without the engine, `cpu` interrupts the threads."""
+    preempting = [choice for choice in choices if choice.is_a(Preempt if setting.has_engine else Cpu)]
+    crashes = untargeted(choices, lambda choice: is_crash(choice) and not choice.has(Trait.GRACEFUL))
+    count = SINGLE_NODE_ROUNDS if setting.nodes == 1 and setting.has_engine else ROUNDS
+    rounds = []
+    for number in range(count if preempting else 0):
+        faults = [_preemption(rng.choice(preempting), setting, rng)]
+        if crashes and number % 2:
+            faults.append(_crash(rng.choice(crashes), faults[0].duration_us - ARMED_US, setting, rng))
+        # Many stores compact only when most of their log is garbage, so the rounds that add keys come last.
+        load = Load.OVERWRITING_VOLLEYS if number < count // 2 else Load.VOLLEYS
+        rounds.append(Episode(name=NAME, faults=faults, load=load))
+    return rounds
+
+
+def _preemption(choice: Choice, setting: Setting, rng: Rng) -> PlannedFault:
+    fault = replace(plan_one(choice, 0, STEADY, rng, setting.tells_leader), duration_us=rng.integer(*DURATION_US))
+    if not setting.has_engine:
+        return beyond_budget(replace(fault, settings=THROTTLE))
+    # A fault that names its nodes is not repeated if it has no effect, as on a program with a single thread.
+    return replace(fault, target=choice.target or tuple(range(1, setting.nodes + 1)))
+
+
+def _crash(kind: str, at_us: int, setting: Setting, rng: Rng) -> PlannedFault:
+    crash = replace(plan_one(Choice(kind), at_us, STEADY, rng, setting.tells_leader), duration_us=DOWN_US)
+    return beyond_budget(replace(crash, target=Target.ALL)) if setting.may_crash_all(kind) else crash

@@ -1,0 +1,196 @@
+"""Sends volleys: a few register operations that arrive together, mostly at one key of one node.
+
+A race between threads needs such requests, and the ordinary load rarely has them. Nothing else is sent until a volley
+has been answered, so no later request can wake a thread that has missed its wake-up.
+
+Invariant: every choice comes from the given random stream.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
+from seatrial.harness.workloads.kv_api import NO_VERSION
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import attempt
+from seatrial.history import Json, OpType
+
+SIZES: Final = (2, 2, 3, 3, 4, 6)
+INSERT: Final = "insert"  # a write to a key of its own
+RESENT: Final = "resent"  # a write that its session sends twice
+Series = Sequence[str]
+# A volley has one of these mixes. Its first client performs the first series, and each other one any of the rest.
+MIXES: Final[Sequence[Sequence[Series]]] = (
+    [["write"], ["write"]],
+    [["write", "write"], ["write"], ["write", "read"]],
+    [["write"], ["read"], ["read", "read"]],
+    [["write", "read"], ["read"]],
+    [["read", "write"], ["write", "read"], ["read"]],
+    [["cas"], ["cas"]],
+    [["cas", "read"], ["cas"], ["write"], ["read"]],
+    [[INSERT], [INSERT], [INSERT, "read"]],
+    [[INSERT, INSERT], [INSERT], ["write"], ["read"], ["cas"]],
+    [[RESENT, "write"], ["read"]],
+)
+ONLY_INSERTS: Final[Sequence[Series]] = [[INSERT], [INSERT]]
+NEW_KEY_CHANCE: Final = 0.6  # A key that is left alone still shows its damage after a restart.
+NEW_KEY_CHANCE_IF_OVERWRITING: Final = 0.03
+OLD_KEY_CHANCE: Final = 0.4  # Such a key may have left a cache.
+OTHER_NODE_CHANCE: Final = 0.3
+SPREAD_CHANCE: Final = 0.15  # Each client of the volley picks its own node.
+DELAYS_S: Final = (0, 0, 0.002, 0.01)  # The clients of a volley start within one of these times.
+ERROR_PAUSE_S: Final = 0.1
+
+
+class Volleys:
+    """The volleys of one workload. If `overwrites`, they add few keys. `in_flight` holds the unanswered requests."""
+
+    def __init__(
+        self, workload: KvWorkload, endpoints: Sequence[Endpoint], record: Recorder, rng: Rng, *, overwrites: bool
+    ) -> None:
+        self.in_flight: list[Request] = []
+        self._workload = workload
+        self._endpoints = endpoints
+        self._record = record
+        self._rng = rng
+        self._overwrites = overwrites
+        self._nodes = workload.addressed_nodes(endpoints)
+        self._writer = self._nodes[0]  # the node that accepted the last write
+        self._has_cas = True
+        self._has_failed = False
+        self._latest: dict[str, Json] = {}  # the last value that a client saw or wrote, for each key of a volley
+        self._key = ""
+        # Odd clients have no session, so never retry.
+        numbers = [2 * (workload.clients + index) + 1 for index in range(max(SIZES))]
+        self._clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in numbers]
+        self._logical = {client: record.new_client() for client in self._clients}
+
+    async def close(self) -> None:
+        await asyncio.gather(*(client.close() for client in self._clients))
+
+    async def send(self) -> None:
+        """Send one volley, and wait for its responses."""
+        rng = self._rng
+        mix = rng.choice([mix for mix in MIXES if self._suits(mix)]) if self._workload.reads else ONLY_INSERTS
+        key, node = self._choose_key(), self._choose_node()
+        is_spread, delay_s = rng.chance(SPREAD_CHANCE), rng.choice(DELAYS_S)
+        is_inserting = all(series[0] == INSERT for series in mix)
+        self._has_failed = False
+        if mix[0][0] == "cas" and self._latest.get(key) is None:
+            await self._perform_all(self._clients[0], ["write"], key, node)
+        others = [rng.choice(mix[1:]) for _ in range(rng.choice(SIZES) - 1)]
+        async with asyncio.TaskGroup() as group:
+            for client, series in zip(self._clients, (mix[0], *others), strict=False):
+                own_node = self._choose_node() if is_spread else node
+                group.create_task(self._perform_all(client, series, key, own_node, rng.uniform(0, delay_s)))
+        if self._has_failed:
+            await asyncio.sleep(ERROR_PAUSE_S)
+        elif key in self._latest and not is_inserting:  # The read shows which write came last.
+            await self._perform_all(self._clients[0], ["read"], key, self._choose_node())
+
+    def _suits(self, mix: Sequence[Series]) -> bool:
+        """The first operation of a mix is its subject."""
+        if mix[0][0] == INSERT:
+            return not self._overwrites
+        if mix[0][0] == RESENT:
+            return self._workload.retries_across_failovers(self._endpoints)
+        return mix[0][0] != "cas" or (self._has_cas and self._workload.registers.has_cas)
+
+    def _choose_key(self) -> str:
+        chance = NEW_KEY_CHANCE_IF_OVERWRITING if self._overwrites else NEW_KEY_CHANCE
+        if self._workload.reads and (not self._latest or self._rng.chance(chance)):
+            self._key = self._workload.registers.single_write(None).key or ""
+        elif self._latest and self._rng.chance(OLD_KEY_CHANCE):
+            self._key = self._rng.choice(list(self._latest))
+        return self._key
+
+    def _choose_node(self) -> int | None:
+        stays = self._workload.is_leader_only or not self._rng.chance(OTHER_NODE_CHANCE)
+        return self._writer if stays and not self._has_failed else self._rng.choice(self._nodes)
+
+    async def _perform_all(
+        self, client: Client, series: Series, key: str, node: int | None, delay_s: float = 0
+    ) -> None:
+        await asyncio.sleep(delay_s)
+        async with asyncio.TaskGroup() as copies:
+            for name in series:
+                request = self._request(name, key, node)
+                key = request.key or ""
+                await self._perform(_Resending(self._session(), copies) if name == RESENT else client, request)
+
+    def _request(self, name: str, key: str, node: int | None) -> Request:
+        registers = self._workload.registers
+        if name == INSERT:
+            return registers.single_write(node)
+        if name == "read":
+            return Request("read", key, node=node)
+        if name == "cas" and self._has_cas and registers.has_cas and self._latest.get(key) is not None:
+            return Request("cas", key, [self._latest[key], registers.fresh_value()], node)
+        return Request("write", key, registers.fresh_value(), node)
+
+    def _session(self) -> list[Client]:
+        """Return two clients that share a new session, because they have the same random stream."""
+        name = f"session {self._record.events}"
+        return [self._workload.client(self._endpoints, 0, self._rng.child(name)) for _ in range(2)]
+
+    async def _perform(self, client: Client, request: Request) -> None:
+        logical = self._logical.pop(client) if client in self._logical else self._record.new_client()
+        self.in_flight.append(request)
+        try:
+            completion = await attempt(client, request, self._record, logical)
+        finally:
+            self.in_flight.remove(request)
+        self._workload.registers.completed(request, completion)
+        self._learn(request, completion)
+        if completion.type is OpType.INFO:
+            await client.reconnect()
+        elif client in self._clients:
+            self._logical[client] = logical
+
+    def _learn(self, request: Request, completion: Completion) -> None:
+        if completion.error == NO_VERSION:
+            self._has_cas = False
+        elif completion.type is not OpType.OK and completion.error != "mismatch":
+            self._has_failed = True
+            self._writer = self._rng.choice(self._nodes)
+        elif completion.type is OpType.OK and self._workload.reads:
+            self._latest[request.key or ""] = completion.value[1] if request.f == "cas" else completion.value
+            if request.f != "read" and completion.node in self._nodes:
+                self._writer = completion.node
+
+
+class _Resending:
+    """A client that sends one write through two clients of a session at once, as if a proxy had duplicated it.
+
+    The first acknowledgement completes the write, so the other copy must have no effect. `copies` awaits that one.
+    """
+
+    def __init__(self, session: Sequence[Client], copies: asyncio.TaskGroup) -> None:
+        self._session = session
+        self._copies = copies
+
+    async def perform(self, request: Request) -> Completion:
+        tasks = [self._copies.create_task(_once(client, request)) for client in self._session]
+        for outcome in asyncio.as_completed(tasks):
+            if (completion := await outcome).type is OpType.OK:
+                return completion
+        return replace(completion, type=OpType.INFO)
+
+    async def reconnect(self) -> None:
+        """Each copy has closed its client."""
+
+    async def close(self) -> None:
+        """Each copy has closed its client."""
+
+
+async def _once(client: Client, request: Request) -> Completion:
+    try:
+        return await client.perform(request)
+    finally:
+        await client.close()

@@ -1,0 +1,78 @@
+"""Volleys under the fault `preempt` find the thread bugs of a store in C++, and its sound twin passes."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.search.contention import contention_rounds
+from seatrial.harness.search.rounds import plan_of
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.full,
+    pytest.mark.timeout(900),
+    pytest.mark.usefixtures("engine"),
+    pytest.mark.skipif(not shutil.which("g++"), reason="g++ is not installed"),
+]
+
+SYSTEM = """
+name = "cabinet"
+command = ["{here}/cabinet", "{peer_host}", "{peer_port}", "{data_dir}", "{mode}"]
+node_count = 1
+ports = { peer = 7320 }
+endpoints = { http = "http://{peer_address}", sessions = true }
+tunables = { mode = ["sound"] }
+"""
+TRIAL = "run --env exact --system cabinet.toml --workload kv --plan plan.toml --load-shape bursts --no-bundle --json"
+SEEDS = range(1, 13)  # The execution depends on the installation.
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory):
+    """A function that runs the first rounds of a search on one node, and returns the verdict."""
+    directory = tmp_path_factory.mktemp("cabinet")
+    source = Path(__file__).with_name("programs") / "cabinet.cpp"
+    subprocess.run(["g++", "-O2", "-g", "-pthread", "-o", directory / "cabinet", source], check=True)
+    (directory / "cabinet.toml").write_text(SYSTEM)
+    setting = Setting(nodes=1, duration_range_us=(1, 3), has_engine=True)
+
+    def verdict_of(mode, seed):
+        plan = plan_of(contention_rounds(parse_kinds("preempt,kill"), setting, Rng(seed)))
+        (directory / "plan.toml").write_bytes(msgspec.toml.encode({"plan": plan.to_data()}))
+        options = [f"--option=mode={mode}", f"--seed={seed}", f"--duration={plan.faults[-1].at_us // 10**6 + 1}s"]
+        command = [sys.executable, "-m", "seatrial", *TRIAL.split(), *options]
+        return json.loads(subprocess.run(command, cwd=directory, capture_output=True, timeout=300).stdout)
+
+    return verdict_of
+
+
+def first_failure(run, mode):
+    return next(verdict for verdict in (run(mode, seed) for seed in SEEDS) if verdict["validity"] != "VALID")
+
+
+def nightly(*modes):
+    return [pytest.param(mode, marks=pytest.mark.nightly) for mode in modes]
+
+
+@pytest.mark.parametrize("mode", ["compare", *nightly("journal", "cache", "session")])
+def test_a_race_between_requests_is_a_violation(mode, run):
+    failed = [one["checker"] for one in first_failure(run, mode)["checkers"] if one["validity"] == "INVALID"]
+    assert "linearizability (kv)" in failed
+
+
+@pytest.mark.parametrize("mode", ["wake", *nightly("order")])
+def test_a_request_that_hangs_is_reported_even_if_the_next_one_would_free_it(mode, run):
+    assert "a thread may be deadlocked or have missed a wake-up" in json.dumps(first_failure(run, mode)["checkers"])
+
+
+def test_the_sound_twin_passes(run):
+    verdict = run("sound", 1)
+    assert (verdict["validity"], verdict["faults"]["bit"]) == ("VALID", {"preempt": 8, "kill": 4})
