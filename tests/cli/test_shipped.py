@@ -62,7 +62,7 @@ def test_the_built_in_systems_are_copied_as_ordinary_files(tmp_path: Path) -> No
 
 
 def test_copies_from_earlier_releases_can_import_a_named_system_by_its_former_path() -> None:
-    from seatrial.harness.drivers.builtin.apache_kafka import Kafka
+    from seatrial.harness.systems.builtin.apache_kafka import Kafka
 
     from seatrial.systems import apache_kafka
 
