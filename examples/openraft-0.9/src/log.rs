@@ -1,0 +1,1 @@
+../../../src/seatrial/systems/openraft-0.9/src/log.rs
