@@ -14,7 +14,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination, Visit, examine
 from seatrial.harness.search.memory import Memory, load_memory
 from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.schedule import BREADTH_FIRST, VARIED_ROUNDS, VARIED_SEEDS, Schedule
+from seatrial.harness.search.schedule import BREADTH_FIRST, VARIED_ROUNDS, VARIED_SEEDS, VARIED_STORMS, Schedule
 from seatrial.harness.search.trials import Setup, Space
 from seatrial.harness.search.variations import vary
 from seatrial.harness.trial.model import BadTrial, Trial
@@ -47,25 +47,26 @@ def searched(space, memory, trials):
 
 @pytest.mark.slow
 def test_a_rare_round_is_varied_under_its_settings_but_only_after_breadth(space):
-    trials = searched(space, Memory(system="etcd"), 12)
+    trials = searched(space, Memory(system="etcd"), BREADTH_FIRST + 5)
     varied = [trial for trial in trials if trial.seed >= VARIED_SEEDS]
     assert [trials.index(trial) for trial in varied] == [BREADTH_FIRST, BREADTH_FIRST + 4]
-    assert [trial for trial in trials if trial not in varied] == [space.trial(seed) for seed in range(10)]
+    drawn = [trial for trial in trials if trial not in varied]
+    assert drawn == [space.trial(seed) for seed in range(len(drawn))]
     for trial in varied:
         Prepared.of(trial)
         assert Setup.of(trial) == Setup.of(trials[2])
-        assert [episode.name for episode in rounds_of(trial)] == ["rare"] * VARIED_ROUNDS
+        assert [episode.name for episode in rounds_of(trial)] in (["rare"] * VARIED_STORMS, ["rare"] * VARIED_ROUNDS)
 
 
 @pytest.mark.slow
 def test_a_resumed_search_has_new_seeds_and_uses_only_the_rounds_that_suit_it(space, tmp_path):
     file = tmp_path / "learned.json"
     memory = load_memory(file, space)
-    searched(space, memory, 5)
+    searched(space, memory, BREADTH_FIRST)
     memory.save(file)
-    assert [trial.seed for trial in searched(space, load_memory(file, space), 4)] == [5, 6, 7, VARIED_SEEDS]
+    assert [trial.seed for trial in searched(space, load_memory(file, space), 4)] == [12, 13, 14, VARIED_SEEDS]
     for other in Space.of(ETCD | {"faults": ("kill",)}), Space.of(ETCD | {"nodes": 4}):
-        assert [trial.seed for trial in searched(other, load_memory(file, other), 4)] == [5, 6, 7, 8]
+        assert [trial.seed for trial in searched(other, load_memory(file, other), 4)] == [12, 13, 14, 15]
     file.write_text(file.read_text().replace('"at_us"', '"at"'))
     with pytest.raises(BadTrial, match=r"learned\.json: fault 0"):
         load_memory(file, space)
@@ -74,7 +75,7 @@ def test_a_resumed_search_has_new_seeds_and_uses_only_the_rounds_that_suit_it(sp
 @pytest.mark.slow
 def test_concurrent_trials_have_distinct_seeds_and_may_end_in_any_order(space):
     memory = Memory(system="etcd")
-    searched(space, memory, 5)
+    searched(space, memory, BREADTH_FIRST)
     schedule = Schedule(space, Campaign(kinds=space.kinds), memory)
     running = [schedule.next_trial() for _ in range(8)]
     for trial in reversed(running):

@@ -18,13 +18,15 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.memory import KeptRound, Memory
 from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.shrinking import has_storm
 from seatrial.harness.search.trials import LARGE_VALUES, SEQUENCE, Space, with_plan
 from seatrial.harness.search.variations import vary
 from seatrial.harness.trial.model import Trial
 
-BREADTH_FIRST: Final = 6  # drawn trials. Until then, too little is known about what is rare.
+BREADTH_FIRST: Final = 12  # drawn trials. An earlier start gained nothing in benchmarks/learning.py.
 DRAWN_PER_VARIED: Final = 3
-VARIED_ROUNDS: Final = 4
+VARIED_STORMS: Final = 4  # in a trial
+VARIED_ROUNDS: Final = 12  # in a trial without storms
 VARIED_SEEDS: Final = 2000 * SEQUENCE  # The distance of their seeds from those of the drawn trials.
 
 
@@ -70,15 +72,17 @@ class Schedule:
         return not any(by_name(kind).name in avoided for fault in kept.episode.faults for kind in fault.kinds)
 
     def _variations(self, kept: Sequence[KeptRound], avoided: Collection[str]) -> Trial:
-        """Return a trial with the settings of one kept round. It varies that round, and others that suit them."""
+        """Return a trial with the settings of one kept round. It varies that round, and others of its sort."""
         seed = self._space.base.seed + VARIED_SEEDS + self._memory.varied
         self._varied_seeds.add(seed)
         self._memory.varied += 1
         self._drawn_in_a_row = 0
         rng = Rng(seed).child("vary")
         first = _take(kept, rng)
-        alike = [one for one in kept if one.setup == first.setup]
-        chosen = [first, *(_take(alike, rng) for _ in range(VARIED_ROUNDS - 1))]
+        is_storm = has_storm([first.episode])
+        alike = [one for one in kept if one.setup == first.setup and has_storm([one.episode]) == is_storm]
+        count = VARIED_STORMS if is_storm else VARIED_ROUNDS
+        chosen = [first, *(_take(alike, rng) for _ in range(count - 1))]
         trial = self._space.trial(seed, avoided=avoided, like=first.setup)
         plan = FaultPlan.from_data(trial.plan)
         rounds = [Episode.of([plan.faults[number] for number in numbers]) for numbers in plan.episodes()]
