@@ -81,6 +81,14 @@ def test_several_nodes_are_described_by_the_role_that_they_share(terms, successo
     assert one.sentence.startswith(f"nodes 1 and 2, each as {role}, acknowledged both lost writes during ")
 
 
+@pytest.mark.parametrize(("next_term", "subject"), [(1, "node 1, as a deposed leader,"), (3, "node 1")])
+def test_a_leader_that_may_have_been_elected_again_is_not_called_deposed(next_term, subject):
+    statuses = leading(1, 1, range(11)) + leading(2, 2, [10.5]) + leading(1, next_term, [11.3])
+    evidence = with_missing_writes(lambda at, node, _: (at, node) == (11.25, 1), fault(0, "partition", 1, 10), statuses)
+    (one,) = explain(Durability(), evidence)
+    assert one.sentence.startswith(f"{subject} acknowledged ")
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_the_culprit_is_found_among_other_faults(seed):
     rng = random.Random(seed)

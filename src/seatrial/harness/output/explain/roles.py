@@ -43,14 +43,14 @@ class Roles:
         samples = self._samples[group].get(operation.node, [])
         begin_ns, end_ns = operation.request.time_ns, operation.response.time_ns
         first, last = max(0, _count_until(samples, begin_ns) - 1), _count_until(samples, end_ns)
-        during = samples[first:last]
+        during, following = samples[first:last], samples[last : last + 1]
         leading = [sample for sample in during if sample.role == LEADER]
         if leading and self._has_successor(leading[-1], end_ns):
-            return DEPOSED
+            may_lead_again = any(self._is_later_leader(sample, leading[-1]) for sample in following)
+            return None if may_lead_again else DEPOSED
         if not during or during[-1].time_ns < end_ns - STATUS_AGE_NS_MAX:
             return None
         # A status is older than the response. If the next one differs, either may have been the node's role.
-        following = samples[last : last + 1]
         if during[-1].role != LEADER and any(sample.role == LEADER for sample in following):
             return None
         return during[-1].role
