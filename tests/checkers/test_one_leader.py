@@ -88,6 +88,29 @@ def test_leaders_that_report_the_term_of_their_last_applied_entry_pass(seed):
     assert check(statuses).validity is Validity.VALID
 
 
+@pytest.mark.parametrize("seed", range(50))
+def test_leaders_pass_whose_lagging_term_is_torn_from_their_index(seed):
+    """Like etcd, a new leader commits what it has inherited, and sets its applied index before its term."""
+    rng, statuses, entry_terms = random.Random(seed), [], [0]
+    for term in range(1, 30):
+        node, applied = 1 + term % 3, len(entry_terms) - 1
+        committed, reported = applied, 0
+        entry_terms += [term - 1] * rng.randrange(3) + [term]
+        for _ in range(rng.randrange(1, 8)):
+            reported = max(reported, entry_terms[max(0, applied - rng.randrange(2))])
+            statuses += leading(node, reported, len(statuses), applied, commit_index=committed)
+            entry_terms += [term] * rng.randrange(2)
+            committed = rng.choice([committed, len(entry_terms) - 1])
+            applied = min(committed, applied + rng.randrange(3))
+    assert check(statuses).validity is Validity.VALID
+
+
+def test_two_steps_of_progress_count_although_terms_lag():
+    lagging = leading(3, 0, -10, 0) + EARLIER
+    both = leading(1, 2, 100, 5, 6, 7, 7) + leading(2, 2, 105, 5, 6, 7, 7)
+    assert check(lagging + both).validity is Validity.INVALID
+
+
 def following(term, time_ns, applied, **fields):
     return leading(2, term, time_ns, applied, role="follower", **fields)
 

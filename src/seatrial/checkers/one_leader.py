@@ -5,7 +5,8 @@ its predecessor's term until it has applied an entry, and a deposed leader may r
 
 Invariant: unless statuses are atomic, a node counts as the leader of a term only if it made progress between two
 statuses that both say so, and a later status repeats it. It also counts if its election was seen: it reported the new
-term without a leader and without having applied anything, so neither its term nor its role lagged.
+term without a leader and without having applied anything, so neither its term nor its role lagged. If a leader's term
+was seen to lag, its first step is no progress, because it may only commit the entries that it has inherited.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ class Tenure:
 
     samples: Sequence[StatusSample]
     was_seen_elected: bool = False
+    was_leader_before: bool = False  # whether the node's previous status claimed to lead an earlier term
 
     @property
     def first(self) -> StatusSample:
@@ -37,7 +39,7 @@ class Tenure:
     def overlaps(self, other: Tenure) -> bool:
         return max(self.first.time_ns, other.first.time_ns) < min(self.samples[-1].time_ns, other.samples[-1].time_ns)
 
-    def is_confirmed(self, history: History) -> bool:
+    def is_confirmed(self, history: History, *, terms_lag: bool) -> bool:
         """Return whether the node really led this term, although the fields of its statuses may lag.
 
         That is so if its election was seen, or if it made progress and a later status repeats the claim.
@@ -47,10 +49,12 @@ class Tenure:
         if len(self.samples) < CONFIRMING_SAMPLES:
             return False
         last_but_one = self.samples[-2]
-        index_at_first = max(self.first.commit_index or 0, self.first.last_applied or 0)
+        indexes = [max(sample.commit_index or 0, sample.last_applied or 0) for sample in self.samples]
+        first_step = next((index for index in indexes if index > indexes[0]), indexes[0])
+        inherited = first_step if terms_lag else indexes[0]
         index_later = last_but_one.commit_index if last_but_one.last_applied is None else last_but_one.last_applied
         if index_later is not None:
-            return index_later > index_at_first
+            return index_later > inherited
         return _acknowledged_a_write(history, self.first.node, self.first.time_ns, last_but_one.time_ns)
 
 
@@ -81,7 +85,9 @@ def tenures_of(samples: Iterable[StatusSample]) -> list[Tenure]:
         ):
             claims = list(alike)
             if role == "leader" and term is not None:
-                tenures.append(Tenure(claims, was_seen_elected=_shows_campaign(earlier, claims[0])))
+                was_leader = any(status.role == "leader" and status.term != term for status in earlier[-1:])
+                was_elected = _shows_campaign(earlier, claims[0])
+                tenures.append(Tenure(claims, was_seen_elected=was_elected, was_leader_before=was_leader))
             earlier += claims
     return sorted(tenures, key=lambda tenure: tenure.first.time_ns)
 

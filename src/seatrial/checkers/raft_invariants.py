@@ -47,7 +47,7 @@ class RaftInvariants:
         went_back = _went_back(evidence.statuses, evidence.faults)
         found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
         claimed = [] if self.leaders_share_terms else tenures_of(samples)
-        tenures = [one for one in claimed if self.atomic or self._is_proven(one, evidence)]
+        tenures = claimed if self.atomic else self._proven(claimed, evidence)
         found.extend(two_leaders(tenures, atomic=self.atomic))
         if self.atomic:
             found.extend(anomaly for sample in samples for anomaly in _wrong_order_within(sample))
@@ -59,10 +59,12 @@ class RaftInvariants:
             stats["notes"] = [f"one leader per term was not checked: {self._why_no_leader_counts(samples)}"]
         return found.verdict(stats)
 
-    def _is_proven(self, tenure: Tenure, evidence: Evidence) -> bool:
-        """Return whether a node certainly led its term, given that statuses are not atomic."""
-        # In a system that rolls back, two branches of the history may give themselves the same number.
-        return not self.rolls_back and tenure.is_confirmed(evidence.history)
+    def _proven(self, tenures: Sequence[Tenure], evidence: Evidence) -> list[Tenure]:
+        """Return the tenures in which a node certainly led its term, given that statuses are not atomic."""
+        if self.rolls_back:  # Two branches of the history may give themselves the same number.
+            return []
+        terms_lag = any(tenure.was_leader_before for tenure in tenures)
+        return [tenure for tenure in tenures if tenure.is_confirmed(evidence.history, terms_lag=terms_lag)]
 
     def _why_no_leader_counts(self, samples: Sequence[StatusSample]) -> str:
         """Return why these statuses cannot show whether a term had two leaders."""
