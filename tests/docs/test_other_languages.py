@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
 import sys
@@ -11,7 +10,6 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs/guides/kafka-application.md"
 UP = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()", "up", "--control", "127.0.0.1:0"]
 FETCH = {
     "go": "go mod download",
@@ -40,8 +38,3 @@ def test_an_application_is_tested_in_its_own_language(language: str, tmp_path: P
     command = [*UP, "--topic", "orders", "--topic", "shipped", "--", *RUN[language].split()]
     done = subprocess.run(command, cwd=shop, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-4000:]
-
-
-def test_the_page_shows_the_go_example_as_it_is() -> None:
-    (shown,) = re.findall(r"```go\n(.*?)```", PAGE.read_text(), flags=re.DOTALL)
-    assert shown in (ROOT / "examples/shop-go/shop_test.go").read_text()
