@@ -46,7 +46,7 @@ T = TypeVar("T")
 
 # The rounds of a trial must pay for the start of a cluster, and still replay within a minute.
 ROUNDS: Final = 20  # if there can be no storm
-ROUNDS_PER_STORM: Final = 3  # A storm costs about as much as this many other rounds.
+ROUNDS_PER_STORM: Final = 2  # Each storm of a trial displaces this many other rounds.
 # The weights of the values that the trials cover. The first trial has those with the largest weights.
 USUAL_SIZE_WEIGHT: Final = 6
 OTHER_SIZES: Final = {1: 1, 5: 1}
