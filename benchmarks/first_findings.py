@@ -12,7 +12,6 @@ import argparse
 import json
 import math
 import shutil
-import signal
 import statistics
 import subprocess
 import sys
@@ -56,7 +55,7 @@ class Search:
                 if result["findings"] or result["cpu_s"] >= self.cpu_s or process.returncode is not None:
                     return result
         finally:
-            process.send_signal(signal.SIGINT)
+            process.terminate()
             process.wait(EXIT_S)
 
     def _so_far(self) -> dict[str, Any]:
