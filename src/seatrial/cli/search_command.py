@@ -182,10 +182,12 @@ class _Search:
         return ""
 
     def _jobs(self, trials: Iterator[Trial]) -> Iterator[Job]:
+        """Yield a job for each trial, until a finding waits to be shrunk."""
         while not self._unshrunk() and (trial := next(trials, None)) is not None:
             yield _job_of(trial)
 
     def _add(self, trial: Trial, verdict: Verdict) -> None:
+        """Count a finished trial, announce its new findings, and save the progress."""
         for finding in self._campaign.add(trial, verdict, is_usual_size=trial.nodes == self._space.base.nodes):
             _note(f"found {finding.failure.symptom.name} with seed {trial.seed}")
         if self._campaign.coverage.programs:
@@ -219,20 +221,27 @@ class _Search:
                 place.rmdir()
 
     def _next_candidate(self, finding: Finding, tried: Sequence[Trial]) -> Trial | None:
-        """Return a smaller trial that has not run. The candidates of a long plan or a storm get a second seed."""
+        """Return the most promising smaller trial for a finding that has not been tried, or None.
+
+        A long plan or a storm depends more on chance, so its candidates are also tried with a second seed.
+        """
         trial, rounds = finding.example.trial, finding.failure.rounds
         cause = self._campaign.cause_of(finding)
         line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
-        direct = without_storm(finding.failure, line)
-        plans = [plan_of(one) for one in (*direct, *candidates(rounds, may_kill=Kill.name in self._space.kinds))]
+        single_faults = without_storm(finding.failure, line)
+        reduced = candidates(rounds, may_kill=Kill.name in self._space.kinds)
+        plans = [plan_of(candidate) for candidate in (*single_faults, *reduced)]
         seeds = [trial.seed] if is_short(rounds) and not has_storm(rounds) else [trial.seed, trial.seed + 1]
         smaller = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)
-        return next((one for one in smaller if one not in tried), None)
+        return next((candidate for candidate in smaller if candidate not in tried), None)
 
     def _may_shrink(self, runs: int) -> bool:
+        """Return whether the budget allows another attempt at shrinking a finding that has had `runs` of them."""
         share = self._shrinking_s / max(self._repeats.budget_s or math.inf, SHRINK_BUDGET_S_MIN)
         runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
-        return share < SHRINK_SHARE_MAX if runs < SHRINK_RUNS_MIN else share < SHRINK_SHARE and runs < runs_max
+        if runs < SHRINK_RUNS_MIN:
+            return share < SHRINK_SHARE_MAX
+        return share < SHRINK_SHARE and runs < runs_max
 
 
 def _job_of(trial: Trial) -> Job:

@@ -47,6 +47,7 @@ async def observe(cluster: ProcessCluster, workloads: Sequence[Workload]) -> Asy
 
 
 async def _failover(cluster: ProcessCluster) -> Observation:
+    """Pause the leader, and measure how long the others take to replace it."""
     declared_s = cluster.driver.failover_time
     limit_s = 3 * declared_s + 2 if declared_s else FAILOVER_S_MAX
     now = asyncio.get_running_loop().time
@@ -70,6 +71,7 @@ async def _failover(cluster: ProcessCluster) -> Observation:
 
 
 async def _survival(cluster: ProcessCluster, registers: KvWorkload) -> Observation:
+    """Write a key, kill and restart all nodes, and report whether the write has survived."""
     key = registers.registers.spare_key()
     await _until_served(cluster, registers, Request("write", key, VALUE))
     await cluster.kill_all()

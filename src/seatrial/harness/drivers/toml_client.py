@@ -51,12 +51,14 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
 
 
 def _beside(reference: str, here: Path) -> str:
+    """Resolve the file of a reference such as `client.py:Name` against the directory of the system's file."""
     reference = reference.replace("{here}", str(here))
     file = file_of(reference)
     return reference if file is None else f"{here / file}:{reference.rpartition(':')[2]}"
 
 
 def _described(table: ClientTable) -> type[DescribedClient]:
+    """Create the client class that sends the HTTP requests of a [client] table."""
     assert table.read is not None
     assert table.write is not None
     attributes = {key: getattr(table, key) for key in HTTP_KEYS if key not in ("read", "write")}
@@ -71,6 +73,7 @@ def _template(request: HttpRequest, method_without_body: str) -> RequestTemplate
 
 
 def _errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
+    """Yield a message for each mistake in a [client] table."""
     is_http = any(getattr(table, key) for key in HTTP_KEYS)
     if bool(table.command) + bool(table.python) + is_http != 1:
         yield "needs exactly one of: command, python, or the requests read and write"
@@ -97,6 +100,7 @@ def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
 
 
 def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ...]) -> Iterator[str]:
+    """Yield a message for each mistake in the request `read` or `write`. `known` are its placeholders."""
     if request is None:
         yield f"{name} is missing"
         return
@@ -118,4 +122,4 @@ def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ..
 def _unknown_placeholders(name: str, text: str, known: tuple[str, ...]) -> Iterator[str]:
     for word in dict.fromkeys(_WORD_IN_BRACES.findall(text)):
         if word not in known:
-            yield f"{name}: {unknown_name_message('placeholder', f'{{{word}}}', [f'{{{one}}}' for one in known])}"
+            yield f"{name}: {unknown_name_message('placeholder', f'{{{word}}}', [f'{{{valid}}}' for valid in known])}"

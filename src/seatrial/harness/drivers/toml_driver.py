@@ -268,10 +268,12 @@ class TomlDriver(Driver):
     def _with_own_arguments(self, command: Sequence[str], node: Node) -> list[str]:
         """Insert the arguments that bootstrap or join. They are appended if no command has a slot for them."""
         system = self._system
-        slot, own = (JOIN_SLOT, system.join_arguments) if node.id > 1 else (BOOTSTRAP_SLOT, system.bootstrap_arguments)
+        slot, arguments = (
+            (JOIN_SLOT, system.join_arguments) if node.id > 1 else (BOOTSTRAP_SLOT, system.bootstrap_arguments)
+        )
         if slot not in (*system.command, *system.first_command):
             command = [*command, slot]
-        slots = dict.fromkeys(ARGUMENT_SLOTS, ()) | {slot: own}
+        slots = dict.fromkeys(ARGUMENT_SLOTS, ()) | {slot: arguments}
         return [part for word in command for part in slots.get(word, (word,))]
 
     def environment(self, node: Node) -> Mapping[str, str]:

@@ -55,6 +55,7 @@ class Placeholders:
         return {"index": str(node - 1), **self.constants, "node": str(node)}
 
     def _listed(self, style: Peers, node: Node, peers: Iterable[int], port: str) -> str:
+        """Format the peers' addresses on a port as one list, as `node` reaches them."""
         listed = [peer for peer in sorted(peers) if style.include_self or peer != node.id]
         return style.separator.join(fill(style.format, self.of_peer(node, peer, port)) for peer in listed)
 

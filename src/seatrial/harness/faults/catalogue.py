@@ -50,7 +50,10 @@ class Catalogue:
         return obligations_of(self.choices, self.setting, seed)
 
     def shapes(self, rng: Rng) -> list[Entry]:
-        """Return the entries whose faults overlap. Those that should be drawn more often occur more than once."""
+        """Return an entry for each possible shape, which is an episode of overlapping faults.
+
+        A shape that should be drawn more often occurs more than once.
+        """
         shapes = Shapes(self.choices, self.setting, rng, has_sites=self.has_sites).possible()
         return [Entry(name_of(shape), partial(_episode_of, shape)) for shape in shapes]
 
@@ -72,8 +75,8 @@ class Catalogue:
             return moved(of_group.random_episode(choice, rng), group, rng)
         may_hit_all = is_abrupt_crash(choice) and setting.may_crash_all(choice.kind)
         used = [choice, rng.choice(self.choices)] if rng.chance(PARTNER_CHANCE) else [choice]
-        if untargeted(used, lambda one: one.is_a(PowerFailure)):  # A kill is the cheaper crash at a system call.
-            used += map(Choice, untargeted(self.choices, lambda one: one.is_a(Kill))[:1])
+        if untargeted(used, lambda other: other.is_a(PowerFailure)):  # A kill is the cheaper crash at a system call.
+            used += map(Choice, untargeted(self.choices, lambda other: other.is_a(Kill))[:1])
         composer = Composer(used, setting, rng)
         if may_hit_all and rng.chance(CRASH_OF_ALL_CHANCE):
             name = f"{by_name(choice.kind).name} of all nodes"

@@ -139,19 +139,19 @@ def is_cut(fault: Choice | PlannedFault) -> bool:
 
 def untargeted(choices: Sequence[Choice], is_wanted: Callable[[Choice], bool]) -> list[str]:
     """Return the wanted kinds among those that may hit any node. Crashes come first, and the plainest of them first."""
-    built_in = [*FAULTS.values(), Fault]
+    order_of_definition = [*FAULTS.values(), Fault]
 
     def preference(choice: Choice) -> tuple[int, ...]:
         halts = not choice.has(Trait.STOPS_PROCESS), not choice.has(Trait.FREEZES_PROCESS)
         extras = choice.has(Trait.GRACEFUL), choice.has(Trait.LOSES_UNSYNCED_DATA)
-        return *halts, *extras, built_in.index(built_in_of(choice.kind))
+        return *halts, *extras, order_of_definition.index(built_in_of(choice.kind))
 
     wanted = [choice for choice in dict.fromkeys(choices) if choice.target is None and is_wanted(choice)]
     return [choice.kind for choice in sorted(wanted, key=preference)]
 
 
 def beyond_budget(fault: PlannedFault) -> PlannedFault:
-    """Let a fault leave no majority, although nobody has asked for that."""
+    """Allow a fault to take out a majority, provided that the system is known to survive that."""
     return replace(fault, over_budget=True, assumes_survival=True)
 
 

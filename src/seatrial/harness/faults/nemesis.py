@@ -232,6 +232,7 @@ class _Nemesis:
         return [] if self._stop.is_set() else [replace(fault, at_us=now_us, ordered=False) for fault in found.values()]
 
     def _missed_by_idle_clients(self) -> dict[str, PlannedFault]:
+        """Return a repetition for each kind of fault that met idle clients, and never took effect under load."""
         missed: dict[str, PlannedFault] = {}
         tested = set()
         for past in self._past:

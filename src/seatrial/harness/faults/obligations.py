@@ -72,7 +72,10 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
 
 
 def _closing_choice(choices: Sequence[Choice]) -> Choice | None:
-    """Return the fault of the plan's last outage. After a pause, the node would be sent what it has missed."""
+    """Return the fault of the plan's last outage.
+
+    A pause is the last resort, because the node would afterwards receive the messages that it has missed.
+    """
     kinds = untargeted(choices, lambda choice: choice.has(Trait.OUTAGE) and choice.has(Trait.WORKS_WHEN_IDLE))
     return min(map(Choice, kinds), key=lambda choice: choice.has(Trait.FREEZES_PROCESS), default=None)
 

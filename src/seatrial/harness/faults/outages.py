@@ -101,6 +101,7 @@ class Outages:
         return targets
 
     def _require_survival(self, fault: Fault, targets: tuple[int, ...]) -> None:
+        """Raise Unassumed if the fault would take out a majority, and the system is not known to survive that."""
         if len(self._lost().union(targets)) <= budget_of(len(self._cluster.nodes)):
             return
         if objection := self._cluster.survival.objection(fault.traits):

@@ -355,7 +355,10 @@ PLANNED_KEYS = tuple(key.name for key in fields(PlannedFault))  # The first four
 
 
 def without_obligations(data: Sequence[Mapping[str, Any]]) -> Iterable[Mapping[str, Any]]:
-    """Read the key `obligation` of release 0.4, whose text and position implied the load."""
+    """Yield the faults of a stored plan, with the key `obligation` of release 0.4 converted to the current keys.
+
+    In that release, the obligation's name and its position in the plan implied the load.
+    """
     loads = {" at rest": Load.AT_REST, " idle nodes": Load.IDLE, " under latency": Load.SINGLE_WRITES}
     for raw in data:
         fault = dict(raw)

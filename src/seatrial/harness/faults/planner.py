@@ -61,7 +61,7 @@ def _for_a_short_run(episodes: Sequence[Episode]) -> list[Episode]:
 
 
 def _with_quiet_end(episodes: Sequence[Episode]) -> Sequence[Episode]:
-    """Let the target of the last obligation recover without new writes, unless the cluster needs it to serve any."""
+    """Stop the writes while the target of the last episode recovers, unless that is the leader or all nodes."""
     if not episodes or episodes[-1].load is not Load.STEADY:
         return episodes
     *others, last = episodes

@@ -214,6 +214,10 @@ class Shapes:
         return [choice for choice in self._choices if kinds(choice) and choice.target is None]
 
     def _planned(self, choice: Choice, at_us: int, duration_us: int) -> PlannedFault:
+        """Plan one fault of a shape.
+
+        It may take out a majority, unless it is a crash that the system does not survive.
+        """
         fault = plan_one(choice, at_us, STEADY, self._rng, self._setting.tells_leader)
         may_exceed = not is_crash(choice) or self._setting.may_crash_all(choice.kind)
         if may_exceed and not fault.over_budget:

@@ -100,6 +100,7 @@ def _subset(kinds: Sequence[str], rng: Rng) -> Sequence[str]:
 
 
 def planned_storm(storm: Storm, duration_us: int) -> PlannedFault:
+    """Return a storm as the fault of a plan, with its fields as the settings."""
     fields = msgspec.json.decode(msgspec.json.encode(storm))
     settings = {name: value for name, value in fields.items() if value is not None}  # TOML has no null.
     return PlannedFault(at_us=0, duration_us=duration_us, kind=Storm.name, target=Target.ALL, settings=settings)
@@ -173,6 +174,7 @@ class _Draws:
         return by_name(kind).draw_for_storm(self._rng, self._failover_ms)
 
     def _in_ms(self, failovers: Range) -> Range:
+        """Convert a range of times from multiples of the failover time to milliseconds."""
         shortest, longest = failovers
         return round(shortest * self._failover_ms, 2), round(longest * self._failover_ms, 2)
 

@@ -100,6 +100,7 @@ def _on_the_clock(faults: Sequence[Suits], aims: Sequence[Aim], durations: Seque
 
 
 def _leader_fails(cue: CueKind, share: float, chances: Sequence[float]) -> Pattern:
+    """Return the pattern in which the leader is taken out after a cue."""
     is_commit = cue is CueKind.COMMIT
     return Pattern(
         share=share,

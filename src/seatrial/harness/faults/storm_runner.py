@@ -60,7 +60,11 @@ class _Rule:
     ranks: dict[str, float] = field(default_factory=dict)
 
     def matches(self, cue: Cue) -> bool:
-        """Return whether the cue is of the picked sort, which is the one with the lowest random rank so far."""
+        """Return whether the rule reacts to a cue.
+
+        A rule with a `pick` reacts to only one sort of cue. Each sort gets a random rank when it is first seen, and the
+        lowest rank so far is picked.
+        """
         if cue.kind is not self.reaction.on:
             return False
         if not self.reaction.pick:
@@ -118,6 +122,7 @@ class StormRunner:
         )
 
     def _tick(self, rule: _Rule) -> None:
+        """Let a periodic rule strike with its chance, and schedule its next turn."""
         if self._is_over:
             return
         if rule.rng.chance(rule.reaction.chance):
@@ -125,6 +130,7 @@ class StormRunner:
         self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._tick, rule)
 
     def _on_cue(self, cue: Cue) -> None:
+        """Count a cue, and schedule a strike for each rule that reacts. Only a commit after a silence is reacted to."""
         now = self._loop.time()
         self._counted["elections"] += cue.kind is CueKind.ELECTION
         if cue.kind is CueKind.COMMIT:
@@ -142,6 +148,7 @@ class StormRunner:
         return failovers % (self._storm.patience + CALM_MAX) >= self._storm.patience
 
     def _strike(self, rule: _Rule, cue: Cue) -> None:
+        """Inject a rule's fault and schedule its end, unless the storm is calm or the rule has struck too often."""
         now, refill_s = self._loop.time(), REFILL * self._failover_s
         if self._is_over or self._is_calm() or rule.exhausted_until > now + (BURST - 1) * refill_s:
             return
@@ -189,12 +196,16 @@ class StormRunner:
         return tuple(target for target in targets[reaction.aim] if target in everyone), settings
 
     def _can_inject(self, fault: Fault, nodes: tuple[int, ...]) -> bool:
-        if not nodes or (fault.needs != "links" and not set(nodes) <= set(self._cluster.running())):
+        """Return whether the nodes are running if they must be, and no active fault conflicts with this one."""
+        needs_running_nodes = fault.needs != "links"
+        if not nodes or (needs_running_nodes and not set(nodes) <= set(self._cluster.running())):
             return False
-        if any((one.fault, one.nodes) == (fault, nodes) and not one.over.is_set() for one in self._active):
+        ongoing = [(strike.fault, strike.nodes) for strike in self._active if not strike.over.is_set()]
+        if (fault, nodes) in ongoing:
             return False
-        suspended = {node for one in self._active if _suspends(one) for node in one.nodes}
-        return not (_SUSPENDING.intersection(fault.traits) and suspended.intersection(nodes))
+        would_suspend = not _SUSPENDING.isdisjoint(fault.traits)
+        suspended = {node for strike in self._active if _suspends(strike) for node in strike.nodes}
+        return not would_suspend or suspended.isdisjoint(nodes)
 
     def _is_harmless(self, fault: Fault, nodes: Sequence[int], cue: Cue) -> bool:
         """Return whether this is a plain outage of a minority, in a cluster that has recovered from the last one."""
@@ -203,6 +214,7 @@ class StormRunner:
         return has_recovered and is_plain and len(nodes) <= budget_of(len(self._cluster.nodes))
 
     async def _execute(self, strike: Strike) -> None:
+        """Run a strike until it is undone, and then emit the cues for the recovery of its nodes."""
         try:
             await self._inject(strike)
             self._counted["faults"] += 1

@@ -52,6 +52,7 @@ class Example:
 
     @classmethod
     def of(cls, trial: Trial, verdict: Mapping[str, Any]) -> Example:
+        """Describe a finished trial. A storm counts as the faults that it injected."""
         injected = verdict.get("faults", {}).get("injected", {})
         faults = sum(count for kind, count in injected.items() if kind != Storm.name)
         return cls(trial, Path(verdict["run_directory"]), verdict["replay"], faults, verdict["validity"] == "INVALID")
@@ -96,7 +97,7 @@ class Finding:
     is_minimal: bool = False
 
     def take(self, failure: Failure, example: Example) -> bool:
-        """Make a run with the same cause the example if it is smaller, and return whether it is."""
+        """Adopt a run with the same cause as the example if it is smaller. Return whether it was adopted."""
         is_smaller = size_of(failure.rounds) < size_of(self.failure.rounds)
         if is_smaller:
             self.failure = failure
@@ -144,7 +145,7 @@ class Campaign:
     _directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, verdict: Mapping[str, Any], *, is_usual_size: bool = True) -> list[Finding]:
-        """Count a trial, and return the findings that may be new."""
+        """Count a finished trial, sort its failures and doubts into groups, and return the findings that may be new."""
         examination = examination_of(verdict)
         example = Example.of(trial, verdict)
         self._count(trial, verdict, examination)
@@ -156,7 +157,8 @@ class Campaign:
             self._add_failure(failure, example).seeds.append(trial.seed)
         for symptom in examination.exceptions:
             self._group(self.exceptions, symptom, example)
-        if not (is_usual_size or self.checked[trial.nodes]):
+        size_has_worked = is_usual_size or self.checked[trial.nodes]
+        if not size_has_worked:
             self.unusable[trial.nodes] = examination.doubt
         elif examination.doubt and self._may_limit_values(trial, examination):
             self.large_values_refused = examination.doubt
@@ -169,7 +171,10 @@ class Campaign:
         return trial.value_size is not None and examination.refuses_writes and not self.takes_large_values
 
     def add_attempt(self, finding: Finding, trial: Trial, verdict: Mapping[str, Any]) -> bool:
-        """Count a run that tried to shrink a finding, and return whether it did. Another cause replaces nothing."""
+        """Count a run that tried to shrink a finding, and return whether it became the finding's example.
+
+        A failure with another cause is recorded as a finding of its own.
+        """
         examination = examination_of(verdict)
         example = Example.of(trial, verdict)
         self.cpu_s += verdict.get("cpu_s", 0.0)
@@ -192,6 +197,7 @@ class Campaign:
         self._merge(finding)
 
     def _merge(self, finding: Finding) -> None:
+        """Merge a shrunk finding into another one with the same cause, if there is one."""
         other = next((other for other in self.findings if self._are_one(other, finding)), None)
         if other is None or finding.needs_shrinking:
             return
@@ -204,14 +210,15 @@ class Campaign:
         self._prune(finding.example.directory)
 
     def _are_one(self, settled: Finding, finding: Finding) -> bool:
+        """Return whether `finding` should be reported together with `settled`, which must already be shrunk."""
         if settled is finding or settled.needs_shrinking:
             return False
         if self._is_accepted(settled) != self._is_accepted(finding):  # A resemblance must not hide a new bug.
             return False
-        one, other = self.cause_of(settled), self.cause_of(finding)
-        if one.in_storm and other.in_storm and min(settled.runs, finding.runs) < RECURRING:
-            other = structs.replace(other, log=())  # The unusual lines of a single storm prove nothing.
-        return one.resembles(other)
+        settled_cause, cause = self.cause_of(settled), self.cause_of(finding)
+        if settled_cause.in_storm and cause.in_storm and min(settled.runs, finding.runs) < RECURRING:
+            cause = structs.replace(cause, log=())  # The unusual lines of a single storm prove nothing.
+        return settled_cause.resembles(cause)
 
     def cause_of(self, finding: Finding) -> Cause:
         return Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
@@ -219,7 +226,7 @@ class Campaign:
     def stored_as(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that has the finding's cause, if there is one.
 
-        An entry that is not accepted hides nothing, so for two storms a resemblance suffices.
+        Two storms that only resemble each other match too, unless the entry is accepted and would hide the finding.
         """
         cause = self.cause_of(finding)
         similar = None
@@ -242,7 +249,7 @@ class Campaign:
     def avoided(self) -> set[str]:
         """Return the kinds of fault that the next trial should omit: the least useful one of each frequent cause."""
         weights = {fault.name: weight for fault, weight in STEP_WEIGHTS.items()}
-        frequent = [one for one in self.findings if len(one.seeds) > KNOWN_SHARE_MAX * self.trials]
+        frequent = [finding for finding in self.findings if len(finding.seeds) > KNOWN_SHARE_MAX * self.trials]
         causes = [self.cause_of(finding) for finding in frequent]
         return {min(cause.faults, key=lambda kind: weights.get(kind, 0)) for cause in causes if cause.faults}
 
@@ -259,6 +266,7 @@ class Campaign:
         return avoided
 
     def _add_failure(self, failure: Failure, example: Example) -> Finding:
+        """Return the finding to which a failure belongs, after creating it or updating its example."""
         tunables = tunables_of(example.trial)
         new = Finding(first_cpu_s=self.cpu_s, seeds=[], failure=failure, example=example, tunables=tunables)
         finding = next((known for known in self.findings if self._is_recurrence(known, new)), new)
@@ -272,7 +280,10 @@ class Campaign:
         return finding
 
     def _is_recurrence(self, known: Finding, new: Finding) -> bool:
-        """Return whether a failure needs no shrinking. A resemblance suffices once shrinking has confirmed one."""
+        """Return whether `new` repeats a known finding, so that it need not be shrunk.
+
+        Two storms only have to resemble each other, once the known finding has recurred often enough.
+        """
         cause, new_cause = self.cause_of(known), self.cause_of(new)
         if cause.explains(new_cause):
             return True
@@ -306,6 +317,7 @@ class Campaign:
         return reached
 
     def _group(self, groups: dict[str, Group], symptom: Symptom, example: Example) -> None:
+        """Add a run to the group of its symptom. The run with the fewest faults is the group's example."""
         group = groups.setdefault(symptom.key, Group(first_cpu_s=self.cpu_s, symptom=symptom, example=example))
         group.seeds.append(example.trial.seed)
         if example.faults < group.example.faults:
@@ -339,10 +351,14 @@ class Campaign:
     def to_store(self, base: Trial) -> list[StoredFinding]:
         """Return the entries of earlier searches, and one for each new finding."""
         new = [finding for finding in self.findings if self.stored_as(finding) is None]
-        added = [StoredFinding.of(self.title_of(one), self.cause_of(one), one.example.trial, base) for one in new]
+        added = [
+            StoredFinding.of(self.title_of(finding), self.cause_of(finding), finding.example.trial, base)
+            for finding in new
+        ]
         return [*self.stored, *added]
 
     def _described(self, finding: Finding) -> dict[str, Any]:
+        """Return a finding as search.json lists it."""
         example, failure, cause = finding.example, finding.failure, self.cause_of(finding)
         stored = self.stored_as(finding)
         group = Group(first_cpu_s=finding.first_cpu_s, seeds=finding.seeds, symptom=failure.symptom, example=example)

@@ -43,7 +43,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @classmethod
     def of(cls, failure: Failure, routine: Collection[str], *, is_minimal: bool = False) -> Cause:
-        """`routine` holds the templates of the log lines of passing runs."""
+        """Derive the cause of a failure. `routine` holds the templates of the log lines of passing runs."""
         events = suspected_faults(failure, is_minimal=is_minimal)
         return cls(
             harm=failure.symptom.harm,
@@ -60,7 +60,10 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return 0 < len(self.log) <= TELLING_LINES_MAX
 
     def explains(self, other: Cause) -> bool:
-        """Return whether the evidence shows that the other failure, even if it is not shrunk, has this cause."""
+        """Return whether another failure, even one that is not shrunk, evidently has this cause.
+
+        The evidence is the error message if there is one, then the unusual log lines, and then the faults.
+        """
         if self.error or other.error or self.harm is not other.harm:
             return (self.error, self.harm) == (other.error, other.harm)
         if self.has_telling_lines:
@@ -76,8 +79,8 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Return whether the evidence shows that the two causes differ, whatever their faults are."""
         if (self.error, self.harm) != (other.error, other.harm):
             return True
-        are_both_told = self.has_telling_lines and other.has_telling_lines
-        return not self.error and are_both_told and set(self.log).isdisjoint(other.log)
+        both_have_telling_lines = self.has_telling_lines and other.has_telling_lines
+        return not self.error and both_have_telling_lines and set(self.log).isdisjoint(other.log)
 
     def resembles(self, other: Cause) -> bool:
         """Return whether two failures that cannot be shrunk further should be reported as one finding."""
@@ -104,31 +107,35 @@ def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) ->
     suspected = suspected_faults(failure, is_minimal=is_minimal)
     events = _most_telling(suspected, failure, STORY_LINES)
     steps = [step for event in events for step in _steps(event)]
-    room = STORY_LINES - len(ending)
-    logged = _unusual_lines(failure, routine)[: max(1, min(STORY_LOG_LINES, room - len(steps)))]
-    room -= len(logged)
-    earlier = len(suspected_faults(failure, is_minimal=True)) - len(events)
-    while len(steps) + bool(earlier) > room:
-        earlier += 1
+    free_lines = STORY_LINES - len(ending)
+    logged = _unusual_lines(failure, routine)[: max(1, min(STORY_LOG_LINES, free_lines - len(steps)))]
+    free_lines -= len(logged)
+    omitted = len(suspected_faults(failure, is_minimal=True)) - len(events)
+    while len(steps) + bool(omitted) > free_lines:
+        omitted += 1
         events = _most_telling(suspected, failure, len(events) - 1)
         steps = [step for event in events for step in _steps(event)]
-    lines = [f"({plural(earlier, 'other fault')})"] if earlier else []
+    lines = [f"({plural(omitted, 'other fault')})"] if omitted else []
     lines += [*steps, *(f"node {line.node} logs: {line.text}" for line in logged)]
     return [*map(_shortened, lines), *ending]
 
 
 def _most_telling(events: Sequence[FaultEvent], failure: Failure, count: int) -> list[FaultEvent]:
-    """Return some faults in order. Held calls are preferred, then one of each kind, then those nearest the damage."""
+    """Return the `count` faults that explain a failure best, in the order of time.
+
+    Held calls are preferred, then one fault of each kind, and then those nearest to the damaged write.
+    """
     written_ns = [symptom.written_ns for symptom in failure.symptoms if symptom.written_ns is not None]
-    places = list(reversed(range(len(events))))
+    indexes = list(reversed(range(len(events))))
     if written_ns:
-        places.sort(key=lambda place: abs(events[place].time_ns - min(written_ns)))
-    nearest_of_kind = {events[place].fault: place for place in reversed(places)}
-    places.sort(key=lambda place: (not events[place].held_call, place not in nearest_of_kind.values()))
-    return [events[place] for place in sorted(places[:count])]
+        indexes.sort(key=lambda index: abs(events[index].time_ns - min(written_ns)))
+    nearest_of_kind = {events[index].fault: index for index in reversed(indexes)}
+    indexes.sort(key=lambda index: (not events[index].held_call, index not in nearest_of_kind.values()))
+    return [events[index] for index in sorted(indexes[:count])]
 
 
 def _steps(event: FaultEvent) -> list[str]:
+    """Return the lines of a story that describe one fault and its trigger."""
     if event.held_call:
         return [f"a thread of node {event.held_node} is held at {event.held_call}", event.description]
     trigger = (event.evidence or {}).get("trigger")

@@ -50,11 +50,13 @@ def absence(extreme: Extreme, catalogue: Catalogue, rate: float, rng: Rng) -> li
         requests = log_uniform(BACKLOG_REQUESTS if extreme is Extreme.BACKLOG else LARGE_REQUESTS, rng)
         load = requests / (rate * absent_ms / 1000)
     outage = without_delivery(PlannedFault(at_us=0, duration_us=0, kind=rng.choice(kinds), target=()))
-    whole = (round(absent_ms), round(absent_ms))
-    first = Reaction(
-        on=CueKind.START, kind=outage.kind, aim=Aim.OTHER, settings=dict(outage.settings), duration_ms=whole
+    duration_range_ms = (round(absent_ms), round(absent_ms))
+    absent_from_start = Reaction(
+        on=CueKind.START, kind=outage.kind, aim=Aim.OTHER, settings=dict(outage.settings), duration_ms=duration_range_ms
     )
     on_return = [reaction for reaction in storm.reactions if reaction.on is CueKind.RECOVERY]
-    storm = structs.replace(storm, reactions=(first, *on_return), standstill=None, load=round(min(load, 1000), 2))
+    storm = structs.replace(
+        storm, reactions=(absent_from_start, *on_return), standstill=None, load=round(min(load, 1000), 2)
+    )
     duration_us = round(1000 * (absent_ms + RETURN_FAILOVERS * storm.failover_ms))
     return [replace(episode, faults=[planned_storm(storm, duration_us)])]

@@ -144,6 +144,7 @@ def is_worth_keeping(examination: Examination) -> bool:
 
 
 def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
+    """Read a finished run, and return its failures, its doubts and the situations that it reached."""
     if "checkers" not in verdict:
         return Examination(doubt=verdict["reason"])
     trial = Trial.load(run.trial)
@@ -153,20 +154,22 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     logs = read_logs(run)
     lines = first_of_each_template(logs)
     symptoms = symptoms_of(verdict, history)
-    documented = sorted({one.documented for one in symptoms if one.documented})
+    documented = sorted({symptom.documented for symptom in symptoms if symptom.documented})
     outage = [] if symptoms else _outage(run, history)  # Beside another anomaly, it is only a consequence.
     if trial.value_size is None:  # Otherwise the system may just have a limit on values.
         symptoms += outage
     exceptions = _exceptions(logs)
-    symptoms += [one for one in exceptions if one.name == THREAD_DIED]
-    failures = failures_of([one for one in symptoms if not one.documented], plan, events)
+    symptoms += [symptom for symptom in exceptions if symptom.name == THREAD_DIED]
+    failures = failures_of([symptom for symptom in symptoms if not symptom.documented], plan, events)
     failures = [_with_context(failure, lines, verdict) for failure in failures]
     suspected = {template for failure in failures for template in failure.lines}
     doubt = _doubt(verdict) if verdict["validity"] == "UNKNOWN" and not failures else ""
     injected = {event.id for event in events if event.type == "inject"}
     coverage = Coverage.of_run(run.root)
     by_round = _injections_by_round(plan, events)
-    passed = min((len(failure.rounds) - 1 for failure in failures), default=len(by_round) - bool(doubt or documented))
+    passed_rounds = min(
+        (len(failure.rounds) - 1 for failure in failures), default=len(by_round) - bool(doubt or documented)
+    )
     return Examination(
         failures=failures,
         documented=documented,
@@ -175,9 +178,9 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
         rounds=len({fault.episode for number, fault in enumerate(plan.faults) if number in injected}),
         situations=sorted({*fault_situations(events), *(f"log {template}" for template in lines)}),
         coverage=coverage,
-        visits=_visits(plan, by_round, passed, _first_times(events, lines, coverage)),
+        visits=_visits(plan, by_round, passed_rounds, _first_times(events, lines, coverage)),
         routine=[] if doubt or documented else [template for template in lines if template not in suspected],
-        exceptions=[one for one in exceptions if one.name != THREAD_DIED],
+        exceptions=[symptom for symptom in exceptions if symptom.name != THREAD_DIED],
     )
 
 
@@ -233,6 +236,7 @@ def logged_exceptions(run: RunDirectory) -> list[Symptom]:
 
 
 def _exceptions(logs: Sequence[LogLine]) -> list[Symptom]:
+    """Return one symptom for each kind of programming error in the logs, such as an uncaught exception."""
     symptoms: dict[str, Symptom] = {}
     for error in programming_errors(logs):
         symptom = Symptom(template_of(error.text), error.name, f"{error.text} ({error.line.place})")
@@ -245,16 +249,20 @@ def _exceptions(logs: Sequence[LogLine]) -> list[Symptom]:
 
 def failures_of(symptoms: Sequence[Symptom], plan: FaultPlan, events: Sequence[FaultEvent]) -> list[Failure]:
     """Group a run's symptoms by the rounds that caused them."""
-    crashes = sorted((one for one in symptoms if one.harm is Harm.CRASH), key=lambda one: one.time_ns or math.inf)
+    crashes = sorted(
+        (symptom for symptom in symptoms if symptom.harm is Harm.CRASH), key=lambda symptom: symptom.time_ns or math.inf
+    )
     # The replicas are compared after each round, so a divergence dates the damage best.
-    damage = sorted((one for one in symptoms if one.harm is Harm.DATA), key=lambda one: one.name != DIVERGENCE)
-    outages = [one for one in symptoms if one.harm is Harm.OUTAGE]
+    damage = sorted(
+        (symptom for symptom in symptoms if symptom.harm is Harm.DATA), key=lambda symptom: symptom.name != DIVERGENCE
+    )
+    outages = [symptom for symptom in symptoms if symptom.harm is Harm.OUTAGE]
     groups = [group for group in (*([crash] for crash in crashes), damage) if group] or [[]]
     groups[-1] += outages
     by_round: dict[int, Failure] = {}
     for group in filter(None, groups):
         injections = _injections_until(plan, events, group[0])
-        rounds = [_round_of(some, plan) for some in injections]
+        rounds = [_round_of(of_round, plan) for of_round in injections]
         earlier = by_round[len(rounds)].symptoms if len(rounds) in by_round else ()
         by_round[len(rounds)] = Failure(symptoms=[*earlier, *group], rounds=rounds, events=injections)
     return list(by_round.values())
@@ -272,6 +280,7 @@ def _injections_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Sy
 def _injections_by_round(
     plan: FaultPlan, events: Sequence[FaultEvent], storms_until_ns: int | None = None
 ) -> list[list[FaultEvent]]:
+    """Group the injected faults by their rounds. A storm's faults after `storms_until_ns` are omitted."""
     rounds: dict[int | None, list[FaultEvent]] = {}
     episode = None
     for event in (event for event in events if event.type == "inject"):
@@ -283,6 +292,7 @@ def _injections_by_round(
 
 
 def _first_times(events: Sequence[FaultEvent], lines: Mapping[str, LogLine], coverage: Coverage) -> dict[str, int]:
+    """Return the time at which each held site, kind of log line and block of code was first reached."""
     times = {f"site {event.held_site}": event.time_ns for event in reversed(events) if event.held_site}
     times |= {f"log {template}": line.time_ns for template, line in lines.items()}
     return times | {f"{block.program} {block.offset}": time_ns for block, time_ns in coverage.first_visits().items()}
@@ -307,6 +317,7 @@ def _round_of(injections: Sequence[FaultEvent], plan: FaultPlan) -> Episode:
 
 
 def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
+    """Return the fault with the targets and the site that chance chose in this run, so that a repetition hits them."""
     if fault.target in RANDOM_TARGETS and event.targets:
         fault = replace(fault, target=event.targets)
     if fault.when is not None and event.held_site:
@@ -315,13 +326,16 @@ def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
 
 
 def _with_context(failure: Failure, lines: Mapping[str, LogLine], verdict: Mapping[str, Any]) -> Failure:
+    """Add the kinds of log line that first appeared in the failure's last round, and the verdict's explanation."""
     began_ns = failure.events[-1][0].time_ns if failure.events else 0
-    new = [(template, line) for template, line in lines.items() if line.time_ns >= began_ns][:NEW_LINES_MAX]
+    new_lines = [(template, line) for template, line in lines.items() if line.time_ns >= began_ns][:NEW_LINES_MAX]
     names = {symptom.name for symptom in failure.symptoms}
-    sentences = [one["sentence"] for one in verdict.get("explanations", ()) if one["anomaly"] in names]
+    sentences = [
+        explanation["sentence"] for explanation in verdict.get("explanations", ()) if explanation["anomaly"] in names
+    ]
     return msgspec.structs.replace(
         failure,
-        lines={key: msgspec.structs.replace(line, text=message_of(line.text)[:LINE_MAX]) for key, line in new},
+        lines={key: msgspec.structs.replace(line, text=message_of(line.text)[:LINE_MAX]) for key, line in new_lines},
         explanation=next(iter(sentences), ""),
     )
 

@@ -74,9 +74,10 @@ def read_logs(run: RunDirectory) -> list[LogLine]:
 
 
 def _time_at(offset: int, samples: Sequence[LogSize], of_all_files: Sequence[LogSize]) -> int:
-    place = bisect_left(samples, offset, key=lambda sample: sample.size)
-    if place < len(samples):
-        return samples[place].time_ns
+    """Return the time of the first sample in which a log had reached `offset`, or else that of the last sample."""
+    index = bisect_left(samples, offset, key=lambda sample: sample.size)
+    if index < len(samples):
+        return samples[index].time_ns
     return of_all_files[-1].time_ns if of_all_files else 0
 
 
@@ -91,7 +92,7 @@ def first_of_each_template(lines: Sequence[LogLine]) -> dict[str, LogLine]:
 
 def programming_errors(lines: Sequence[LogLine]) -> Iterator[ProgrammingError]:
     """Yield the programming errors in the lines of `read_logs`."""
-    is_dying = False
+    is_dying = False  # whether the lines belong to the trace of a thread that has died
     for line in lines:
         if found := PROGRAMMING_ERROR.search(line.text):
             before = line.text[: found.start()]

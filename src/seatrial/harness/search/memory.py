@@ -43,7 +43,7 @@ class KeptRound(msgspec.Struct, kw_only=True, eq=False):
 
     @property
     def weight(self) -> float:
-        """How much another variation promises."""
+        """The priority of another variation. It grows with the round's rare finds, and falls with each variation."""
         return math.log2(1 + len(self.rare)) / (1 + self.variations)
 
     @property
@@ -54,7 +54,7 @@ class KeptRound(msgspec.Struct, kw_only=True, eq=False):
         return Episode.of(plan.faults)
 
     def suits(self, space: Space) -> bool:
-        """Return whether a search with other options may use it."""
+        """Return whether this round is possible with the faults, environment and settings of a search."""
         has_faults = set(self.faults) <= set(space.base.faults)
         return has_faults and self.environment == space.base.environment and space.allows(self.setup)
 

@@ -32,25 +32,29 @@ PAUSE_US: Final = 10_000  # between two rounds
 def draw_rounds(
     choices: Sequence[Choice], setting: Setting, rng: Rng, *, count: int, has_sites: bool, turn: int = 0
 ) -> list[Episode]:
-    """Return `count` rounds with a subset of the faults. Those that no shape uses take turns over the trials."""
+    """Return `count` random rounds, which use a random subset of the requested faults.
+
+    Most rounds are shapes, in which faults overlap. The faults that no shape can use get rounds of their own, a few
+    kinds in each trial, and `turn` selects those kinds.
+    """
     if not (choices and count):
         return []
-    stepping = list(dict.fromkeys(weighted(choices)))
-    others = [choice for choice in choices if choice not in stepping]
+    for_shapes = list(dict.fromkeys(weighted(choices)))
+    others = [choice for choice in choices if choice not in for_shapes]
     others = list(islice(cycle(others), turn * OTHER_KINDS, turn * OTHER_KINDS + min(len(others), OTHER_KINDS)))
     omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
-    stepping = [choice for choice in stepping if built_in_of(choice.kind) not in omitted] or stepping
-    obligations = _obligations(Catalogue([*stepping, *others], setting), rng.child("obligations"))
+    for_shapes = [choice for choice in for_shapes if built_in_of(choice.kind) not in omitted] or for_shapes
+    obligations = _obligations(Catalogue([*for_shapes, *others], setting), rng.child("obligations"))
     late = [*obligations, *(Catalogue([choice], setting).random_episode(choice, rng) for choice in others)][:count]
-    catalogue = Catalogue(weighted(stepping) or others, setting)
-    shapes = Catalogue(stepping, setting, has_sites).shapes(rng)
+    catalogue = Catalogue(weighted(for_shapes) or others, setting)
+    shapes = Catalogue(for_shapes, setting, has_sites).shapes(rng)
     rounds: list[Episode] = []
     while len(rounds) + len(late) < count:
         episode = catalogue.random_episode(rng.choice(catalogue.choices), rng)
         # A series of crash points mostly waits for calls that silent clients do not cause.
         is_series = sum(bool(fault.when and fault.when.syscall) for fault in episode.faults) > 1
-        is_used = not shapes or (rng.chance(EPISODE_CHANCE) and not is_series)
-        rounds.append(episode if is_used else rng.choice(shapes).draw())
+        keeps_episode = not shapes or (rng.chance(EPISODE_CHANCE) and not is_series)
+        rounds.append(episode if keeps_episode else rng.choice(shapes).draw())
     # Maintenance comes early, because its cost grows with the data.
     rounds.sort(key=lambda episode: rng.uniform(0, EARLY_SHARE if _has_maintenance(episode) else 1))
     # The other rounds come late, because a failure can end the trial. A few rounds can still follow them.
@@ -61,10 +65,14 @@ def draw_rounds(
 
 def _obligations(catalogue: Catalogue, rng: Rng) -> list[Episode]:
     """Return a few of the obligations that every run meets. A search meets them over all its trials."""
-    episodes = [replace(one.episode, required=False) for one in catalogue.obligations(rng.integer(0, 1 << 32))]
+    episodes = [
+        replace(obligation.episode, required=False) for obligation in catalogue.obligations(rng.integer(0, 1 << 32))
+    ]
     rng.shuffle(episodes)
-    special = [one for one in episodes if one.load is not Load.STEADY or one.faults[0].target is Target.ALL]
-    return [*special[:SPECIAL_OBLIGATIONS], *[one for one in episodes if one not in special][:1]]
+    special = [
+        episode for episode in episodes if episode.load is not Load.STEADY or episode.faults[0].target is Target.ALL
+    ]
+    return [*special[:SPECIAL_OBLIGATIONS], *[episode for episode in episodes if episode not in special][:1]]
 
 
 def _has_maintenance(episode: Episode) -> bool:

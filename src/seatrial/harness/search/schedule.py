@@ -46,9 +46,12 @@ class Schedule:
         return len(self._varied_seeds)
 
     def next_trial(self) -> Trial:
+        """Return a newly drawn trial, or at intervals one that varies the rounds which reached something rare."""
         avoided = self._campaign.avoided()
         is_due = self._memory.drawn >= BREADTH_FIRST and self._drawn_in_a_row >= DRAWN_PER_VARIED
-        kept = [one for one in self._memory.rounds if self._is_usable(one, avoided)] if is_due else []
+        kept = (
+            [kept_round for kept_round in self._memory.rounds if self._is_usable(kept_round, avoided)] if is_due else []
+        )
         trial = self._variations(kept, avoided) if kept else self._drawn(avoided)
         rng = Rng(trial.seed).child("avoid")
         return self._space.without(self._campaign.avoided_tunables(rng), trial, rng)
@@ -58,6 +61,7 @@ class Schedule:
         self._memory.learn(trial, examination, self._space.base.faults, is_drawn=is_drawn)
 
     def _drawn(self, avoided: Collection[str]) -> Trial:
+        """Draw the trial of the next seed, without the sizes that have proved unusable."""
         campaign = self._campaign
         seed = self._space.base.seed + self._memory.drawn
         self._memory.drawn += 1
@@ -67,6 +71,7 @@ class Schedule:
         return space.trial(seed, unusable=unusable, avoided=avoided)
 
     def _is_usable(self, kept: KeptRound, avoided: Collection[str]) -> bool:
+        """Return whether a kept round suits this search, and has none of the `avoided` kinds of fault."""
         if not kept.suits(self._space) or kept.setup.nodes in self._campaign.unusable:
             return False
         return not any(by_name(kind).name in avoided for fault in kept.episode.faults for kind in fault.kinds)
@@ -96,6 +101,6 @@ class Schedule:
 
 def _take(kept: Sequence[KeptRound], rng: Rng) -> KeptRound:
     """Choose a round in proportion to its weight, and count its variation."""
-    chosen = max(kept, key=lambda one: rng.random() ** (1 / one.weight))
+    chosen = max(kept, key=lambda kept_round: rng.random() ** (1 / kept_round.weight))
     chosen.variations += 1
     return chosen

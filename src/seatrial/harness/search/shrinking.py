@@ -62,6 +62,7 @@ class Size(NamedTuple):
 
 
 def size_of(rounds: Rounds) -> Size:
+    """Return the measure by which shrinking compares two plans."""
     faults = [fault for episode in distinct(rounds) for fault in episode.faults]
     return Size(
         faults=sum(FAULTS_PER_RULE * len(reactions_of(fault)) or 1 for fault in faults),
@@ -78,7 +79,11 @@ def distinct(rounds: Rounds) -> list[Episode]:
     def storms_of(episode: Episode) -> list[tuple[int, Mapping[str, Any]]]:
         return [(fault.duration_us, fault.settings) for fault in episode.faults if reactions_of(fault)]
 
-    later = [one for before, one in pairwise(rounds) if not storms_of(one) or storms_of(one) != storms_of(before)]
+    later = [
+        episode
+        for before, episode in pairwise(rounds)
+        if not storms_of(episode) or storms_of(episode) != storms_of(before)
+    ]
     return [*rounds[:1], *later]
 
 
@@ -105,7 +110,9 @@ def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
     rules = {by_name(rule["kind"]).name: rule for fault in failure.rounds[-1].faults for rule in reactions_of(fault)}
     events = [event for event in failure.events[-1] if event.fault in rules]
     if line is not None:
-        events = [one for one in events if one.time_ns <= line.time_ns and line.node in map(str, one.targets)][-1:]
+        events = [event for event in events if event.time_ns <= line.time_ns and line.node in map(str, event.targets)][
+            -1:
+        ]
     elif failure.symptom.harm is Harm.DATA and len(events) > FEW_FAULTS:
         return []
     suspects = list(dict.fromkeys((event.fault, event.targets) for event in reversed(events)))[:SUSPECTS]
@@ -114,6 +121,7 @@ def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
 
 
 def _single_fault(rule: Mapping[str, Any], targets: tuple[int, ...]) -> Episode:
+    """Return a round that injects a storm rule's fault once, with the rule's longest duration."""
     fault = PlannedFault(
         at_us=0,
         duration_us=round(max(rule["duration_ms"]) * 1000),
@@ -130,12 +138,15 @@ def is_short(rounds: Rounds) -> bool:
 
 
 def _last(rounds: Rounds, count: int) -> list[Episode]:
-    """Return the last rounds, after the required ones. Those are upgrades, which outlast themselves."""
+    """Return the last `count` rounds, after the required ones. Those are upgrades, whose effect lasts."""
     return [*(episode for episode in rounds[:-count] if episode.required), *rounds[-count:]]
 
 
 def _smaller_storms(rounds: Rounds) -> Iterator[Rounds]:
-    """Yield plans with the last round's storm. A run ends at its failure, so only a storm that passes is repeated."""
+    """Yield plans with smaller versions of the last round's storm.
+
+    Each repeats its storm. That costs nothing if it fails, because a run ends at its failure.
+    """
     *upgrades, episode = _last(rounds, 1)
     storm = next(fault for fault in episode.faults if reactions_of(fault))
 
@@ -158,7 +169,7 @@ def with_reactions(storm: PlannedFault, rules: Sequence[Mapping[str, Any]]) -> P
 
 
 def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
-    """The last round is the likely cause."""
+    """Yield plans with some of the rounds. Most keep the last one, which is the likely cause."""
     yield _last(rounds, 1)
     if not has_storm(rounds[-1:]):
         yield [*_last(rounds, 1), *list(rounds[-1:]) * (REPEATS - 1)]
@@ -170,16 +181,17 @@ def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
 
 
 def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
-    places = [(number, fault) for number, episode in enumerate(rounds) for fault in episode.faults]
+    """Yield plans without one fault, and then plans in which one fault is simpler."""
+    numbered_faults = [(number, fault) for number, episode in enumerate(rounds) for fault in episode.faults]
 
     def changed(number: int, fault: PlannedFault, *instead: PlannedFault) -> Rounds:
-        faults = [*(one for one in rounds[number].faults if one is not fault), *instead]
-        rest = [replace(rounds[number], faults=sorted(faults, key=lambda one: one.at_us))] if faults else []
+        faults = [*(other for other in rounds[number].faults if other is not fault), *instead]
+        rest = [replace(rounds[number], faults=sorted(faults, key=lambda other: other.at_us))] if faults else []
         return [*rounds[:number], *rest, *rounds[number + 1 :]]
 
-    for number, fault in places:
+    for number, fault in numbered_faults:
         yield changed(number, fault)
-    for number, fault in places:
+    for number, fault in numbered_faults:
         for rules in _fewer(reactions_of(fault)):
             yield changed(number, fault, with_reactions(fault, rules))
         if fault.when is not None and fault.target is not Target.TRIGGER:

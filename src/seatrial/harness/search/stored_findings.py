@@ -39,18 +39,24 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     @classmethod
     def of(cls, title: str, cause: Cause, trial: Trial, base: Trial) -> StoredFinding:
-        common = msgspec.to_builtins(base)
-        given = {name: value for name, value in msgspec.to_builtins(trial).items() if value is not None}
-        own = {name: value for name, value in given.items() if value != common[name] or name in ALWAYS_STORED}
-        return cls(title=title, cause=structs.replace(cause, log=cause.log[: TELLING_LINES_MAX + 1]), trial=own)
+        """Describe a finding for storage. Only the settings in which its trial differs from `base` are kept."""
+        base_settings = msgspec.to_builtins(base)
+        settings = {name: value for name, value in msgspec.to_builtins(trial).items() if value is not None}
+        differing = {
+            name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED
+        }
+        return cls(title=title, cause=structs.replace(cause, log=cause.log[: TELLING_LINES_MAX + 1]), trial=differing)
 
     def trials(self, base: Trial) -> Iterator[Trial]:
-        """Yield its trial, and then variations for a program that has changed. Raises ValueError."""
+        """Yield the finding's trial, and then the same rounds with other seeds. Raises ValueError.
+
+        The program may have changed, so the later trials are not tied to its sites, and repeat a short plan.
+        """
         parsed = Trial.of_table(self.trial, Path())
         trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
         yield trial
         plan = FaultPlan.from_data(trial.plan)
-        rounds = [Episode.of([at_any_site(plan.faults[number]) for number in some]) for some in plan.episodes()]
+        rounds = [Episode.of([at_any_site(plan.faults[number]) for number in numbers]) for numbers in plan.episodes()]
         if is_short(rounds):
             rounds = distinct(rounds)
             rounds += [episode for episode in rounds if not episode.required] * (REPEATS - 1)

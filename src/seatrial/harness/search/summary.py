@@ -49,14 +49,18 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
 def format_junit(result: Mapping[str, Any]) -> bytes:
     """Return a test case for each finding, and one for the search itself. An accepted finding is skipped."""
     cases: list[dict[str, Any]] = []
-    for one in result["findings"]:
+    for finding in result["findings"]:
         story = [
-            {"name": one["anomaly"], "message": one["message"]},
-            {"name": "story", "message": "\n".join(one["story"])},
+            {"name": finding["anomaly"], "message": finding["message"]},
+            {"name": "story", "message": "\n".join(finding["story"])},
         ]
-        cases.append({"checker": one["title"], "validity": "INVALID", "anomalies": story, "replay": one["replay"]})
-    for one in result["accepted"]:
-        cases.append({"checker": one["title"], "validity": "VALID", "not_checked": f"accepted: {one['accepted']}"})
+        cases.append(
+            {"checker": finding["title"], "validity": "INVALID", "anomalies": story, "replay": finding["replay"]}
+        )
+    for finding in result["accepted"]:
+        cases.append(
+            {"checker": finding["title"], "validity": "VALID", "not_checked": f"accepted: {finding['accepted']}"}
+        )
     cases += [{"checker": title, "validity": "VALID"} for title in result["no_longer_seen"]]
     is_unknown = result["validity"] == "UNKNOWN"
     cases.append({"checker": "search", "validity": "UNKNOWN" if is_unknown else "VALID", "reason": result["reason"]})
@@ -64,6 +68,7 @@ def format_junit(result: Mapping[str, Any]) -> bytes:
 
 
 def _finding(finding: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the lines that present one finding on the console."""
     also = f" (also {', '.join(finding['also'])})" if finding["also"] else ""
     yield ""
     yield _row("finding", finding["title"] + also + ("" if finding["is_new"] else ", as in an earlier search"))

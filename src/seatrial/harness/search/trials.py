@@ -207,6 +207,7 @@ class Space:
         return replace(trial, tunables=tunables)
 
     def _values_of(self, tunable: str) -> list[str]:
+        """Return the values that a search may give a tunable. There are none if the user has set it."""
         values = [*self.driver.tunables.get(tunable, ()), self.driver.explore_options.get(tunable)]
         texts = [str(option_text(value)) for value in values if value is not None]
         return [] if tunable in self.base.options else texts
@@ -242,6 +243,7 @@ class Space:
             yield Settings(nodes=nodes, storms=storms, extreme=extreme, workloads=workloads, tunables=chosen)
 
     def _sizes(self) -> dict[int, float]:
+        """Return the numbers of nodes that trials may have, each with its weight."""
         sizes: dict[int, float] = {}
         if "nodes" not in self.fixed and not self.driver.node_count:
             sizes = {nodes: weight for nodes, weight in OTHER_SIZES.items() if self._choices_for(nodes)}
@@ -311,7 +313,7 @@ def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
 
 def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> str:
     """Return why the engine does not support the system, a fault that the user has named or this host, or ""."""
-    if any(each.container for each in (driver, *driver.companion_drivers.values())):
+    if any(system.container for system in (driver, *driver.companion_drivers.values())):
         return "the system runs in containers"
     for choice in parse_kinds(",".join(trial.faults)) if has_named_faults else ():
         if reason := EXACT.lacks(driver, by_name(choice.kind).needs):

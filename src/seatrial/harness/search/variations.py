@@ -34,10 +34,11 @@ def vary(episode: Episode, fresh: Sequence[Episode], rng: Rng) -> Episode:
 
 
 def _varied_rules(rules: Sequence[Rule], spares: Sequence[Rule], rng: Rng) -> Sequence[Rule]:
-    place = rng.integer(0, len(rules) - 1)
-    before, after = rules[:place], rules[place + 1 :]
-    variants = [rules, [*before, _rescaled(rules[place], rng), *after]]
-    if place:  # The first rule keeps a storm going.
+    """Return a storm's rules with at most one change: one is rescaled or dropped, or one of `spares` is added."""
+    index = rng.integer(0, len(rules) - 1)
+    before, after = rules[:index], rules[index + 1 :]
+    variants = [rules, [*before, _rescaled(rules[index], rng), *after]]
+    if index:  # The first rule keeps a storm going.
         variants.append([*before, *after])
     if spares and len(rules) < REACTIONS_MAX:
         variants += [[*rules, rng.choice(spares)]] * 2
@@ -45,18 +46,21 @@ def _varied_rules(rules: Sequence[Rule], spares: Sequence[Rule], rng: Rng) -> Se
 
 
 def _rescaled(rule: Rule, rng: Rng) -> Rule:
-    """Scale one of the rule's ranges of times. A time of at least 1 ms stays so, because a period must."""
+    """Scale the rule's delay or its duration. A time of at least 1 ms stays at least that, as a period must."""
     name = rng.choice([name for name in ("delay_ms", "duration_ms") if name in rule])
     scale = log_uniform(RULE_SCALE, rng)
     return {**rule, name: [round(max(min(time_ms, 1), time_ms * scale), 2) for time_ms in rule[name]]}
 
 
 def _varied_faults(faults: Sequence[PlannedFault], fresh: Sequence[Episode], rng: Rng) -> Sequence[PlannedFault]:
+    """Return a round's faults unchanged, rescaled, without one of them, or followed by a round from `fresh`."""
     if rng.chance(ANY_SITE_CHANCE):  # The site may belong to an earlier build.
         faults = [at_any_site(fault) for fault in faults]
     scale = log_uniform(ROUND_SCALE, rng)
-    faster = [replace(one, at_us=int(one.at_us * scale), duration_us=int(one.duration_us * scale)) for one in faults]
-    variants = [faults, faster]
+    rescaled = [
+        replace(fault, at_us=int(fault.at_us * scale), duration_us=int(fault.duration_us * scale)) for fault in faults
+    ]
+    variants = [faults, rescaled]
     if len(faults) > 1:
         dropped = rng.choice(faults)
         variants.append([fault for fault in faults if fault is not dropped])

@@ -87,7 +87,7 @@ def _print_summary(source: SourceCoverage) -> None:
         f"ran       {sum(lines):,} of {len(lines):,} lines, in {functions - len(unused):,} of {functions:,} functions"
     )
     for number, function in enumerate(unused[:FUNCTIONS_LISTED]):
-        own = source.functions[function]
-        size = plural(len(own), "line")
+        line_numbers = source.functions[function]
+        size = plural(len(line_numbers), "line")
         label = "" if number else "never ran"
-        print(printable_line(f"{label:9} {function.name} ({Path(function.file).name}:{min(own)}), {size}"))
+        print(printable_line(f"{label:9} {function.name} ({Path(function.file).name}:{min(line_numbers)}), {size}"))

@@ -30,18 +30,19 @@ def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) ->
 
 
 def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
+    """Return the load shape for a plan: which faults get load, which a backlog, and which a quiet recovery."""
     faults = dict(enumerate(plan.faults))
     loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}
     if trial.load_shape == "bursts" and faults:
         loaded |= {number for number, fault in faults.items() if fault.has(Trait.NEEDS_LOAD)}
-        long = {number for number, fault in faults.items() if _outlasts(fault, failover_s)}
-        return Bursts(rng, failover_s, loaded=loaded, backlogged=long)
+        long_faults = {number for number, fault in faults.items() if _outlasts(fault, failover_s)}
+        return Bursts(rng, failover_s, loaded=loaded, backlogged=long_faults)
     backlogged = {number for number in loaded if _leaves_a_node_behind(faults[number])}
-    last = None
+    quiet_fault = None
     if (quiet := _quiet_fault(trial, plan)) is not None:
-        last = quiet, faults[quiet].duration_us / 1e6
+        quiet_fault = quiet, faults[quiet].duration_us / 1e6
         loaded.discard(quiet)
-    return LoadShape(rng if trial.load_shape == "varied" else None, last, loaded, backlogged)
+    return LoadShape(rng if trial.load_shape == "varied" else None, quiet_fault, loaded, backlogged)
 
 
 def _quiet_fault(trial: Trial, plan: FaultPlan) -> int | None:

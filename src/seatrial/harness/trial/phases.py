@@ -200,11 +200,11 @@ def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[
 
 
 def _missed_upgrades(prepared: Prepared, cluster: Cluster) -> Iterator[str]:
-    """Yield a sentence if nodes whose upgrade is required still run the older build."""
+    """Yield a reason for UNKNOWN if a node still runs the older build, although the plan ends with its upgrade."""
     steps = [fault for fault in prepared.plan.faults if fault.required and fault.kind == UPGRADE.kind]
-    last_steps = {fault.target: fault for fault in steps}
-    due = [node for node in sorted(cluster.on_older_build) if (node,) in last_steps]
-    if missed := [node for node in due if not last_steps[(node,)].settings.get("downgrade")]:
+    last_step_by_target = {fault.target: fault for fault in steps}
+    still_old = [node for node in sorted(cluster.on_older_build) if (node,) in last_step_by_target]
+    if missed := [node for node in still_old if not last_step_by_target[(node,)].settings.get("downgrade")]:
         yield f"the upgrade of {node_names(missed)} was not made: see faults.jsonl, or use a longer --duration"
 
 

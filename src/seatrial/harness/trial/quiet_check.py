@@ -201,6 +201,7 @@ class QuietCheck(Observer):
             self.collected.observed = replace(self.collected.observed or Claims(), outage=outage)
 
     def _stop_at_outage(self, outage: str) -> None:
+        """End the run early, because the healed cluster does not serve requests. `outage` describes that."""
         self.collected.unfinished.append(outage)
         self.collected.enough.set()
         self._note_outage(outage)
@@ -350,16 +351,18 @@ class QuietCheck(Observer):
         nodes = sorted(workload.addressed_nodes(self.endpoints), key=lambda node: node != self._writer)
         deadline = self._now() + self.timeout
         while self._can_check():
-            is_last = self._now() >= deadline
+            is_last_attempt = self._now() >= deadline
             for node in nodes:
                 write = Request("write", key, workload.registers.fresh_value(), node)
-                own = rng.child(str(write.value))
-                completion = await run_one(workload, self.endpoints, write, record=self.collected.recorder, rng=own)
+                write_rng = rng.child(str(write.value))
+                completion = await run_one(
+                    workload, self.endpoints, write, record=self.collected.recorder, rng=write_rng
+                )
                 workload.registers.completed(write, completion)
                 if completion.type is OpType.OK:
                     self._writer = node
                     return
-            if is_last:
+            if is_last_attempt:
                 self._stop_at_outage(
                     f"after {self._last_fault()}, no node accepted a write of {key} for {self.timeout:g} s while no "
                     f"fault was active (last error: {completion.error}): see the system's logs, and {LONGER_WAIT}"

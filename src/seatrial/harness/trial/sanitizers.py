@@ -37,7 +37,7 @@ def verdicts_of_sanitizers(run: RunDirectory, nodes: Sequence[int]) -> list[Verd
     """Return one INVALID verdict with each different report, or nothing if there is no report."""
     found: dict[str, Anomaly] = {}
     for node in nodes:
-        for description, report in (one for name in LOGS for one in _reports_in(run.node(node) / name)):
+        for description, report in (entry for name in LOGS for entry in _reports_in(run.node(node) / name)):
             message = f"node {node} reported {description}"
             anomaly = Anomaly(name="sanitizer-report", message=message, node=node, detail={"log_tail": report})
             found.setdefault(description, anomaly)
@@ -59,6 +59,7 @@ def _reports_in(log: Path) -> Iterator[tuple[str, str]]:
 
 
 def _lines_with(hint: bytes, content: mmap.mmap) -> Iterator[int]:
+    """Yield the offset of the start of each line that contains `hint`, for a limited number of them."""
     at = -1
     for _ in range(REPORTS_READ):
         at = content.find(hint, at + 1)
@@ -68,6 +69,7 @@ def _lines_with(hint: bytes, content: mmap.mmap) -> Iterator[int]:
 
 
 def _describe(first: re.Match[str], text: str) -> tuple[str, str]:
+    """Return a one-line description and the text of a report. `first` matches the first line of `text`."""
     if first["undefined"]:
         report = "\n".join([first[0], *re.findall(r"\A.*\n((?: +#\d+ .*\n)+)", text)])
         return f"undefined behavior at {Path(first['place']).name}: {first['undefined']}", report

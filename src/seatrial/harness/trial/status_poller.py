@@ -51,11 +51,13 @@ class StatusPoll:
         self._spoke_ns: dict[int, int] = {}  # by each node that logs nothing: the time of its last unusual message
 
     def on_fault(self, event: FaultEvent) -> None:
+        """Watch the nodes that a fault stops closely, until shortly after their restart."""
         if event.has(Trait.STOPS_PROCESS):
             until_ns = math.inf if event.type == "inject" else event.time_ns + CLOSE_WATCH_NS
             self._watched_until_ns |= dict.fromkeys(event.targets, until_ns)
 
     def _on_cue(self, cue: Cue) -> None:
+        """Poll a node at once when it logs a rare line. For a node that has logged none, a message has that effect."""
         if cue.node is None:
             return
         if cue.kind is CueKind.LOG:

@@ -61,7 +61,7 @@ class Arrivals:
         """
         tick_s = 1 / (RATE_PER_NODE * len(self._lanes))
         lanes = cycle(self._lanes)
-        missed = 0.0
+        missed = 0.0  # the missed requests that have not been made up for, as a fraction of one
         try:
             while not stop.is_set():
                 rate = missed_rate()
@@ -83,6 +83,7 @@ class Arrivals:
             task.result()
 
     def _send_to(self, lane: _Lane) -> None:
+        """Start a request to one node from a spare client, unless too many are already waiting for that node."""
         if lane.pending >= self._pending_max:
             return
         lane.pending += 1
@@ -95,6 +96,7 @@ class Arrivals:
         return self._opened[-1]
 
     async def _send(self, lane: _Lane, client: Client) -> None:
+        """Perform one probing request, and then return the client to its lane."""
         request = self._workload.registers.probe(lane.node)
         completion = await self._perform(client, request)
         self._workload.registers.completed(request, completion)

@@ -57,7 +57,10 @@ async def read_response(reader: asyncio.StreamReader, method: str, *, is_reused:
 
 
 async def _read_plain(reader: asyncio.StreamReader, data: bytes) -> Response | None:
-    """Read a response that begins with `data`. Return None, having read nothing, unless it has the commonest form."""
+    """Read a response that begins with `data`, if it has a plain body of a declared length.
+
+    This is the fast path. For any other response it returns None, and has read nothing.
+    """
     head = _PLAIN_HEAD.match(data)
     if head is None:
         return None
@@ -78,6 +81,7 @@ async def _read_plain(reader: asyncio.StreamReader, data: bytes) -> Response | N
 
 
 async def _read_any(reader: asyncio.StreamReader, method: str, data: bytes) -> Response:
+    """Read any response that begins with `data`, using h11. That parser must first be told of the request."""
     parser = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
     parser.send(h11.Request(method=method, target="/", headers=[("host", "node")]))
     parser.send(h11.EndOfMessage())

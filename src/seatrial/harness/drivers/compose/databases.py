@@ -131,6 +131,7 @@ def found_databases(services: Mapping[str, Service], replicas: Collection[str] =
 
 
 def _replicates(service: Service) -> bool:
+    """Return whether a service is scaled, or its command, variables or mounted files configure replication."""
     settings = [*(service.entrypoint or ()), *(service.command or ()), *_mounted_lines(service)]
     settings += [f"{name} {value}" for name, value in service.variables().items()]
     return bool(service.scaled_from or REPLICATES.search(" ".join(settings)))
@@ -148,6 +149,7 @@ def _mounted_lines(service: Service) -> Iterator[str]:
 
 
 def _texts_in(path: Path) -> Iterator[str]:
+    """Yield the text of a small file, or of the first small files in a directory."""
     for file in islice(sorted(path.iterdir()), FILES_MAX) if path.is_dir() else [path]:
         if file.is_file() and file.stat().st_size <= FILE_BYTES_MAX:
             yield file.read_text(errors="replace")

@@ -89,6 +89,7 @@ class ComposeLayout(ProjectDriver):
         return groups
 
     def _databases(self) -> dict[str, Database]:
+        """Return the databases that the user has named, or else those that are recognized among the services."""
         if self.settings.databases:
             return named_databases(self.services, self.settings.databases)
         lasting = {name: service for name, service in self.services.items() if name not in self.jobs}

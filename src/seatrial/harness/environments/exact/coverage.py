@@ -66,14 +66,18 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
 
     def first_visits(self) -> dict[Block, int]:
         """Return the time at which each reached block was first reached."""
-        return {Block(one.hash, offset): time_ns for one in self.programs for offset, time_ns in one.reached.items()}
+        return {
+            Block(program.hash, offset): time_ns
+            for program in self.programs
+            for offset, time_ns in program.reached.items()
+        }
 
     def merged(self, other: Coverage) -> Coverage:
         """Return the blocks that either run has reached. The result has no holds."""
-        programs = {one.hash: one for one in self.programs}
-        for one in other.programs:
-            known = programs.get(one.hash, one)
-            programs[one.hash] = replace(known, reached=one.reached | known.reached)
+        programs = {program.hash: program for program in self.programs}
+        for program in other.programs:
+            known = programs.get(program.hash, program)
+            programs[program.hash] = replace(known, reached=program.reached | known.reached)
         return Coverage(
             programs=list(programs.values()), interpreters=sorted({*self.interpreters, *other.interpreters})
         )
@@ -81,8 +85,8 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
     def since(self, origin_ns: int) -> Coverage:
         """Return the same coverage with times that count from `origin_ns`."""
         programs = [
-            replace(one, reached={offset: time_ns - origin_ns for offset, time_ns in one.reached.items()})
-            for one in self.programs
+            replace(program, reached={offset: time_ns - origin_ns for offset, time_ns in program.reached.items()})
+            for program in self.programs
         ]
         holds = [replace(hold, time_ns=hold.time_ns - origin_ns) for hold in self.holds]
         return replace(self, programs=programs, holds=holds)

@@ -129,5 +129,6 @@ def _settings(kind: str, attributes: Mapping[str, int | float]) -> dict[LinkSett
 
 
 def _counters(kind: str, link: Link) -> Counter[str]:
+    """Return the engine's counts for a link that are the evidence of this kind of fault."""
     ends = _ends(link)
-    return Counter({each.name.lower(): control(Request.LINK_COUNT, *ends, each) for each in EVIDENCE[kind]})
+    return Counter({counter.name.lower(): control(Request.LINK_COUNT, *ends, counter) for counter in EVIDENCE[kind]})

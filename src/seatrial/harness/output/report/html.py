@@ -98,6 +98,7 @@ def render(
 
 
 def _moved(summary: RunSummary, run: RunDirectory) -> RunSummary:
+    """Return the summary with the paths of the directory in which the run now is."""
     if not summary.run_directory:
         return summary
     former = RunDirectory(Path(summary.run_directory))

@@ -211,7 +211,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     def ranked_explanations(self) -> list[Explanation]:
         """The explanations, beginning with those of the first anomaly."""
         first = next((anomaly.name for _, anomaly in self.anomalies), None)
-        return sorted(self.explanations, key=lambda one: one.anomaly != first)
+        return sorted(self.explanations, key=lambda explanation: explanation.anomaly != first)
 
     @property
     def anomalies(self) -> tuple[tuple[CheckerSummary, AnomalySummary], ...]:

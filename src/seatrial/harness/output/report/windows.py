@@ -87,6 +87,7 @@ def sources_of(cited: Iterable[Operation], operations: Iterable[Operation]) -> d
 
 
 def _value_read(operation: Operation) -> tuple[str | None, str] | None:
+    """Return the key and the value that a successful read of a register returned, or None."""
     response = operation.completed
     if response is None or response.type is not OpType.OK or response.f != "read" or response.value is None:
         return None
@@ -94,6 +95,7 @@ def _value_read(operation: Operation) -> tuple[str | None, str] | None:
 
 
 def _value_written(operation: Operation) -> tuple[str | None, str] | None:
+    """Return the key and the value that a write or a compare-and-set would store, or None."""
     request = operation.invoked
     if request.f == "cas" and isinstance(request.value, list) and request.value:
         return request.key, repr(request.value[-1])

@@ -53,9 +53,9 @@ def _serve(channel: socket.socket) -> None:
 
 
 def _write_table(path: Path, descriptor: int) -> None:
-    from seatrial.harness.environments.exact.blocks.tables import (
-        table_of,  # The disassembler is installed only on x86-64.
-    )
+    """Analyze the program that is open as `descriptor`, and store its table of blocks atomically."""
+    # Imported here, because the disassembler is installed only on x86-64.
+    from seatrial.harness.environments.exact.blocks.tables import table_of
 
     table = table_of(os.pread(descriptor, os.fstat(descriptor).st_size, 0))  # The node shares the file's position.
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -67,6 +67,7 @@ def _write_table(path: Path, descriptor: int) -> None:
 
 
 def _remove_old(root: Path) -> None:
+    """Delete the cached tables that have not been read for a long time."""
     for table in root.glob("*/" + "[0-9a-f]" * 16):
         with suppress(FileNotFoundError):  # A concurrent run has removed it.
             if table.stat().st_atime < time.time() - KEPT_S:

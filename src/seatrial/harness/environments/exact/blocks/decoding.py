@@ -92,6 +92,10 @@ class _Sweep:
             self._found.around_atomics |= {instruction.ip, instruction.next_ip}
 
     def _note_transfer(self, instruction: Instruction) -> None:
+        """Record a jump, call or return.
+
+        The next instruction begins a block, and a new run unless control can reach it.
+        """
         address, following, flow = instruction.ip, instruction.next_ip, instruction.flow_control
         target = instruction.near_branch_target
         if instruction.mnemonic in UNSUITABLE:
@@ -116,7 +120,11 @@ class _Sweep:
         return bisect_right(self._run_starts, address) - 1
 
     def _roots(self) -> list[int]:
-        """The targets of a switch are unknown. If the function is nothing but code, each run may be one."""
+        """Return the addresses from which the function's code can be reached.
+
+        The targets of a switch are unknown. If the function has one and seems to hold no data, every run may be a
+        target.
+        """
         if not self._has_switch or self._invalid or self._refers_to_itself():
             return [self._range.start]
         return [start for start in map(self._after_padding, self._run_starts) if start in self._range]
@@ -128,6 +136,7 @@ class _Sweep:
         return False
 
     def _after_padding(self, start: int) -> int:
+        """Return the first address from `start` on that does not hold a NOP for alignment."""
         if start == self._range.start:
             return start
         for instruction in Decoder(64, self._code[start - self._range.start :][:64], ip=start):

@@ -62,10 +62,12 @@ class Elf:
         if not content.startswith(IDENTITY) or machine != EM_X86_64:
             raise ValueError("it is not an ELF file for x86-64")
         self.content = content
-        raw = [SECTION.unpack_from(content, table + index * entry_size) for index in range(count)]
-        names = raw[names_index][4]
-        self.sections = [Section(self.string_at(names + name), *rest) for name, *rest in raw]
-        self.code_sections = [each for each in self.sections if each.flags & SHF_EXECINSTR and each.type != SHT_NOBITS]
+        headers = [SECTION.unpack_from(content, table + index * entry_size) for index in range(count)]
+        names_offset = headers[names_index][4]
+        self.sections = [Section(self.string_at(names_offset + name), *rest) for name, *rest in headers]
+        self.code_sections = [
+            section for section in self.sections if section.flags & SHF_EXECINSTR and section.type != SHT_NOBITS
+        ]
 
     def string_at(self, offset: int) -> str:
         return self.content[offset : self.content.index(0, offset)].decode(errors="replace")
@@ -112,6 +114,7 @@ class Elf:
         return self._symbols_in(self.section(".symtab")) + self.dynamic_symbols
 
     def _symbols_in(self, table: Section | None) -> list[Symbol]:
+        """Parse a symbol table. A symbol counts as a function only if this file defines it."""
         if table is None:
             return []
         names = self.sections[table.link].offset
@@ -126,6 +129,7 @@ class Elf:
 
     @property
     def library_name(self) -> str:
+        """The name of a shared library (its SONAME), or "" for any other file."""
         names = self.section(".dynstr")
         if names is None or DT_SONAME not in self._dynamic_entries:
             return ""

@@ -56,13 +56,13 @@ class Program:
 
     @cached_property
     def functions(self) -> list[Function]:
-        """The ranges are in order, and do not overlap. Each is within one section of code."""
-        symbols = [each for each in self.elf.symbols if each.is_defined_function and each.size]
-        named = [Function(each.address, each.address + each.size, each.name) for each in symbols]
+        """The program's functions, in order and without overlaps. Each is within one section of code."""
+        symbols = [symbol for symbol in self.elf.symbols if symbol.is_defined_function and symbol.size]
+        named = [Function(symbol.address, symbol.address + symbol.size, symbol.name) for symbol in symbols]
         # A symbol's size may include data that follows the code, so unwind information takes precedence.
-        names = {each.start: each.name for each in named}
-        unwound = [each._replace(name=names.get(each.start, "")) for each in self.elf.unwound_ranges()]
-        by_start = {each.start: each for each in (*named, *unwound, *self.go.functions)}
+        names = {entry.start: entry.name for entry in named}
+        unwound = [entry._replace(name=names.get(entry.start, "")) for entry in self.elf.unwound_ranges()]
+        by_start = {entry.start: entry for entry in (*named, *unwound, *self.go.functions)}
         functions: list[Function] = []
         for function in sorted(by_start.values()):
             overlaps = bool(functions) and function.start < functions[-1].end
@@ -71,13 +71,14 @@ class Program:
         return functions
 
     def _is_code(self, function: Function) -> bool:
+        """Return whether a range lies within one section of code, other than the stubs for imported functions."""
         section = self.elf.code_section_at(function.start)
         if section is None or section.name.startswith(".plt"):
             return False
         return function.start < function.end <= section.address + section.size
 
     def function_at(self, address: int) -> Function | None:
-        index = bisect_right(self.functions, address, key=lambda each: each.start)
+        index = bisect_right(self.functions, address, key=lambda function: function.start)
         return self.functions[index - 1] if index and address < self.functions[index - 1].end else None
 
     def origin_of(self, function: Function) -> Origin:
@@ -92,6 +93,7 @@ class Program:
 
     @cached_property
     def _file_origin(self) -> Origin:
+        """The origin of those functions whose names do not show one."""
         library = self.elf.library_name
         if RUNTIME_LIBRARIES.match(library):
             return Origin.RUNTIME

@@ -61,7 +61,7 @@ class GoTable:
                 self._read_functions(count, base, "I", tables)
 
     def _find_base(self) -> int:
-        """Since Go 1.26, the table's header lacks the address of the first function."""
+        """Return the address of the first function, which the table's header lacks since Go 1.26, or 0."""
         if module := self._elf.data_of(self._elf.section(".go.module")):
             first = int.from_bytes(module[FIRST_ADDRESS_IN_MODULE:][:8], "little")
             if self._elf.code_section_at(first):
@@ -69,6 +69,7 @@ class GoTable:
         return next((symbol.address for symbol in self._elf.symbols if symbol.name == "runtime.text"), 0)
 
     def _read_functions(self, count: int, base: int, word: str, tables: list[int]) -> None:
+        """Read the index of functions. `word` is the struct format of its entries, which count from `base`."""
         names, self._units, self._file_names, self._values, index = tables
         for number in range(count):
             at = index + 2 * number * struct.calcsize(word)
@@ -89,11 +90,13 @@ class GoTable:
 
     @cached_property
     def _own_prefixes(self) -> tuple[str, ...]:
+        """The beginnings of the names of the functions in the main package and in the main module's project."""
         found = MAIN_MODULE.search(self._elf.content)
         project = "/".join(found[1].decode(errors="replace").split("/")[:2]) if found else "main"
         return "main.", f"{project}.", f"{project}/"
 
     def spans(self, function: Function) -> Iterator[Span]:
+        """Yield each range of a function's code that belongs to one line of one file."""
         record = self._records[function.start]
         files = self._steps(record.files, function.start)
         start = file_end = function.start

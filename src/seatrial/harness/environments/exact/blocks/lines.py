@@ -67,8 +67,8 @@ class SourceCoverage:
             by_file[function.file].append(function)
         for file, lines in sorted(self.files.items()):
             yield f"SF:{file}"
-            yield from (f"FN:{min(self.functions[one])},{one.name}" for one in by_file[file])
-            yield from (f"FNDA:{self.has_run(one):d},{one.name}" for one in by_file[file])
+            yield from (f"FN:{min(self.functions[function])},{function.name}" for function in by_file[file])
+            yield from (f"FNDA:{self.has_run(function):d},{function.name}" for function in by_file[file])
             yield from (f"FNF:{len(by_file[file])}", f"FNH:{sum(map(self.has_run, by_file[file]))}")
             yield from (f"DA:{line},{ran:d}" for line, ran in sorted(lines.items()))
             yield from (f"LF:{len(lines)}", f"LH:{sum(lines.values())}", "end_of_record")
@@ -94,6 +94,6 @@ def _instructions(program: Program, reached: set[int]) -> Iterator[tuple[int, bo
 
 
 def _candidates(program: Program) -> Iterable[Function]:
-    """C++ and Rust inline the user's code into the functions of libraries."""
+    """Return the functions that may hold the user's code. C++ and Rust inline it into the functions of libraries."""
     origins = {Origin.OWN} if program.go.functions else {Origin.OWN, Origin.DEPENDENCY}
     return [function for function in program.functions if program.origin_of(function) in origins]

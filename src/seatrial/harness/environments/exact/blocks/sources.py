@@ -56,6 +56,10 @@ class Sources:
         return found | self._locate_with_binutils(others)
 
     def _locate_in_go(self, function: Function, addresses: Sequence[int]) -> dict[int, Location]:
+        """Locate sorted addresses within a Go function.
+
+        Code inlined from the standard library keeps the line before it.
+        """
         found = {}
         spans = self.program.go.spans(function)
         end, location = function.start, Location(function.name)
@@ -70,11 +74,11 @@ class Sources:
     @cached_property
     def _go_files(self) -> set[str]:
         """The files in which functions outside the standard library begin."""
-        functions = [each for each in self.program.go.functions if not is_standard(each.name)]
+        functions = [function for function in self.program.go.functions if not is_standard(function.name)]
         return {span.file for function in functions for span in islice(self.program.go.spans(function), 1)}
 
     def _locate_with_binutils(self, addresses: Sequence[int]) -> dict[int, Location]:
-        """The C compiler that builds the engine comes with addr2line."""
+        """Locate addresses with addr2line, which comes with the C compiler that builds the engine. Raises OSError."""
         if not addresses or not shutil.which("addr2line"):
             return {}
         command = ["addr2line", "--addresses", "--functions", "--inlines", "--demangle", f"--exe={self.path}"]
@@ -100,6 +104,7 @@ class Sources:
 
 
 def _frame(function: str, place: str) -> Location:
+    """Convert the two lines that addr2line prints for a frame. It writes ?? for what it does not know."""
     name = "" if function == "??" else re.sub(r"::h[0-9a-f]{16}$", "", function)
     known = PLACE.match(place)
     if known is None or known[1] == "??" or known[2] == "0":

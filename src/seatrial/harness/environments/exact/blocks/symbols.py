@@ -31,6 +31,7 @@ def add_go_symbols(path: Path) -> None:
 
 
 def _with_symbols(elf: Elf) -> bytearray | None:
+    """Return a stripped Go program with a symbol table appended, or None if it has no table of Go functions."""
     functions = GoTable(elf).functions
     if not functions:
         return None

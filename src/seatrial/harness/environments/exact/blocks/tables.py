@@ -75,6 +75,7 @@ def find_blocks(program: Program) -> dict[int, int]:
 
 
 def _near_sync(found: Decoded, synchronizing: set[int]) -> Iterator[int]:
+    """Yield the addresses just before and after each atomic instruction, and each call that locks or waits."""
     yield from found.around_atomics
     for call in found.calls:
         if call.target not in synchronizing:

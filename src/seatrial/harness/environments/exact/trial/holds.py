@@ -38,6 +38,7 @@ class Window(NamedTuple):
     op: int | None = None
 
     def overlaps(self, hold: Hold) -> bool:
+        """Return whether a thread was held during this window, or shortly before it."""
         if self.op is None and self.node not in (None, hold.node):  # An operation may involve every node.
             return False
         return hold.time_ns <= self.end_ns and self.begin_ns <= hold.time_ns + hold.duration_ns + BEFORE_NS
@@ -93,12 +94,16 @@ def windows_of(anomalies: Sequence[AnomalySummary], history: History) -> list[li
             window = Window(request.time_ns, response.time_ns, response.node, request.index)
             windows[request.index] = windows[response.index] = window
     found = [[windows[index] for index in events if index in windows] for events in violations]
-    moments = [Window(one.time_ns, one.time_ns, one.node) for one in anomalies if one.time_ns and not one.ops]
+    moments = [
+        Window(anomaly.time_ns, anomaly.time_ns, anomaly.node)
+        for anomaly in anomalies
+        if anomaly.time_ns and not anomaly.ops
+    ]
     return [*filter(None, found), *([moment] for moment in moments)]
 
 
 def _events_of(anomaly: AnomalySummary) -> list[Sequence[int]]:
-    """An anomaly may stand for many lost writes."""
+    """Return the events of each violation in an anomaly, which may stand for many lost writes."""
     listed = anomaly.detail.get("acknowledgements")
     if isinstance(listed, list | tuple) and listed:
         return [[index] for index in listed if isinstance(index, int)]
@@ -145,8 +150,10 @@ def _any_in(functions: Sequence[str], holds: Sequence[Hold], places: Places) -> 
 
 
 def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
-    """Violations at the same time meet the same holds, so they count once."""
-    spans = [(max(one.end_ns for one in some), min(one.begin_ns for one in some)) for some in violations]
+    """Count the violations. Those at the same time meet the same holds, so they count once."""
+    spans = [
+        (max(window.end_ns for window in windows), min(window.begin_ns for window in windows)) for windows in violations
+    ]
     count, last_end_ns = 0, -math.inf
     for end_ns, begin_ns in sorted(spans):
         if begin_ns > last_end_ns + HOLD_NS_MAX:
