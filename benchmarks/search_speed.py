@@ -33,24 +33,24 @@ def part_of(pid: int) -> str:
     return "Python inside the engine" if "-c" in arguments else "Python outside"
 
 
-def cpu_s(pid: int) -> float:
+def cpu_ticks(pid: int) -> int:
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return int(fields[11]) + int(fields[12])
 
 
 def measure(command: Sequence[str]) -> Counter[str]:
-    """Run the command, and return the CPU seconds of each part."""
-    latest: dict[int, tuple[str, float]] = {}
+    """Run the command, and return the CPU time of each part, in clock ticks."""
+    latest: dict[int, tuple[str, int]] = {}
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as search:
         while search.poll() is None:
             for pid in (search.pid, *descendants(search.pid)):
                 with suppress(FileNotFoundError, ProcessLookupError):  # It has just ended.
                     if Path(f"/proc/{pid}/cmdline").read_bytes():  # A zombie has none.
-                        latest[pid] = part_of(pid), cpu_s(pid)
+                        latest[pid] = part_of(pid), cpu_ticks(pid)
             time.sleep(SAMPLE_S)
     parts: Counter[str] = Counter()
-    for part, seconds in latest.values():
-        parts[part] += seconds
+    for part, ticks in latest.values():
+        parts[part] += ticks
     return parts
 
 
@@ -64,8 +64,9 @@ def main() -> None:
             arguments = ["--system", system, "--seed", "1", "--budget", options.budget, "--out", out, *rest]
             parts = measure([sys.executable, "-m", "seatrial", "search", *arguments])
             result = json.loads(Path(out, "search.json").read_text())
-        total_s, faults = parts.total(), sum(result["faults"].values())
-        shares = ", ".join(f"{part} {seconds / total_s:.0%}" for part, seconds in parts.most_common())
+        total_s = parts.total() / os.sysconf("SC_CLK_TCK")
+        faults = sum(result["faults"].values())
+        shares = ", ".join(f"{part} {ticks / parts.total():.0%}" for part, ticks in parts.most_common())
         print(f"{system}: {result['trials']} trials and {faults} faults in {total_s:.0f} CPU s")
         print(f"  {faults / total_s:.1f} faults per CPU s; {shares}")
 

@@ -7,6 +7,7 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.search import contention
 from seatrial.harness.search.cover import covering
 from seatrial.harness.search.trials import LARGE_ROUNDS, LARGE_VALUES, Space
 
@@ -47,10 +48,12 @@ def test_ten_trials_have_every_size_large_values_and_a_backlog(space):
 @pytest.mark.slow
 def test_two_short_trials_have_a_backlog_and_large_values_and_the_third_has_storms(space):
     first, second = space.trial(5), space.trial(6)
-    absence = first.plan[0]
+    absence = next(fault for fault in first.plan if fault["kind"] == "storm")
     assert absence["settings"]["load"] * absence["duration_us"] / 1e6 * first.rate > 1000
     assert second.value_size >= 4096
-    assert {len(FaultPlan.from_data(trial.plan).episodes()) for trial in (first, second)} == {1 + LARGE_ROUNDS}
+    for trial in (first, second):
+        episodes = {fault["episode"] for fault in trial.plan if fault["episode_name"] != contention.NAME}
+        assert len(episodes) == 1 + LARGE_ROUNDS
     assert sum(fault["kind"] == "storm" for fault in space.trial(7).plan) >= 6
 
 
