@@ -158,12 +158,12 @@ async def _boot(cluster: ProcessCluster) -> None:
 async def _start_in_order(cluster: ProcessCluster) -> None:
     """Start each node when the one before it has joined. If one cannot join yet, start the others at once."""
     starts: list[asyncio.Future[None]] = []
-    is_waiting = True
+    one_at_a_time = True
     try:
         for node in cluster.nodes:
             starts.append(asyncio.ensure_future(cluster.start(node)))
-            if is_waiting and node != cluster.nodes[-1]:
-                is_waiting = await _joins(cluster, node, starts[-1])
+            if one_at_a_time and node != cluster.nodes[-1]:
+                one_at_a_time = await _joins(cluster, node, starts[-1])
         await asyncio.gather(*starts)
     finally:
         await cancel_and_wait(starts)

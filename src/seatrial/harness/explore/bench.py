@@ -87,7 +87,7 @@ class Bench(ABC):
         return sum(path.lstat().st_blocks * BLOCK_BYTES for path in self.cluster.data_directory(node).rglob("*"))
 
     def take_observed(self) -> frozenset[Observation]:
-        """Return and forget the actions of the nodes that their confinement has kept out."""
+        """Return and clear the observations of confined nodes, such as the outside paths that they tried to change."""
         observed, self.observed = frozenset(self.observed), set()
         return observed
 

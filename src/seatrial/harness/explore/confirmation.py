@@ -206,9 +206,10 @@ class Confirmer:
         return NO_FLUSH if self.last.reached and not self.last.error else ""
 
     async def _needed_damage(self, experiment: Experiment, outcome: ExperimentResult) -> State | None:
-        """Undo the damage to each file that the failure does not need, and return the state that remains.
+        """Minimize the damage of a crash: return the least damaged state found in which the failure still recurs.
 
-        Return None if that is the state of `outcome`. Many files are undone in groups, which are halved.
+        Each control experiment repairs one more group of files. If the failure then disappears, the group is split in
+        half and each half is tried. Return None if no file was repaired.
         """
         assert outcome.state is not None
         state, fault = outcome.state, experiment.trail[-1]

@@ -61,15 +61,18 @@ def damaged_files(state: State) -> list[int]:
 
 
 def without(state: State, fault: Injection, files: Collection[int]) -> State | None:
-    """Return the state after a power failure that spares these files, or None if that leaves no such crash."""
+    """Return the state after the same power failure if these files had lost nothing.
+
+    Return None if that kind of crash is then impossible, such as a torn write to one of these files.
+    """
     # An external operation is always durable, so the spared files' operations are marked as such for the model.
     marked = [operation._replace(external=True) if operation.file in files else operation for operation in state.before]
     mode = Mode.POWER if fault.is_error else Mode(fault.mode)
     kept = surviving(marked, mode, lost=fault.lost)
     if kept is None:
         return None
-    unmarked = dict(zip(map(id, marked), state.before, strict=True))
-    return replace(state, operations=[unmarked.get(id(operation), operation) for operation in kept])
+    original_by_id = dict(zip(map(id, marked), state.before, strict=True))
+    return replace(state, operations=[original_by_id.get(id(operation), operation) for operation in kept])
 
 
 def kinds_of_file(operations: Sequence[Operation]) -> dict[str, tuple[str, int, File]]:

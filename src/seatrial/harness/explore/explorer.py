@@ -116,9 +116,7 @@ class Exploration:
     unchecked: dict[str, ledger.Untested] = field(default_factory=dict)  # The damaged files of the user, by kind.
 
     def untested(self) -> list[ledger.Untested]:
-        """Return what could not be tested: commands that hung, files that were not checked, and actions that were kept
-        out.
-        """
+        """Return the gaps in the test: hung commands, unchecked files, and actions that were diverted or refused."""
         hangs = ledger.of_hangs((entry.experiment.trail[-1], outcome) for entry, outcome in self.plan.outcomes())
         return [*hangs, *self.unchecked.values(), *ledger.of_observations(self.observed, self.faultless, self.subject)]
 
@@ -201,7 +199,11 @@ async def explore(
 
 
 async def _record(bench: Bench, limits: Limits, *, probes: bool) -> Sequence[Incarnation]:
-    """Record the workload, and repeat that while it needs more copies of the user's files. Raises WorkloadFailed."""
+    """Record the workload without faults. Raises WorkloadFailed.
+
+    If the program tried to change files in the user's home, it gets private copies of them and is recorded again, at
+    most `HOME_ROUNDS` times in all. With `probes`, a probe first decides how many operations to record.
+    """
     wanted_operations = bench.subject.operations
     attempts = itertools.count(1)
     while True:
@@ -353,13 +355,16 @@ class _Explorer:
         return self._stops_at_failure and self._has_failure()
 
     async def _confirm_hangs(self, benches: Sequence[Bench]) -> bool:
-        """Give the commands that seemed to hang the full timeout, until one uses it up. Return whether any ran."""
+        """Repeat the experiments whose command seemed to hang with the full timeout, until one hangs again.
+
+        Return whether any experiment was repeated.
+        """
         hung = [entry for entry, outcome in self._plan.outcomes() if outcome.hung_s]
         if not hung or self._hang_is_confirmed or self._is_decided():
             return False
         self._progress("waiting for a command that may hang", self._plan.entries)
         for bench in benches:
-            bench.command_s = None
+            bench.command_s = None  # Without a known duration, a command gets the full timeout.
         for entry in hung:
             outcome = await run_experiment(benches[0], entry.experiment, self._long_timeout)
             self._complete(entry, outcome)
@@ -369,7 +374,7 @@ class _Explorer:
         return True
 
     def _enter_in_ledger(self, entry: PlannedExperiment, outcome: ExperimentResult) -> None:
-        """Note what an experiment left untested: actions that were kept out, and damage that the check did not see."""
+        """Record what an experiment left untested: diverted or refused actions, and damage that the check missed."""
         self._result.observed |= outcome.observed
         fault = entry.experiment.trail[-1]
         is_ordinary_crash = fault.mode != "posix" and not fault.file

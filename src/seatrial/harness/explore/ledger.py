@@ -39,10 +39,11 @@ class Untested(msgspec.Struct, frozen=True, kw_only=True):
 def of_observations(
     observed: Collection[Observation], faultless: Collection[Observation], subject: Subject
 ) -> Iterator[Untested]:
-    """Yield one entry for each kind of observation. `faultless` are those of the run without faults.
+    """Yield one ledger entry for each kind of observation. `faultless` are those of the run without faults.
 
-    A store that recovers although its new outside files were discarded does not depend on them. The check of a command
-    may just not look at them. A file that appears only after a fault is a report of that fault.
+    Changing an outside file prevents VALID, unless it is a cache. Creating one does so only for a command, whose check
+    may ignore the file. A store that recovers without its new outside files does not depend on them. A file that
+    appears only after a fault is taken for a report of that fault.
     """
     at_risk = [action for action in observed if action.kind is Seen.CHANGED]
     at_risk += [action for action in faultless if action.kind is Seen.CREATED and subject.program]
@@ -72,6 +73,7 @@ class UserFiles:
     """The copies of the user's files that the program changes in its private home directory."""
 
     def __init__(self, recorded: Incarnation, copied: Collection[str]) -> None:
+        """Remember the content of the files `copied` from the user's home, before and after the recorded run."""
         paths = [f"{HOME}/{name}" for name in copied if not private_home.is_cache(str(private_home.user_home() / name))]
         self._before = _contents([operation for operation in recorded.operations if operation.external], paths)
         self._after = _contents(recorded.operations, paths)

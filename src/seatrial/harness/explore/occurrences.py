@@ -33,10 +33,12 @@ class Shape(NamedTuple):
 def other_places(
     found: Mapping[int, Point], chosen: Collection[int], shapes: Mapping[int, Shape]
 ) -> tuple[dict[int, Point], int]:
-    """Pick one occurrence of an operation for each place in the program that `chosen` does not cover.
+    """Pick more occurrences of an operation to fail: one for each place in the program that `chosen` does not cover.
 
-    Near the start or the end of a request, each position counts as a place. Between them is a loop, of which only the
-    rarest shapes count. Also return the number of occurrences that are left out as repetitions in loops.
+    `found` holds all occurrences, by their index in the run. Near the start or the end of a request, each position
+    counts as a place. The occurrences between are taken for a loop, in which only the rarest shapes count as places.
+
+    Return the picked occurrences, and the number of occurrences that are omitted as repetitions in loops.
     """
     first = next(iter(found.values()))
     margin = ENDS_OF_COMMAND if first.phase == Phase.COMMAND else ENDS_OF_REQUEST
@@ -46,19 +48,20 @@ def other_places(
         shape = shapes[index]
         if shape.position < margin:
             by_place.setdefault((shape.request, shape.previous, shape.position), []).append(index)
-        elif shape.remaining < margin:
+        elif shape.remaining < margin:  # These positions count from the end, like negative indexes.
             by_place.setdefault((shape.request, shape.previous, -1 - shape.remaining), []).append(index)
         else:
             in_loops.setdefault((shape.request, shape.previous, shape.following, shape.size), []).append(index)
     rare = sorted(in_loops.values(), key=len)[:SHAPES_MAX]
     repetitions = sum(map(len, in_loops.values())) - len(rare)
     uncovered = (indexes for indexes in (*by_place.values(), *rare) if set(indexes).isdisjoint(chosen))
+    # Take the middle occurrence of each place, unless that takes too long to reach.
     picked = (indexes[min(len(indexes) // 2, ERROR_NTH_MAX)] for indexes in uncovered)
     return {index: found[index] for index in picked}, repetitions
 
 
 def shapes_of(run: Incarnation) -> dict[int, Shape]:
-    """Return the shape of each operation of a run, by its index."""
+    """Return the `Shape` of each operation of a run, by its index: its position in its request, and its neighbours."""
     points = run.points()
     starts = sorted([*(step.sent for step in run.steps), *(position for position, _, _ in run.maintenance)])
     # A sequence consists of the operations with one label during one request.
@@ -67,6 +70,7 @@ def shapes_of(run: Incarnation) -> dict[int, Shape]:
         request_number = bisect_right(starts, index)
         sequences.setdefault((point.phase, point.label, request_number), []).append(index)
     changes = [index for index, point in points.items() if point.kind not in NOT_SITES]
+    # The empty labels stand for no change before or after. Because of the first, `changes[n]` has `labels[n + 1]`.
     labels = ["", *(points[index].label for index in changes), ""]
     shapes = {}
     for indexes in sequences.values():

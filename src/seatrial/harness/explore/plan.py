@@ -489,7 +489,10 @@ def _unsynced_size(run: Incarnation, index: int) -> int:
 
 
 def _understates(twin: PlannedExperiment, mode: str) -> bool:
-    """Return whether `mode` is a likelier crash than that of `twin`, an experiment that leaves the same files."""
+    """Return whether `twin`, an experiment that leaves the same files, has a less likely kind of crash than `mode`.
+
+    The files are then tested under `mode` too, so that a failure does not seem rarer than it is.
+    """
     return twin.experiment.mode in ("zeros", "reorder", "posix") and RANK[mode] < RANK[twin.experiment.mode]
 
 

@@ -49,7 +49,7 @@ def wanted(observed: Iterable[Observation]) -> set[str]:
     paths = (Path(action.name) for action in observed if action.kind in OUTSIDE)
     for path in (path for path in paths if home in path.parents):
         name = path.relative_to(home)
-        names.update(map(str, name.parents[:-1]))
+        names.update(map(str, name.parents[:-1]))  # The directories that lead to it, without ".".
         if path.is_dir() or (path.is_file() and path.stat().st_size <= COPY_BYTES_MAX):
             names.add(str(name))
     return names

@@ -202,7 +202,7 @@ def _separate_from_outside(directory: Path) -> None:
         if stat.S_ISREG(status.st_mode) and status.st_nlink > 1:
             names.setdefault(status.st_ino, []).append(path)
     for paths in names.values():
-        if paths[0].stat().st_nlink == len(paths):
+        if paths[0].stat().st_nlink == len(paths):  # All of its hard links are inside the directory.
             continue
         shutil.copy2(paths[0], copy := directory.with_name("separate"))
         for path in paths:

@@ -131,6 +131,7 @@ class Script:
             base_directories=" ".join(private_home.BASE_DIRECTORIES),
         )
         ending = [] if self._commands else [TAIL]
+        # `open` lists the exit statuses of the steps after which the script goes on to explore the current program.
         verify = VERIFY.format(open="0" if how == WITH_STRACE else "0|1")
         return "\n".join([head, *self._control(), *steps, *ending, "echo 'the failure did not show'", verify])
 

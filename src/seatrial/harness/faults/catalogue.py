@@ -46,7 +46,10 @@ class Catalogue:
     has_sites: bool = False
 
     def obligations(self, seed: int) -> list[Obligation]:
-        """Return the basic tests, the strongest first. Raises ValueError if the cluster does not support a fault."""
+        """Return the episodes that a complete plan must include, the strongest first.
+
+        Raises ValueError if the cluster does not support a fault.
+        """
         return obligations_of(self.choices, self.setting, seed)
 
     def shapes(self, rng: Rng) -> list[Entry]:
@@ -67,8 +70,12 @@ class Catalogue:
         return draw_storm(self.storm_kinds, self.setting, rng, longest_us)
 
     def random_episode(self, choice: Choice, rng: Rng) -> Episode:
-        """Return a random episode that includes this requested fault."""
+        """Return a random episode that includes this requested fault, and sometimes a second one.
+
+        If the cluster has groups of service nodes, the episode may be composed for one such group instead.
+        """
         setting = self.setting
+        # The empty group stands for the cluster's main nodes.
         group = list(rng.choice([{}, *setting.service_groups])) if self._may_hit_services(choice) else []
         if group:
             of_group = Catalogue(list(filter(suits_services, self.choices)), alone(setting, group))

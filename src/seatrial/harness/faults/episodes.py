@@ -138,10 +138,15 @@ def is_cut(fault: Choice | PlannedFault) -> bool:
 
 
 def untargeted(choices: Sequence[Choice], is_wanted: Callable[[Choice], bool]) -> list[str]:
-    """Return the wanted kinds among those that may hit any node. Crashes come first, and the plainest of them first."""
+    """Return the kinds of the choices that satisfy `is_wanted` and have no fixed target, the preferred kind first.
+
+    Crashes come before freezes, and those before other faults. Among them, abrupt faults come before graceful ones, and
+    faults that keep unsynced data before those that lose it.
+    """
     order_of_definition = [*FAULTS.values(), Fault]
 
     def preference(choice: Choice) -> tuple[int, ...]:
+        # False sorts before True.
         halts = not choice.has(Trait.STOPS_PROCESS), not choice.has(Trait.FREEZES_PROCESS)
         extras = choice.has(Trait.GRACEFUL), choice.has(Trait.LOSES_UNSYNCED_DATA)
         return *halts, *extras, order_of_definition.index(built_in_of(choice.kind))
@@ -165,6 +170,7 @@ def _restarts(fault: PlannedFault) -> int:
     """Return how many starts of nodes, one after another, the fault is expected to take."""
     if built_in_of(fault.kind) is KillAll:
         return 4
+    # Any other fault restarts its targets once or not at all, and True counts as 1.
     return is_crash(fault) or (fault.has(Trait.STOPS_PROCESS) and fault.has(Trait.WORKS_WHEN_IDLE))
 
 

@@ -381,7 +381,10 @@ class _Nemesis:
             self._event("skip", turn, **skipped)
 
     async def _storm(self, turn: _Turn, storm: Storm) -> None:
-        """Run a storm. Its own events enclose those of its faults, and its evidence counts what it reached."""
+        """Run a storm, and record it as one fault whose `inject` and `heal` events enclose those of its own faults.
+
+        The evidence of the `heal` event counts the faults, elections and commits during the storm.
+        """
         if self._stop.is_set():
             return
         runner = StormRunner(storm, self._cluster, self._rng.child(f"fault/{turn.number}"), self._strike)

@@ -88,9 +88,10 @@ def _idle_power_failure(kind: str, composer: Composer) -> Obligation:
 
 
 def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Iterator[Obligation]:
-    """Yield the obligations that consist of several faults."""
+    """Yield the required episodes that combine several faults, such as a crash during a disk error."""
 
     def like(fault: type[Fault]) -> list[str]:
+        """Return a list of at most one requested kind that is or extends this fault."""
         return untargeted(choices, lambda choice: choice.is_a(fault))[:1]
 
     composer = Composer(choices, setting, Rng(seed).child("obligations/combinations"))
@@ -102,7 +103,7 @@ def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Ite
         return
     cuts = untargeted(choices, is_cut)
     absences = [*cuts, *like(Kill)]
-    # For a moment, there may be no majority.
+    # This episode may briefly leave no majority, so the system must survive a crash of all nodes.
     if absences and setting.tells_leader and setting.may_crash_all(Kill.name):
         faults = composer.failover_with_stale_follower(absences[0])
         yield _obligation("failover with a stale follower", Rank.OTHER, faults, composer)

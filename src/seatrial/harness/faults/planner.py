@@ -54,7 +54,7 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
 
 
 def _for_a_short_run(episodes: Sequence[Episode]) -> list[Episode]:
-    """Keep only the closing outage required, because the user prefers a short run to a complete one."""
+    """Make all episodes optional except the closing outage, because the user prefers a short run to a complete one."""
     *others, last = episodes
     is_closing = last.required and last.faults[-1].target is not Target.LEADER
     return [*(replace(episode, required=False) for episode in others), replace(last, required=is_closing)]
@@ -71,7 +71,10 @@ def _with_quiet_end(episodes: Sequence[Episode]) -> Sequence[Episode]:
 
 
 def _storms(catalogue: Catalogue, left_us: int, rng: Rng) -> Iterator[Episode]:
-    """Yield storms for most of `left_us`. The rest is for the faults and the long outages that no storm has."""
+    """Yield storms that fill at most about `STORM_SHARE` of `left_us`.
+
+    The remaining time is for the kinds of fault and the long outages that storms lack.
+    """
     left_us = round(left_us * STORM_SHARE) if catalogue.storm_kinds else 0
     failover_us = catalogue.setting.failover_us
     while left_us >= max(STORM_US_MIN, STORM_FAILOVERS_MIN * failover_us):

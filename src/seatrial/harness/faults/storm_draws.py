@@ -66,10 +66,14 @@ def storm_kinds(choices: Sequence[Choice], setting: Setting) -> list[str]:
 
 
 def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: float = math.inf) -> Episode:
-    """Return a storm with some of the `storm_kinds`."""
+    """Return an episode with one random storm, which uses some of these kinds of fault.
+
+    Its rules come from four sources: the patterns of one beat (the event at which most faults start), the patterns for
+    rare log lines, a network that may be slow throughout, and a few entirely random rules.
+    """
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
     duration_ms = min(failover_ms * rng.uniform(*FAILOVERS), longest_us / 1000)
-    beat = _weighted([(one, one.weight) for one in BEATS], rng)
+    beat = _weighted([(candidate, candidate.weight) for candidate in BEATS], rng)
     draws = _Draws(_subset(kinds, rng), setting.nodes, failover_ms, rng)
     cues = ENGINE_CUES if setting.has_engine else CUES
     reactions = [rule for pattern in (*beat.patterns, *AT_RARE_LINES) if (rule := draws.rule(pattern))]
@@ -148,7 +152,10 @@ class _Draws:
         ]
 
     def free_rule(self, cues: Mapping[CueKind, int]) -> Reaction:
-        """Return a rule from any one sort of cue to any fault."""
+        """Return a rule that follows no pattern: its cue, fault, targets and times are all random.
+
+        `cues` holds the weight of each kind of cue.
+        """
         rng = self._rng
         kind = rng.choice(self._free_kinds)
         # Only a fault that destroys something, such as a process or a connection, matters however brief it is.

@@ -58,7 +58,7 @@ def _only_burdens_a_node(fault: type[Fault]) -> bool:
 
 
 def splits_the_cluster(fault: type[Fault]) -> bool:
-    """Return whether the fault's targets can still reach each other."""
+    """Return whether this is a network fault that can cut off a minority whose nodes still reach each other."""
     return fault.needs == "links" and Target.MINORITY in fault.targets
 
 

@@ -85,6 +85,7 @@ class StormRunner:
         self._inject = inject
         self._failover_s = storm.failover_ms / 1000
         self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
+        # The reason why this storm must not take out a majority, or "" if it may.
         objections = (cluster.survival.objection(by_name(reaction.kind).traits) for reaction in storm.reactions)
         self._objection = next(filter(None, objections), "")
         self._loop = asyncio.get_running_loop()
@@ -112,7 +113,11 @@ class StormRunner:
             await asyncio.gather(*self._tasks)
 
     def effect(self) -> Effect:
-        """Return what the storm has reached. It has tested something only if writes succeeded between its faults."""
+        """Return the storm's evidence: its counts of faults, elections and commits, and whether it took effect.
+
+        It took effect if a fault was injected and a write succeeded. A storm that had to spare the majority always
+        counts, and the reason is reported as not tested.
+        """
         details = {"last_error": self._last_error, NOT_TESTED: self._objection}
         has_tested = self._counted["faults"] > 0 and self._counted["commits"] > 0
         return Effect(
@@ -130,7 +135,10 @@ class StormRunner:
         self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._tick, rule)
 
     def _on_cue(self, cue: Cue) -> None:
-        """Count a cue, and schedule a strike for each rule that reacts. Only a commit after a silence is reacted to."""
+        """Count a cue (an event in the cluster), and schedule the fault of each rule that reacts to it.
+
+        Rules react to a commit only if it is the first after a pause in the commits.
+        """
         now = self._loop.time()
         self._counted["elections"] += cue.kind is CueKind.ELECTION
         if cue.kind is CueKind.COMMIT:
@@ -145,12 +153,15 @@ class StormRunner:
     def _is_calm(self) -> bool:
         """Return whether the storm pauses, because no write has been acknowledged for too long."""
         failovers = (self._loop.time() - self._committed_at) / self._failover_s
+        # Until the next commit, `patience` failover times of faults alternate with a pause of `CALM_MAX`.
         return failovers % (self._storm.patience + CALM_MAX) >= self._storm.patience
 
     def _strike(self, rule: _Rule, cue: Cue) -> None:
         """Inject a rule's fault and schedule its end, unless the storm is calm or the rule has struck too often."""
         now, refill_s = self._loop.time(), REFILL * self._failover_s
-        if self._is_over or self._is_calm() or rule.exhausted_until > now + (BURST - 1) * refill_s:
+        # This is a token bucket: each strike uses one of `BURST` tokens, and all are back at `exhausted_until`.
+        is_rate_limited = rule.exhausted_until > now + (BURST - 1) * refill_s
+        if self._is_over or self._is_calm() or is_rate_limited:
             return
         reaction = rule.reaction
         nodes, settings = self._aim(reaction, cue, rule.rng)
@@ -230,13 +241,14 @@ class StormRunner:
 
 
 def _minority_with(node: int, everyone: Sequence[int], rng: Rng) -> tuple[int, ...]:
+    """Return a random minority of the largest possible size that includes this node."""
     others = [other for other in everyone if other != node]
     companions = max(0, budget_of(len(everyone)) - 1)
     return tuple(sorted((node, *rng.sample(others, companions))))
 
 
 def _suspends(strike: Strike) -> bool:
-    """Return whether the fault holds its targets' processes. One whose restart has begun may be stopped again."""
+    """Return whether the fault keeps its targets stopped or frozen. A node that is restarting may be stopped again."""
     if Trait.FREEZES_PROCESS in strike.fault.traits:
         return True
     return Trait.STOPS_PROCESS in strike.fault.traits and not strike.over.is_set()

@@ -219,7 +219,11 @@ class PostgresSession(DatabaseSession):
         self.deliver(response)
 
     def _parses_as_several(self, sql: bytes) -> Steps[bool]:
-        """Return whether a query consists of several statements without a syntax error. Nothing of it is run."""
+        """Return whether a query consists of several statements without a syntax error. Nothing of it is run.
+
+        The query is sent to the server in a Parse message, which allows only one statement. The server's error shows
+        whether the query was rejected for that reason or for its syntax.
+        """
         if self._status == IDLE and self._transaction.name:  # An error would abort the pipeline before the query.
             return True
         needs_savepoint = self._status == IN_BLOCK  # The server answers with an error in either case.

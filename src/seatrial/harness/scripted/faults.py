@@ -62,7 +62,10 @@ class FaultLog:
         self._note(began, type="heal", **changes)
 
     def read_with(self, began: FaultEvent, reader: Reader | None) -> None:
-        """Set the function that reads an active fault's evidence."""
+        """Register the function that tells `as_if_healed` whether an active fault has taken effect so far.
+
+        A fault that stops or freezes a process always takes effect, so it is not registered.
+        """
         has_certain_effect = began.has(Trait.STOPS_PROCESS) or began.has(Trait.FREEZES_PROCESS)
         if not has_certain_effect:
             self._readers[began.id] = began, reader

@@ -97,7 +97,7 @@ class Finding:
     is_minimal: bool = False
 
     def take(self, failure: Failure, example: Example) -> bool:
-        """Adopt a run with the same cause as the example if it is smaller. Return whether it was adopted."""
+        """Make this run the finding's example if its failure is smaller than the current one. Return whether it is."""
         is_smaller = size_of(failure.rounds) < size_of(self.failure.rounds)
         if is_smaller:
             self.failure = failure
@@ -145,7 +145,11 @@ class Campaign:
     _directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, verdict: Mapping[str, Any], *, is_usual_size: bool = True) -> list[Finding]:
-        """Count a finished trial, sort its failures and doubts into groups, and return the findings that may be new."""
+        """Count a finished trial, sort its failures and doubts into groups, and return the findings that may be new.
+
+        A doubt is a reason for UNKNOWN. It is not grouped if it may only show that the system does not support the
+        trial's number of nodes or its large values. `is_usual_size` is false if the search varied the number of nodes.
+        """
         examination = examination_of(verdict)
         example = Example.of(trial, verdict)
         self._count(trial, verdict, examination)
@@ -184,7 +188,7 @@ class Campaign:
             if not self.cause_of(finding).contradicts(Cause.of(failure, self.routine)):
                 finding.runs += 1
                 is_shrunk |= finding.take(failure, example)
-            elif not (other := self._add_failure(failure, example)).seeds:
+            elif not (other := self._add_failure(failure, example)).seeds:  # Only a new finding has no seeds.
                 other.seeds.append(trial.seed)
                 self.settle(other, is_minimal=False)
         self._prune(example.directory)
@@ -247,16 +251,21 @@ class Campaign:
         return any(self.stored_as(finding) is stored for finding in self.findings)
 
     def avoided(self) -> set[str]:
-        """Return the kinds of fault that the next trial should omit: the least useful one of each frequent cause."""
+        """Return the kinds of fault that the next trial should omit, so that frequent findings do not hide other bugs.
+
+        Of the faults that cause each such finding, the one with the lowest weight in `STEP_WEIGHTS` is omitted.
+        """
         weights = {fault.name: weight for fault, weight in STEP_WEIGHTS.items()}
         frequent = [finding for finding in self.findings if len(finding.seeds) > KNOWN_SHARE_MAX * self.trials]
         causes = [self.cause_of(finding) for finding in frequent]
         return {min(cause.faults, key=lambda kind: weights.get(kind, 0)) for cause in causes if cause.faults}
 
     def avoided_tunables(self, rng: Rng) -> set[Tunable]:
-        """Return the values that the next trial should omit: for each finding, the rarest of those that it always had.
+        """Return the option values that the next trial should avoid, so that known findings do not hide other bugs.
 
-        If the finding does not need that value, it recurs without it, and the next value is suspected.
+        For each finding, the suspect is the least tried of the values that all its trials had. The more often the
+        finding has occurred, the likelier that value is avoided. If the finding recurs without it, the next value is
+        suspected.
         """
         avoided = set()
         for finding in self.findings:

@@ -66,7 +66,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """
         if self.error or other.error or self.harm is not other.harm:
             return (self.error, self.harm) == (other.error, other.harm)
-        if self.has_telling_lines:
+        if self.has_telling_lines:  # It has unusual log lines, and few enough of them to identify a bug.
             return self.log[0] in other.log and (other.has_telling_lines or set(self.faults) <= set(other.faults))
         if other.has_telling_lines:
             return False
@@ -111,7 +111,7 @@ def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) ->
     logged = _unusual_lines(failure, routine)[: max(1, min(STORY_LOG_LINES, free_lines - len(steps)))]
     free_lines -= len(logged)
     omitted = len(suspected_faults(failure, is_minimal=True)) - len(events)
-    while len(steps) + bool(omitted) > free_lines:
+    while len(steps) + bool(omitted) > free_lines:  # The count of omitted faults takes one line.
         omitted += 1
         events = _most_telling(suspected, failure, len(events) - 1)
         steps = [step for event in events for step in _steps(event)]
@@ -129,6 +129,7 @@ def _most_telling(events: Sequence[FaultEvent], failure: Failure, count: int) ->
     indexes = list(reversed(range(len(events))))
     if written_ns:
         indexes.sort(key=lambda index: abs(events[index].time_ns - min(written_ns)))
+    # The indexes are now ordered by nearness to the write, or else the latest first. The next sort is stable.
     nearest_of_kind = {events[index].fault: index for index in reversed(indexes)}
     indexes.sort(key=lambda index: (not events[index].held_call, index not in nearest_of_kind.values()))
     return [events[index] for index in sorted(indexes[:count])]

@@ -26,7 +26,10 @@ THROTTLE: Final = {"share": 0.5, "period_ms": 10}
 
 
 def contention_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng) -> list[Episode]:
-    """Return the rounds, or none if the faults do not allow them. Without the engine, `cpu` interrupts the threads."""
+    """Return the episodes that provoke races between threads, or [] if no requested fault can interrupt threads.
+
+    That fault is `preempt` under the deterministic engine, and `cpu` otherwise.
+    """
     preempting = [choice for choice in choices if choice.is_a(Preempt if setting.has_engine else Cpu)]
     crashes = untargeted(choices, lambda choice: is_crash(choice) and not choice.has(Trait.GRACEFUL))
     count = SINGLE_NODE_ROUNDS if setting.nodes == 1 and setting.has_engine else ROUNDS
@@ -42,6 +45,7 @@ def contention_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng) -> 
 
 
 def _preemption(choice: Choice, setting: Setting, rng: Rng) -> PlannedFault:
+    """Plan the fault that interrupts the nodes' threads for the length of one round."""
     fault = replace(plan_one(choice, 0, STEADY, rng, setting.tells_leader), duration_us=rng.integer(*DURATION_US))
     if not setting.has_engine:
         return beyond_budget(replace(fault, settings=THROTTLE))
@@ -50,5 +54,6 @@ def _preemption(choice: Choice, setting: Setting, rng: Rng) -> PlannedFault:
 
 
 def _crash(kind: str, at_us: int, setting: Setting, rng: Rng) -> PlannedFault:
+    """Plan the brief crash that ends a round. It hits all nodes if the system is known to survive that."""
     crash = replace(plan_one(Choice(kind), at_us, STEADY, rng, setting.tells_leader), duration_us=DOWN_US)
     return beyond_budget(replace(crash, target=Target.ALL)) if setting.may_crash_all(kind) else crash

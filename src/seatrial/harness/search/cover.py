@@ -19,9 +19,11 @@ PASSES: Final = 2
 
 
 def covering(factors: Sequence[Factor], rng: Rng, opening: Sequence[Mapping[int, Any]] = ()) -> Iterator[list[Any]]:
-    """Yield one value of each factor for each trial. The first trial has the values with the largest weights.
+    """Yield the settings of each trial, without end: a list with one value of each factor.
 
-    `opening` prescribes values for the first trials, by the places of their factors.
+    Each trial greedily takes the values, and pairs of values, that have occurred least in relation to their weights.
+    The first trial therefore has the values with the largest weights. `opening` prescribes values for the first trials,
+    by the indexes (places) of their factors.
     """
     shares = [{value: weight / sum(factor.values()) for value, weight in factor.items()} for factor in factors]
     pairs = list(combinations_with_replacement(range(len(factors)), 2))
@@ -31,7 +33,7 @@ def covering(factors: Sequence[Factor], rng: Rng, opening: Sequence[Mapping[int,
         """Return how far the pairs with the value at this place lag behind their shares."""
         total = 0.0
         for first, second in (pair for pair in pairs if place in pair):
-            is_single = first == second
+            is_single = first == second  # A factor paired with itself stands for the value alone.
             share = shares[first][values[first]] * (1 if is_single else shares[second][values[second]])
             lag = share * trials - seen[first, values[first], second, values[second]]
             total += lag * len(factors) if is_single else lag
@@ -40,7 +42,8 @@ def covering(factors: Sequence[Factor], rng: Rng, opening: Sequence[Mapping[int,
     for trials in count(1):
         given = opening[trials - 1] if trials <= len(opening) else {}
         values = [given.get(place, rng.choice(list(factor))) for place, factor in enumerate(factors)]
-        for place in [place for place in range(len(factors)) if place not in given] * PASSES:
+        free_places = [place for place in range(len(factors)) if place not in given]
+        for place in free_places * PASSES:  # Improve the random start, one factor at a time.
             candidates = [[*values[:place], value, *values[place + 1 :]] for value in factors[place]]
             rng.shuffle(candidates)
             deficits = [deficit(candidate, place, trials) for candidate in candidates]

@@ -35,7 +35,11 @@ class Extreme(StrEnum):
 
 
 def absence(extreme: Extreme, catalogue: Catalogue, rate: float, rng: Rng) -> list[Episode]:
-    """Return a storm in which one node is absent for an extreme number of requests or time, if the faults allow it."""
+    """Return a storm in which one node is down or cut off for very many requests or for a very long time.
+
+    Of a random storm's rules, only those that react to a node's recovery are kept. `rate` is the usual number of
+    requests per second. The list is empty if the trial has no extreme, or no requested fault is suitable.
+    """
     kinds = untargeted(catalogue.choices, lambda choice: is_crash(choice) or is_cut(choice))
     kinds = [kind for kind in kinds if kind in catalogue.storm_kinds]
     if extreme is Extreme.NONE or not kinds:

@@ -167,6 +167,7 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     injected = {event.id for event in events if event.type == "inject"}
     coverage = Coverage.of_run(run.root)
     by_round = _injections_by_round(plan, events)
+    # The rounds before the first failure have passed. A doubt or a documented anomaly is blamed on the last round.
     passed_rounds = min(
         (len(failure.rounds) - 1 for failure in failures), default=len(by_round) - bool(doubt or documented)
     )
@@ -248,7 +249,11 @@ def _exceptions(logs: Sequence[LogLine]) -> list[Symptom]:
 
 
 def failures_of(symptoms: Sequence[Symptom], plan: FaultPlan, events: Sequence[FaultEvent]) -> list[Failure]:
-    """Group a run's symptoms by the rounds that caused them."""
+    """Group a run's symptoms into failures, one for each round of faults that showed any.
+
+    Each crash is dated by itself, and all damage to data is dated together. Outages are taken for a consequence of the
+    damage, or else of the last crash.
+    """
     crashes = sorted(
         (symptom for symptom in symptoms if symptom.harm is Harm.CRASH), key=lambda symptom: symptom.time_ns or math.inf
     )
@@ -257,7 +262,8 @@ def failures_of(symptoms: Sequence[Symptom], plan: FaultPlan, events: Sequence[F
         (symptom for symptom in symptoms if symptom.harm is Harm.DATA), key=lambda symptom: symptom.name != DIVERGENCE
     )
     outages = [symptom for symptom in symptoms if symptom.harm is Harm.OUTAGE]
-    groups = [group for group in (*([crash] for crash in crashes), damage) if group] or [[]]
+    crash_groups = [[crash] for crash in crashes]
+    groups = [group for group in (*crash_groups, damage) if group] or [[]]
     groups[-1] += outages
     by_round: dict[int, Failure] = {}
     for group in filter(None, groups):
@@ -274,7 +280,7 @@ def _injections_until(plan: FaultPlan, events: Sequence[FaultEvent], symptom: Sy
     if symptom.written_ns is not None:  # The next fault has probably lost the write, long before the final reads.
         time_ns = min((event.time_ns for event in events if event.time_ns >= symptom.written_ns), default=None)
     rounds = _injections_by_round(plan, events, symptom.time_ns)
-    return [some for some in rounds if time_ns is None or some[0].time_ns <= time_ns]
+    return [injections for injections in rounds if time_ns is None or injections[0].time_ns <= time_ns]
 
 
 def _injections_by_round(
@@ -301,7 +307,11 @@ def _first_times(events: Sequence[FaultEvent], lines: Mapping[str, LogLine], cov
 def _visits(
     plan: FaultPlan, by_round: Sequence[Sequence[FaultEvent]], passed: int, times: Mapping[str, int]
 ) -> list[Visit]:
-    """Assign everything that was reached to its round. Only the first `passed` rounds may be repeated."""
+    """Return one `Visit` for the time before the first fault and one for each round, with what it first reached.
+
+    `times` is the result of `_first_times`. A visit keeps its round, so that a later trial can repeat it, only if the
+    round is among the first `passed` and is not a required episode.
+    """
     visits = [Visit(None, [])]
     for number, injections in enumerate(by_round):
         episode = _round_of(injections, plan)

@@ -27,7 +27,10 @@ class Roles:
                 self._samples[sample.group][sample.node].append(sample)
 
     def common_to(self, operations: Sequence[Affected]) -> str | None:
-        """Return the role that each operation's node had in all its groups, if it is always the same."""
+        """Return the one role that the nodes had while they served these operations, in all replication groups.
+
+        Return None if the roles differ or one is unknown. A mix of current and deposed leaders counts as the leader.
+        """
         roles = {role for operation in operations for role in self._roles_during(operation) or [None]}
         if roles == {LEADER, DEPOSED}:
             return LEADER
@@ -43,6 +46,7 @@ class Roles:
         samples = self._samples[group].get(operation.node, [])
         begin_ns, end_ns = operation.request.time_ns, operation.response.time_ns
         first, last = max(0, _count_until(samples, begin_ns) - 1), _count_until(samples, end_ns)
+        # `during` begins with the last status before the request. `following` is the first one after the response.
         during, following = samples[first:last], samples[last : last + 1]
         leading = [sample for sample in during if sample.role == LEADER]
         if leading and self._has_successor(leading[-1], end_ns):

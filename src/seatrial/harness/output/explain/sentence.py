@@ -148,7 +148,7 @@ def _when(linked: Sequence[tuple[Affected, FaultTiming]], faults: Sequence[Fault
 
 
 def _is_at_the_end(operation: Affected, fault: FaultSpan) -> bool:
-    """Return whether the request was pending until the fault was healed."""
+    """Return whether the request was pending when the fault was healed, and got its response soon afterwards."""
     healing_ns = fault.end_ns - RECORDING_NS  # The end of a fault is recorded slightly after it.
     was_pending = operation.request.time_ns < healing_ns < operation.response.time_ns
     return was_pending and operation.response.time_ns < fault.end_ns + ENDING_NS

@@ -77,7 +77,10 @@ def by_event(operations: Iterable[Operation], wanted: Container[int]) -> dict[in
 
 
 def sources_of(cited: Iterable[Operation], operations: Iterable[Operation]) -> dict[int, Operation]:
-    """Return the only write of the value that each cited read of a register returned, by the read's invocation."""
+    """Return the write whose value each cited read of a register returned, by the index of the read's invocation.
+
+    A read is omitted unless exactly one operation wrote that value to its key.
+    """
     reads = {read.invoked.index: _value_read(read) for read in cited}
     writes: dict[tuple[str | None, str] | None, list[Operation]] = {value: [] for value in reads.values() if value}
     for operation in operations if writes else ():

@@ -67,6 +67,7 @@ def is_view(path: str, user_home: str) -> bool:
     if not os.path.islink(path):
         return False
     target, real_home = os.readlink(path), user_home.rstrip("/")
+    # Such a link has the same path within the private home as its target has within the user's home.
     private_name = HOME.removeprefix("..") + target.removeprefix(real_home)
     return target.startswith(real_home) and path.endswith(private_name)
 
@@ -87,7 +88,7 @@ class Confinement:
         self._copies_directory = os.path.join(os.path.dirname(directory), "copies")
         self._only_home = only_home
         self._created: dict[str, None] = {}  # The names in shared temporary directories, in order.
-        self._copies: dict[str, str] = {}
+        self._copies: dict[str, str] = {}  # The path of each private copy, by the path of the original.
 
     def observe(self, kind: Seen, name: str) -> None:
         """Record an action of the node, unless it is known or there are already many of its kind."""
@@ -112,18 +113,22 @@ class Confinement:
         return next((ruling for ruling in rulings if ruling != Ruling()), Ruling())
 
     def _is_foreign(self, change: Change) -> bool:
-        """Return whether a change would reach a file that is not the node's own."""
+        """Return whether a change would reach a file that is protected from the node, and so needs a ruling."""
         path = change.path
         if (path + "/").startswith(self._own):
             return path.startswith(self._home) and is_view(path, self.user_home)
         if path.startswith(NOT_FILES) and not path.startswith(SHARED_MEMORY):
             return False
         if self._only_home:
+            # Only the user's configuration is protected: the dotfiles, and all paths through the private home.
             return change.named.startswith(self._home) or path.startswith(self.user_home + "/.")
         return path not in self._created
 
     def _rule(self, change: Change) -> Ruling:
-        """Decide about a change outside the node's files. A write goes to a copy, and most others are refused."""
+        """Decide about one change outside the node's files. `Ruling()` lets the kernel execute the call.
+
+        Opening a regular file for writing is diverted to a private copy. Most other changes are refused.
+        """
         try:
             status = os.lstat(change.path)
         except (FileNotFoundError, NotADirectoryError):
@@ -140,7 +145,7 @@ class Confinement:
             return Ruling()
         if not os.access(change.path, os.W_OK):
             return Ruling(errno.EACCES)
-        # An empty file, such as a lock, can only grow.
+        # An empty file, such as a lock, has no content to lose, so a write to it counts as an append.
         return self._divert(Seen.CHANGED if status.st_size else Seen.APPENDED, change, status.st_size)
 
     def _rule_on_new(self, change: Change) -> Ruling:
@@ -170,7 +175,8 @@ class Confinement:
 
     def _divert(self, kind: Seen, change: Change, size: int) -> Ruling:
         """Open a private copy in place of the user's file of `size` bytes. A file that is too large is refused."""
-        appends = change.flags & (os.O_APPEND | os.O_TRUNC | os.O_ACCMODE) == os.O_APPEND | os.O_WRONLY
+        write_flags = change.flags & (os.O_APPEND | os.O_TRUNC | os.O_ACCMODE)
+        appends = write_flags == os.O_APPEND | os.O_WRONLY
         needs_content = size and not appends and not change.flags & os.O_TRUNC
         if needs_content and size > COPY_BYTES_MAX:
             return self._refuse(kind, change)

@@ -327,7 +327,7 @@ class Supervisor:
         node.confinement = Confinement(**fields)
 
     def _do_release(self, node: SupervisedNode) -> dict[str, Any]:
-        """End a node's confinement, and return the actions that it has kept out."""
+        """End a node's confinement, and return its observations, such as the paths that the node tried to change."""
         observed = node.confinement.observed if node.confinement else []
         node.release()
         return {"observed": observed}
