@@ -40,7 +40,7 @@ def committed_by_leader(replicas: Collection[Replica]) -> int | None:
 
 
 def has_applied(replica: Replica, committed: int | None) -> bool:
-    """Return whether a replica is known to have applied the entries up to the result of `committed_by_leader`."""
+    """Return whether a replica is known to have applied all entries up to `committed`, the leader's commit index."""
     if committed is None or replica.last_applied is None:
         return False
     return replica.last_applied >= committed

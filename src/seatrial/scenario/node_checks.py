@@ -81,9 +81,7 @@ class NodeChecks:
         self._demand(self._failures(self._crashes()))
 
     def demand_at_end(self) -> None:
-        """Like `demand_no_crash`, but omit the failures that are already reported, and the exits that the test has
-        seen.
-        """
+        """Raise CheckFailed like `demand_no_crash`, but ignore reported failures and exits that the test has seen."""
         __tracebackhide__ = True
         seen = self._inner.unexpected_exits[: self._seen]
         self._demand(self._unreported([exited for exited in self._crashes() if exited not in seen]))
@@ -129,7 +127,10 @@ class NodeChecks:
             await converged(ask, timeout - BUSY_WAIT_S, requests_follow=False)
 
     def _failures(self, exits: Sequence[NodeExited]) -> list[Verdict]:
-        """Return the failed verdicts on these exits and on the sanitizers' reports, and that on the assertions."""
+        """Return the INVALID verdicts on these exits and on the sanitizers' reports.
+
+        The verdict on the system's own assertions, if it has any, is included even if they hold.
+        """
         cluster = self._cluster
         assertions = cluster.assertions()
         inner = self._inner

@@ -28,6 +28,7 @@ class Registers(Client):
         return await self.call("write", {"CompareAndSet": command})
 
     async def call(self, path: str, request: object) -> Any:
+        """Post a request, and return its result. Raises Failed if it definitely had no effect."""
         try:
             response = await self.http.post(f"{self.node.http}/{path}", json=request)
         except httpx.ConnectError as error:

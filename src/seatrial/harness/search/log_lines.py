@@ -74,7 +74,10 @@ def read_logs(run: RunDirectory) -> list[LogLine]:
 
 
 def _time_at(offset: int, samples: Sequence[LogSize], of_all_files: Sequence[LogSize]) -> int:
-    """Return the time of the first sample in which a log had reached `offset`, or else that of the last sample."""
+    """Return the time at which a log was first seen to be at least `offset` bytes long.
+
+    `samples` are the recorded sizes of that log. If none is that large, return the time of the run's last sample.
+    """
     index = bisect_left(samples, offset, key=lambda sample: sample.size)
     if index < len(samples):
         return samples[index].time_ns
@@ -82,11 +85,11 @@ def _time_at(offset: int, samples: Sequence[LogSize], of_all_files: Sequence[Log
 
 
 def first_of_each_template(lines: Sequence[LogLine]) -> dict[str, LogLine]:
-    """Return the earliest line of each kind, in the order of their times."""
+    """Return the earliest line for each template (a message's first words), in the order of their times."""
     first: dict[str, LogLine] = {}
     for line in sorted(lines, key=lambda line: line.time_ns):
         first.setdefault(line.template, line)
-    first.pop("", None)
+    first.pop("", None)  # the lines without any word
     return first
 
 
@@ -95,8 +98,9 @@ def programming_errors(lines: Sequence[LogLine]) -> Iterator[ProgrammingError]:
     is_dying = False  # whether the lines belong to the trace of a thread that has died
     for line in lines:
         if found := PROGRAMMING_ERROR.search(line.text):
-            before = line.text[: found.start()]
-            is_uncaught = (is_dying and not before) or bool(JAVA_THREAD_DIED.match(before))
+            prefix = line.text[: found.start()]
+            ends_trace = is_dying and not prefix  # Python and Rust print the error on a line of its own.
+            is_uncaught = ends_trace or bool(JAVA_THREAD_DIED.match(prefix))
             yield ProgrammingError(found[0], line.text[found.start() :].strip()[:LINE_MAX], line, is_uncaught)
         is_in_trace = line.text.startswith((" ", "Traceback ("))
         is_dying = bool(THREAD_DIED.match(line.text)) or (is_dying and is_in_trace)

@@ -82,12 +82,16 @@ class Memory(msgspec.Struct, kw_only=True):
         return self.drawn + self.varied
 
     def learn(self, trial: Trial, examination: Examination, faults: tuple[str, ...], *, is_drawn: bool) -> None:
-        """Keep the trial's rounds that reached something new, and drop those whose finds have proved common."""
+        """Keep the trial's rounds that reached something new, and drop those whose finds have proved common.
+
+        A find is a block of code, a kind of log line or a call site. It becomes common only through freshly drawn
+        trials (`is_drawn`), because a variation of a kept round is meant to reach the same finds again.
+        """
         self._forget_replaced_builds(examination.coverage)
         for visit in examination.visits:
             new = [name for name in visit.reached if name not in self.hits]
             for name in visit.reached:
-                self.hits[name] = self.hits.get(name, 0) + is_drawn
+                self.hits[name] = self.hits.get(name, 0) + (1 if is_drawn else 0)
             if new and visit.round is not None:
                 kept = KeptRound(
                     environment=trial.environment,
@@ -104,7 +108,10 @@ class Memory(msgspec.Struct, kw_only=True):
         self.rounds = sorted((kept for kept in self.rounds if kept.rare), key=lambda kept: -kept.weight)[:ROUNDS_MAX]
 
     def _forget_replaced_builds(self, coverage: Coverage) -> None:
-        """Drop the counts of blocks that no longer exist. The rounds that reached them are still worth varying."""
+        """Drop the hit counts of the code blocks of programs that have been rebuilt.
+
+        A block's name begins with the hash of its program. The rounds that reached it are still worth varying.
+        """
         builds = self.builds | {program.path: program.hash for program in coverage.programs}
         if replaced := set(self.builds.values()) - set(builds.values()):
             self.hits = {name: hits for name, hits in self.hits.items() if name.partition(" ")[0] not in replaced}

@@ -34,18 +34,21 @@ def draw_rounds(
 ) -> list[Episode]:
     """Return `count` random rounds, which use a random subset of the requested faults.
 
-    Most rounds are shapes, in which faults overlap. The faults that no shape can use get rounds of their own, a few
-    kinds in each trial, and `turn` selects those kinds.
+    Most rounds are shapes: patterns in which faults overlap. The faults that no shape can use get rounds of their own.
+    Each trial has only a few of those kinds, and `turn`, the trial's number, rotates through them. A few more rounds
+    are obligations: the basic tests of an ordinary run, such as a kill of the leader.
     """
     if not (choices and count):
         return []
     for_shapes = list(dict.fromkeys(weighted(choices)))
     others = [choice for choice in choices if choice not in for_shapes]
-    others = list(islice(cycle(others), turn * OTHER_KINDS, turn * OTHER_KINDS + min(len(others), OTHER_KINDS)))
+    first_other = turn * OTHER_KINDS
+    others = list(islice(cycle(others), first_other, first_other + min(len(others), OTHER_KINDS)))
     omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
     for_shapes = [choice for choice in for_shapes if built_in_of(choice.kind) not in omitted] or for_shapes
     obligations = _obligations(Catalogue([*for_shapes, *others], setting), rng.child("obligations"))
-    late = [*obligations, *(Catalogue([choice], setting).random_episode(choice, rng) for choice in others)][:count]
+    rounds_of_others = [Catalogue([choice], setting).random_episode(choice, rng) for choice in others]
+    late = [*obligations, *rounds_of_others][:count]
     catalogue = Catalogue(weighted(for_shapes) or others, setting)
     shapes = Catalogue(for_shapes, setting, has_sites).shapes(rng)
     rounds: list[Episode] = []

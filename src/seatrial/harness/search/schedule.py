@@ -42,7 +42,7 @@ class Schedule:
 
     @property
     def varied(self) -> int:
-        """The number of this search's trials of variations."""
+        """The number of trials in this search that varied kept rounds instead of drawing new ones."""
         return len(self._varied_seeds)
 
     def next_trial(self) -> Trial:
@@ -77,7 +77,11 @@ class Schedule:
         return not any(by_name(kind).name in avoided for fault in kept.episode.faults for kind in fault.kinds)
 
     def _variations(self, kept: Sequence[KeptRound], avoided: Collection[str]) -> Trial:
-        """Return a trial with the settings of one kept round. It varies that round, and others of its sort."""
+        """Return a trial that consists of variations of kept rounds.
+
+        The first round that is chosen decides the trial's settings. The others have the same settings, and are storms
+        if and only if it is one.
+        """
         seed = self._space.base.seed + VARIED_SEEDS + self._memory.varied
         self._varied_seeds.add(seed)
         self._memory.varied += 1
@@ -85,22 +89,24 @@ class Schedule:
         rng = Rng(seed).child("vary")
         first = _take(kept, rng)
         is_storm = has_storm([first.episode])
-        alike = [one for one in kept if one.setup == first.setup and has_storm([one.episode]) == is_storm]
+        alike = [other for other in kept if other.setup == first.setup and has_storm([other.episode]) == is_storm]
         count = VARIED_STORMS if is_storm else VARIED_ROUNDS
         chosen = [first, *(_take(alike, rng) for _ in range(count - 1))]
+        # A newly drawn trial supplies the upgrades, and fresh rounds from which the variations can take faults.
         trial = self._space.trial(seed, avoided=avoided, like=first.setup)
         plan = FaultPlan.from_data(trial.plan)
         rounds = [Episode.of([plan.faults[number] for number in numbers]) for numbers in plan.episodes()]
         fresh = [episode for episode in rounds if not episode.required]
-        varied = [vary(one.episode, fresh, rng) for one in chosen]
+        varied = [vary(kept_round.episode, fresh, rng) for kept_round in chosen]
         for upgrade in (episode for episode in rounds if episode.required):
-            place = max((place for place, episode in enumerate(varied) if episode.required), default=0)
-            varied.insert(min(place + 2, len(varied)), upgrade)
+            last_upgrade = max((place for place, episode in enumerate(varied) if episode.required), default=0)
+            varied.insert(min(last_upgrade + 2, len(varied)), upgrade)  # One varied round runs between two upgrades.
         return with_plan(replace(trial, value_size=first.value_size), plan_of(varied))
 
 
 def _take(kept: Sequence[KeptRound], rng: Rng) -> KeptRound:
     """Choose a round in proportion to its weight, and count its variation."""
+    # This is weighted sampling by the largest random key (Efraimidis and Spirakis).
     chosen = max(kept, key=lambda kept_round: rng.random() ** (1 / kept_round.weight))
     chosen.variations += 1
     return chosen

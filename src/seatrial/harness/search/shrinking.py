@@ -41,7 +41,10 @@ def reactions_of(fault: PlannedFault) -> Sequence[Mapping[str, Any]]:
 
 
 def at_any_site(fault: PlannedFault) -> PlannedFault:
-    """Return the fault without the id of its site, which changes with the program."""
+    """Return the fault with a trigger that fires at any call site of the same kind.
+
+    The id of a site changes when the program is rebuilt.
+    """
     if fault.when is None:
         return fault
     return replace(fault, when=structs.replace(fault.when, site=fault.when.site.partition(":")[0]))
@@ -100,19 +103,19 @@ def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
 
 
 def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
-    """Return plans with only one of the storm's faults.
+    """Return plans that each have only the upgrades and one suspect: a fault that the last round's storm injected.
 
-    If a node logged an unusual `line`, that is its last fault before the line. Otherwise the last faults are tried if
-    the storm had few, or if the failure is a crash or an outage, which show at once.
+    If a node logged an unusual `line`, the suspect is the last fault on that node before the line. Otherwise the
+    suspects are the storm's last faults. Damage to data may show late, so it has suspects only if the storm had few
+    faults.
     """
     if not failure.rounds:
         return []
     rules = {by_name(rule["kind"]).name: rule for fault in failure.rounds[-1].faults for rule in reactions_of(fault)}
     events = [event for event in failure.events[-1] if event.fault in rules]
     if line is not None:
-        events = [event for event in events if event.time_ns <= line.time_ns and line.node in map(str, event.targets)][
-            -1:
-        ]
+        before_line = [event for event in events if event.time_ns <= line.time_ns]
+        events = [event for event in before_line if line.node in map(str, event.targets)][-1:]
     elif failure.symptom.harm is Harm.DATA and len(events) > FEW_FAULTS:
         return []
     suspects = list(dict.fromkeys((event.fault, event.targets) for event in reversed(events)))[:SUSPECTS]
@@ -153,7 +156,8 @@ def _smaller_storms(rounds: Rounds) -> Iterator[Rounds]:
     def repeated(fault: PlannedFault, times: int) -> Rounds:
         return [*upgrades, *[replace(episode, faults=[fault])] * times]
 
-    can_halve = storm.duration_us >= 2000 * STORM_FAILOVERS_MIN * storm.settings.get("failover_ms", 1000)
+    shortest_us = 1000 * STORM_FAILOVERS_MIN * storm.settings.get("failover_ms", 1000)
+    can_halve = storm.duration_us >= 2 * shortest_us
     halved = [replace(storm, duration_us=storm.duration_us // 2)] if can_halve else []
     with_fewer_rules = [with_reactions(storm, rules) for rules in _fewer(reactions_of(storm))]
     yield repeated(storm, STORM_REPEATS)
@@ -181,10 +185,14 @@ def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
 
 
 def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
-    """Yield plans without one fault, and then plans in which one fault is simpler."""
+    """Yield plans without one fault, and then plans in which one fault is simpler.
+
+    A simpler fault is a storm with fewer rules, a fault without its trigger, or a kill in place of a power failure.
+    """
     numbered_faults = [(number, fault) for number, episode in enumerate(rounds) for fault in episode.faults]
 
     def changed(number: int, fault: PlannedFault, *instead: PlannedFault) -> Rounds:
+        """Return the plan with `instead` in place of a fault of round `number`. An empty round is dropped."""
         faults = [*(other for other in rounds[number].faults if other is not fault), *instead]
         rest = [replace(rounds[number], faults=sorted(faults, key=lambda other: other.at_us))] if faults else []
         return [*rounds[:number], *rest, *rounds[number + 1 :]]
@@ -201,9 +209,9 @@ def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
 
 
 def _fewer(rules: Sequence[Mapping[str, Any]]) -> Iterator[list[Mapping[str, Any]]]:
-    """Yield a storm's rules without those for one kind of fault, and then without each single one.
+    """Yield subsets of a storm's rules: the first half of many, all but one kind of fault, then all but one rule.
 
-    The last rules go first, because the first ones keep a storm going.
+    The last rules are dropped first, because the first ones keep a storm going.
     """
     kinds = dict.fromkeys(rule["kind"] for rule in reversed(rules))
     if len(rules) > FEW_RULES:

@@ -138,7 +138,12 @@ class Space:
         return list(dict.fromkeys(by_name(choice.kind).name for choice in self.choices))
 
     def for_seed(self, seed: int, *, is_interpreted: bool) -> Space:
-        """Return the space from which to draw. The engine cannot preempt interpreted code, but the kernel does."""
+        """Return the space from which to draw this seed's trial: this one, or at intervals one without the engine.
+
+        The exact engine cannot preempt interpreted code, but the kernel does. So some trials of an interpreted system
+        run on real processes, unless the user has chosen the environment.
+        """
+        # The first such trial comes right after the opening trials, which have the FIRST_EXTREMES.
         is_due = is_interpreted and (seed - self.base.seed) % REAL_TIME_PERIOD == len(FIRST_EXTREMES)
         return self._without_engine if is_due and "environment" not in self.fixed else self
 
@@ -157,7 +162,8 @@ class Space:
     ) -> Trial:
         """Return the trial of a seed, without the `unusable` numbers of nodes, and if possible the `avoided` faults.
 
-        `like` replaces the settings that the seed would choose.
+        Its plan opens with the rounds of contention between threads and any extreme round, such as a long outage. The
+        storms and the random rounds follow. `like` replaces the settings that the seed would choose.
         """
         rng = Rng(seed).child("search")
         number = (seed - self.base.seed) % SEQUENCE
@@ -186,7 +192,8 @@ class Space:
         usual = [*storms, *rounds]
         has_large_values = trial.value_size != self.base.value_size
         is_large = settings.extreme is Extreme.BACKLOG or has_large_values
-        opening = extreme if has_large_values else [*contended, *extreme]  # A hang would pass for a limit on values.
+        # With large values, a hang under contention would be mistaken for the system's limit on their size.
+        opening = extreme if has_large_values else [*contended, *extreme]
         plan = plan_of([*opening, *(usual[:LARGE_ROUNDS] if extreme and is_large else usual)])
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
@@ -198,7 +205,10 @@ class Space:
         return has_values and setup.nodes in self._sizes() and setup.workloads in self._workloads()
 
     def without(self, avoided: Collection[tuple[str, str]], trial: Trial, rng: Rng) -> Trial:
-        """Return the trial with other values for these tunables. One that has no other value gets its default."""
+        """Return the trial with each `avoided` pair of tunable and value replaced by another value of that tunable.
+
+        A tunable that has no other value gets its default.
+        """
         tunables = dict(trial.tunables or {})
         for name, _ in sorted(set(tunables.items()).intersection(avoided)):
             del tunables[name]
@@ -223,7 +233,7 @@ class Space:
         return _Lazy(self._covering())
 
     def _covering(self) -> Iterator[Settings]:
-        """Yield the settings of one trial after another."""
+        """Yield the settings of successive trials, so that each pair of values occurs in proportion to its weights."""
         tunables = {name: values for name, values in self.driver.tunables.items() if name not in self.base.options}
         extremes = dict(EXTREMES)
         if not self.base.runs_in.is_deterministic:  # Minutes are cheap only in virtual time.
@@ -231,7 +241,7 @@ class Space:
         sizes = self._sizes()
         factors: list[Mapping[Any, float]] = [sizes, STORMS, extremes, self._workloads(), SMALL_LIMITS]
         factors += map(_weights_of, tunables.values())
-        # These trials are short, so they count as having few storms.
+        # The opening trials have the first three factors prescribed. They are short, so count as having few storms.
         opening = [dict(enumerate((self.base.nodes, min(STORMS), extreme))) for extreme in FIRST_EXTREMES]
         for values in covering(factors, Rng(self.base.seed).child("cover"), opening):
             nodes, storms, extreme, workloads, has_small_limits, *places = values
@@ -252,7 +262,10 @@ class Space:
         return sizes | {self.base.nodes: USUAL_SIZE_WEIGHT}
 
     def _workloads(self) -> dict[tuple[str, ...], float]:
-        """Return the workloads alone, and each of the others together with single writes, which show a loss best."""
+        """Return the combinations of workloads that trials may have, each with its weight.
+
+        Each workload runs alone. One without registers also runs with `set`, whose single writes show a loss best.
+        """
         names = self.base.workloads
         if "workloads" in self.fixed:
             return {names: 1}
@@ -281,9 +294,9 @@ class _Lazy(Generic[T]):
 
 
 def _weights_of(values: Sequence[object]) -> dict[int, float]:
-    """Return the weight of each of a tunable's values, by its place."""
+    """Return the weight of each of a tunable's values, by its index. The smallest of several numbers weighs more."""
     numbers = [value for value in values if isinstance(value, int | float) and not isinstance(value, bool)]
-    smallest = min(numbers) if len(numbers) > 1 else object()
+    smallest = min(numbers) if len(numbers) > 1 else object()  # No value equals a new object.
     return {place: SMALLEST_WEIGHT if value == smallest else 1 for place, value in enumerate(values)}
 
 

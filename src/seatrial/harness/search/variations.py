@@ -46,7 +46,10 @@ def _varied_rules(rules: Sequence[Rule], spares: Sequence[Rule], rng: Rng) -> Se
 
 
 def _rescaled(rule: Rule, rng: Rng) -> Rule:
-    """Scale the rule's delay or its duration. A time of at least 1 ms stays at least that, as a period must."""
+    """Return the rule with its delay or its duration scaled by a random factor.
+
+    No time shrinks below 1 ms, which is the shortest period, and a time that is already shorter does not shrink.
+    """
     name = rng.choice([name for name in ("delay_ms", "duration_ms") if name in rule])
     scale = log_uniform(RULE_SCALE, rng)
     return {**rule, name: [round(max(min(time_ms, 1), time_ms * scale), 2) for time_ms in rule[name]]}

@@ -118,9 +118,9 @@ def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
 
 
 def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -> dict[str, str]:
-    """Return the key prefix of each workload, by its name, whose passed check does not prove that anything was stored.
+    """Return the workloads whose passed check does not prove that anything was stored, as {name: key prefix}.
 
-    Such a checker also accepts a store that answers every read with nothing.
+    Their checker would also accept a store that answers every read with nothing.
     """
     stores = {}
     for checker, verdict in zip(checkers, verdicts, strict=True):
@@ -131,7 +131,11 @@ def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -
 
 
 def _verdict_of_conditions(record: RunRecord, stores: Mapping[str, str]) -> Verdict | None:
-    """Apply the conditions for VALID. Return None if the record claims nothing and breaks none."""
+    """Return the verdict on whether the run tested enough to be VALID, for example that its faults took effect.
+
+    The record's `claims` list the things that the run set out to test. Without them, return None unless there is a
+    problem. `stores` is the result of `_unproven_stores`.
+    """
     evidence, claims = record.evidence, record.observed.claims
     unfinished = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
     if claims is None and not (stores or unfinished or unparsable_reads(evidence.history)):

@@ -39,6 +39,7 @@ class Contention:
         self._is_disturbed = False
 
     def on_fault(self, event: FaultEvent) -> None:
+        """Queue the start of a fault that has volleys. Any other fault disturbs the volley that is in flight."""
         if event.id not in self._planned:
             self._is_disturbed = True
         elif event.type == "inject":
@@ -51,7 +52,10 @@ class Contention:
     async def run(
         self, plan: FaultPlan, workloads: Sequence[Workload], endpoints: Sequence[Endpoint], rng: Rng
     ) -> None:
-        """Serve the plan's episodes until cancelled. Workloads without linearizable registers only send faster."""
+        """Send volleys (groups of simultaneous requests) during each fault that asks for them, until cancelled.
+
+        If no workload has linearizable registers, the ordinary load sends a burst instead.
+        """
         for number, fault in enumerate(plan.faults):
             if fault.load in (Load.VOLLEYS, Load.OVERWRITING_VOLLEYS) and not fault.has(Trait.OUTAGE):
                 self._planned[number] = fault
@@ -62,8 +66,9 @@ class Contention:
             try:
                 if registers:
                     workload = registers[0].with_timeout(2 * self._timeout)
-                    own, overwrites = rng.child(str(event.id)), planned.load is Load.OVERWRITING_VOLLEYS
-                    volleys = Volleys(workload, endpoints, self._collected.recorder, own, overwrites=overwrites)
+                    fault_rng = rng.child(str(event.id))
+                    overwrites = planned.load is Load.OVERWRITING_VOLLEYS
+                    volleys = Volleys(workload, endpoints, self._collected.recorder, fault_rng, overwrites=overwrites)
                     await self._send(volleys, event)
                 else:
                     self._collected.shape.burst_for(planned.duration_us / 1e6)
@@ -107,6 +112,7 @@ class Contention:
             await cancel_and_wait([sending])
 
     def _report_silence(self, volleys: Volleys) -> None:
+        """Report the oldest request that still has no response, if there is one."""
         for request in volleys.in_flight[:1]:
             node = "" if request.node is None else f" at node {request.node}"
             self._report(

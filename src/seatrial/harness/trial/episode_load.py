@@ -30,7 +30,11 @@ def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) ->
 
 
 def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
-    """Return the load shape for a plan: which faults get load, which a backlog, and which a quiet recovery."""
+    """Return the load shape, which paces the clients around the plan's faults.
+
+    The clients keep sending during a `loaded` fault, and build up a backlog for the absent node during a `backlogged`
+    one. They are silent while the target of the quiet fault recovers.
+    """
     faults = dict(enumerate(plan.faults))
     loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}
     if trial.load_shape == "bursts" and faults:
@@ -51,6 +55,7 @@ def _quiet_fault(trial: Trial, plan: FaultPlan) -> int | None:
         return None
     if stated := [number for number, fault in enumerate(plan.faults) if fault.load is Load.QUIET_RECOVERY]:
         return stated[-1]
+    # Otherwise it is the last fault of a generated plan, unless that fault states another load.
     return len(plan.faults) - 1 if plan.faults[-1].load is Load.ANY and not trial.plan else None
 
 

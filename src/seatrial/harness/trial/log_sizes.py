@@ -53,6 +53,7 @@ class LogSizes:
                 self._records.write(msgspec.json.Encoder().encode_lines(changed))
 
     def _reopen(self) -> None:
+        """Close all files and open the nodes' current logs, to pick up those that are new or have been replaced."""
         self.close()
         for path in self._run.node(0).parent.glob("*/*.log"):
             if path.parent.name.isdecimal() and path.is_file():

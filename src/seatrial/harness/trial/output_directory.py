@@ -74,6 +74,7 @@ def _require_no_run_files(run: RunDirectory) -> None:
         raise BadTrial(f"{run.root} already holds a run; give another --out")
     if _did_not_start(run):
         return
+    # Each property of RunDirectory is the path of something that a run writes.
     paths = [getattr(run, name) for name, member in vars(RunDirectory).items() if isinstance(member, property)]
     paths += [path for pattern in OTHER_RUN_FILES for path in run.root.glob(pattern)]
     for path in filter(os.path.lexists, paths):

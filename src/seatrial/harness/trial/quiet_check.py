@@ -317,6 +317,7 @@ class QuietCheck(Observer):
                 await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=READ_BACK_S, only=reads)
 
     def _audit(self, workload: KvWorkload) -> Audit:
+        """Create an audit of the workload, with a random stream that is specific to this point of the run."""
         rng = self.rng.child(f"audit {len(self.collected.faults)} {self.collected.recorder.events}")
         return Audit(workload, self.endpoints, rng, self.timeout, LONGER_WAIT)
 
@@ -328,7 +329,10 @@ class QuietCheck(Observer):
                 self._stop_at_outage(f"after {self._last_fault()}, {refusal}")
 
     async def _write_keys_in_use(self, doubtful: Sequence[str]) -> None:
-        """Show that no key stays locked. Each is read first, so that the write hides no loss from the checkers."""
+        """Write to the last `doubtful` keys and to a sample of the used keys, to show that none stays locked.
+
+        Each key is read first, so that the write hides no loss from the checkers.
+        """
         recorder = self.collected.recorder
         for workload in auditable(self.workloads):
             if workload.needs_quiet or not self._can_check():  # A write could hide that the replicas differ.
@@ -348,6 +352,7 @@ class QuietCheck(Observer):
 
     async def _rewrite(self, workload: KvWorkload, key: str, rng: Rng) -> None:
         """Write a fresh value to the key, through one node after another, until one accepts it or the time is up."""
+        # The node that accepted the last write is tried first.
         nodes = sorted(workload.addressed_nodes(self.endpoints), key=lambda node: node != self._writer)
         deadline = self._now() + self.timeout
         while self._can_check():

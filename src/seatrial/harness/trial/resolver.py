@@ -94,7 +94,10 @@ def _with_defaults(trial: Trial, request: Mapping[str, Any], file: Trial) -> Tri
 
 
 def _is_sized(trial: Trial, file: Trial) -> bool:
-    """Return whether a run has already fitted the faults to these settings. The result also serves other seeds."""
+    """Return whether `file` was stored by a run that already fitted the faults' durations to the trial's settings.
+
+    The seed may differ, because the durations also serve other seeds.
+    """
     if file.format is None or file.planner is None:
         return False
     return replace(file, seed=trial.seed).plan_inputs == trial.plan_inputs

@@ -71,12 +71,13 @@ def _lines_with(hint: bytes, content: mmap.mmap) -> Iterator[int]:
 def _describe(first: re.Match[str], text: str) -> tuple[str, str]:
     """Return a one-line description and the text of a report. `first` matches the first line of `text`."""
     if first["undefined"]:
-        report = "\n".join([first[0], *re.findall(r"\A.*\n((?: +#\d+ .*\n)+)", text)])
+        stack = re.findall(r"\A.*\n((?: +#\d+ .*\n)+)", text)  # the frames right after the first line, if any
+        report = "\n".join([first[0], *stack])
         return f"undefined behavior at {Path(first['place']).name}: {first['undefined']}", report
     last = LAST_LINE.search(text)
     report = text[: last.end()] if last else text
     what = "a data race" if first["what"] == "DATA RACE" else first["what"]
-    for frame in FRAME.finditer(report):
+    for frame in FRAME.finditer(report):  # Name the first frame that is in the system's own code.
         function, place = filter(None, frame.groups())
         if not RUNTIME_FRAME.search(place):
             return f"{what} in {function} ({Path(place).name})", report

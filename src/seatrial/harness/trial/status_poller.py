@@ -57,7 +57,10 @@ class StatusPoll:
             self._watched_until_ns |= dict.fromkeys(event.targets, until_ns)
 
     def _on_cue(self, cue: Cue) -> None:
-        """Poll a node at once when it logs a rare line. For a node that has logged none, a message has that effect."""
+        """Poll a node at once if it shows a sign of an election.
+
+        The sign is a rare log line. For a node that has never logged one, it is an unusual message.
+        """
         if cue.node is None:
             return
         if cue.kind is CueKind.LOG:
@@ -88,7 +91,7 @@ class StatusPoll:
             await self._pause(node, min(max(pause_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
 
     async def _pause(self, node: int, seconds: float) -> None:
-        """Wait for this long, or until a cue of the node."""
+        """Wait for `seconds`, or until `_on_cue` asks for a poll of the node, but at least for CUED_INTERVAL_S."""
         await asyncio.sleep(CUED_INTERVAL_S)
         cued = self._cued[node]
         timer = asyncio.get_running_loop().call_later(max(0, seconds - CUED_INTERVAL_S), cued.set)

@@ -93,13 +93,15 @@ def _judge_without_observations(
     exits = None if run.verdict.exists() else load_crashes(run) or None
     observed = Observations(claims=_claims(trial, is_complete=not problems), unfinished=problems)
     *verdicts, assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
-    repeated = {verdict.checker for verdict in verdicts}
+    checked_again = {verdict.checker for verdict in verdicts}
     # A workload's checker is named "checker (workload)".
     cluster_checks = [stored for stored in load_summary(run.verdict).checkers if not stored.checker.endswith(")")]
-    verdicts += [_copied(stored) for stored in cluster_checks if stored.checker not in repeated]
+    verdicts += [_copied(stored) for stored in cluster_checks if stored.checker not in checked_again]
     failed = {verdict.checker for verdict in verdicts if verdict.validity is not Validity.VALID}
+    # A stored failure of the assumptions stands, unless the records have problems. Otherwise the new verdict counts.
     if problems or ASSUMPTIONS not in failed:
         verdicts = [*(verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS), assumptions]
+    # If the engine refused a call, it may have caused the violations, so INVALID becomes UNKNOWN.
     return [*map(departures.excuse, verdicts)] if departures.ENGINE in failed else verdicts
 
 

@@ -91,6 +91,7 @@ class Arrivals:
         self._sending.add(asyncio.ensure_future(self._send(lane, client)))
 
     def _open(self) -> Client:
+        """Create another spare client, with a number that no ordinary client has."""
         number = 2 * (self._workload.clients + len(self._opened)) + 1  # Odd clients have no session, so never retry.
         self._opened.append(self._workload.client(self._endpoints, number, self._rng.child(f"spare {number}")))
         return self._opened[-1]

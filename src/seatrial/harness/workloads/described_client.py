@@ -127,6 +127,7 @@ class DescribedClient(Client):
 
 
 def _field(answer: object, path: str) -> object:
+    """Return the value at `path` in a JSON response, or None if there is none."""
     with suppress(LookupError):
         return value_at(answer, path)
     return None

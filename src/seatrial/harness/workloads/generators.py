@@ -133,7 +133,10 @@ class RegisterGenerator:
         return self.single_write(node)
 
     def _key_at_risk(self) -> _Key | None:
-        """Among single writes, sometimes return the key of the last one, which an outdated node lacks first."""
+        """Sometimes return the key of the last acknowledged write, and otherwise None.
+
+        An outdated node is most likely to lack that key. It is returned only if some writes get keys of their own.
+        """
         return self._written if self.single_writes and self.rng.chance(READ_AT_RISK_CHANCE) else None
 
     def _single_key(self) -> _Key | None:

@@ -64,11 +64,13 @@ async def _read_plain(reader: asyncio.StreamReader, data: bytes) -> Response | N
     head = _PLAIN_HEAD.match(data)
     if head is None:
         return None
-    fields = [line.partition(":") for line in head[3].decode().splitlines()]
+    version, status_code, header_lines = head[1], head[2], head[3]
+    fields = [line.partition(":") for line in header_lines.decode().splitlines()]
     headers = {name.lower(): value.strip() for name, _, value in fields}
-    if len(headers) < len(fields) or headers.keys() & {"transfer-encoding", "content-encoding"}:
+    has_repeated_header = len(headers) < len(fields)
+    if has_repeated_header or headers.keys() & {"transfer-encoding", "content-encoding"}:
         return None
-    status = int(head[2])
+    status = int(status_code)
     declared = headers.get("content-length", "0" if status in _WITHOUT_BODY else "")
     if not declared.isdigit() or len(declared) > 10:
         return None
@@ -76,7 +78,7 @@ async def _read_plain(reader: asyncio.StreamReader, data: bytes) -> Response | N
     body = bytearray(data[head.end() :])
     while len(body) < length:
         body += await _more(reader)
-    keeps_connection = head[1] == b"1.1" and "close" not in headers.get("connection", "").lower()
+    keeps_connection = version == b"1.1" and "close" not in headers.get("connection", "").lower()
     return Response(status, headers, bytes(body[:length]), keeps_connection, bytes(body[length:]))
 
 

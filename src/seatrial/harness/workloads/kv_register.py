@@ -99,6 +99,7 @@ class KvWorkload:
         self._generator: RegisterGenerator | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        """Prepare the store, and find out whether sessions span nodes and whether only the leader serves clients."""
         places = self._places(endpoints)
         self._nodes = [endpoint.node for endpoint in places]
         await self._prepare(places, timeout)
@@ -147,6 +148,7 @@ class KvWorkload:
         )
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        """Create the client with this number. The last of several may tour: it reads from each node in turn."""
         places = self._places(endpoints)
         client = self._plain_client(places, number, rng)
         if self.is_leader_only:
@@ -207,6 +209,11 @@ class KvWorkload:
         return is_http and self.retry_pause_s > 0 and all(place.sessions for place in self._places(endpoints))
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        """Return the reads that end a run: by default, of every key from every node.
+
+        A sampled run reads only some keys, each from one node. If only the leader serves clients, or digests compare
+        the replicas, just the last keys of linearizable registers are read from every node.
+        """
         keys = self._generator.keys if self._generator is not None else ()
         if self._is_sampled:
             written = [key for key in keys if self.registers.last_written(key) is not None] or keys

@@ -19,7 +19,11 @@ PAUSE_S: Final = 0.1
 
 
 async def is_leader_only(endpoints: Sequence[Endpoint], new_client: Callable[[], Client], key: str) -> bool:
-    """Return whether only the leader serves clients. Unless the system declares that, read `key` from each node."""
+    """Return whether only the leader serves clients.
+
+    Unless the system declares that, read `key` from all nodes repeatedly. The result is true once one node has served
+    the read and all others have refused it, at two times that are at least REFUSING_S apart.
+    """
     if len(endpoints) == 1 or endpoints[0].serves is not None:
         return len(endpoints) > 1 and endpoints[0].serves == "leader"
     now = asyncio.get_running_loop().time

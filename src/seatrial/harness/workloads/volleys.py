@@ -69,20 +69,24 @@ class Volleys:
         # Odd clients have no session, so never retry.
         numbers = [2 * (workload.clients + index) + 1 for index in range(max(SIZES))]
         self._clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in numbers]
+        # The id under which each client appears in the history.
         self._logical = {client: record.new_client() for client in self._clients}
 
     async def close(self) -> None:
         await asyncio.gather(*(client.close() for client in self._clients))
 
     async def send(self) -> None:
-        """Send one volley, and wait for its responses."""
+        """Send one volley, and wait for its responses.
+
+        A random mix from MIXES gives each of a few clients a series of operations, and they all start nearly at once.
+        """
         rng = self._rng
         mix = rng.choice([mix for mix in MIXES if self._suits(mix)]) if self._workload.reads else ONLY_INSERTS
         key, node = self._choose_key(), self._choose_node()
         is_spread, delay_s = rng.chance(SPREAD_CHANCE), rng.choice(DELAYS_S)
         is_inserting = all(series[0] == INSERT for series in mix)
         self._has_failed = False
-        if mix[0][0] == "cas" and self._latest.get(key) is None:
+        if mix[0][0] == "cas" and self._latest.get(key) is None:  # A compare-and-set needs a known value.
             await self._perform_all(self._clients[0], ["write"], key, node)
         others = [rng.choice(mix[1:]) for _ in range(rng.choice(SIZES) - 1)]
         async with asyncio.TaskGroup() as group:
@@ -95,7 +99,7 @@ class Volleys:
             await self._perform_all(self._clients[0], ["read"], key, self._choose_node())
 
     def _suits(self, mix: Sequence[Series]) -> bool:
-        """The first operation of a mix is its subject."""
+        """Return whether these volleys can use a mix. That depends on the first operation of its first series."""
         if mix[0][0] == INSERT:
             return not self._overwrites
         if mix[0][0] == RESENT:
@@ -103,6 +107,7 @@ class Volleys:
         return mix[0][0] != "cas" or (self._has_cas and self._workload.registers.has_cas)
 
     def _choose_key(self) -> str:
+        """Return the key for the next volley: at random a new one, an earlier one, or the same as last time."""
         chance = NEW_KEY_CHANCE_IF_OVERWRITING if self._overwrites else NEW_KEY_CHANCE
         if self._workload.reads and (not self._latest or self._rng.chance(chance)):
             self._key = self._workload.registers.single_write(None).key or ""
@@ -111,12 +116,14 @@ class Volleys:
         return self._key
 
     def _choose_node(self) -> int | None:
+        """Return the node that accepted the last write, or a random one: sometimes, and always after a failure."""
         stays = self._workload.is_leader_only or not self._rng.chance(OTHER_NODE_CHANCE)
         return self._writer if stays and not self._has_failed else self._rng.choice(self._nodes)
 
     async def _perform_all(
         self, client: Client, series: Series, key: str, node: int | None, delay_s: float = 0
     ) -> None:
+        """Perform a series of operations in order, after a delay. Those after an insert use the inserted key."""
         await asyncio.sleep(delay_s)
         async with asyncio.TaskGroup() as copies:
             for name in series:
@@ -125,6 +132,7 @@ class Volleys:
                 await self._perform(_Resending(self._session(), copies) if name == RESENT else client, request)
 
     def _request(self, name: str, key: str, node: int | None) -> Request:
+        """Build the request for an operation of a series. A compare-and-set that is not possible becomes a write."""
         registers = self._workload.registers
         if name == INSERT:
             return registers.single_write(node)
@@ -140,6 +148,10 @@ class Volleys:
         return [self._workload.client(self._endpoints, 0, self._rng.child(name)) for _ in range(2)]
 
     async def _perform(self, client: Client, request: Request) -> None:
+        """Perform a request and record it in the history.
+
+        After an unknown outcome the request may still take effect, so the client continues under a new id.
+        """
         logical = self._logical.pop(client) if client in self._logical else self._record.new_client()
         self.in_flight.append(request)
         try:
@@ -154,6 +166,7 @@ class Volleys:
             self._logical[client] = logical
 
     def _learn(self, request: Request, completion: Completion) -> None:
+        """Update the state that guides later requests: the support for cas, the latest values and the node to use."""
         if completion.error == NO_VERSION:
             self._has_cas = False
         elif completion.type is not OpType.OK and completion.error != "mismatch":
@@ -176,6 +189,7 @@ class _Resending:
         self._copies = copies
 
     async def perform(self, request: Request) -> Completion:
+        """Send both copies, and return the first acknowledgement. Without one, the outcome is unknown."""
         tasks = [self._copies.create_task(_once(client, request)) for client in self._session]
         for outcome in asyncio.as_completed(tasks):
             if (completion := await outcome).type is OpType.OK:
