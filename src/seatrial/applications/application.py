@@ -239,6 +239,7 @@ class Applications:
         since_ns = self._records.recorder.since_begin_ns(1000 * first_input_ms) if first_input_ms else self._began_ns
         active = await self._faults.as_if_healed()
         faults = faults_since([*self._records.faults, *active], since_ns)
+        # `bit` is whether a fault took effect, or None if that is not known yet.
         effective_kinds = {event.fault for event in faults if event.bit}
         # The evidence of some faults can be read only once they are healed.
         undecided_kinds = {event.fault for event in active if event.bit is None} - effective_kinds

@@ -73,11 +73,15 @@ class _Service:
         self.completions.append(completion)
 
     def discount(self, waits: Iterable[tuple[int, int]]) -> None:
-        """Stop counting some operations as in flight. `waits` holds the entries at which each starts and ends."""
+        """Stop counting some operations as in flight.
+
+        `waits` holds the positions in the timeline at which each of these operations starts and ends.
+        """
         changes = array("i", [0]) * len(self.active)
         for start, end in waits:
             changes[start] -= 1
             changes[end] += 1
+        # The running sum of the changes is minus the number of these operations in flight at each position.
         self.active = array("i", map(add, self.active, accumulate(changes)))
 
     def end_after(self, end_ns: int) -> int:

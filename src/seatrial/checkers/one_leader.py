@@ -48,13 +48,15 @@ class Tenure:
             return True
         if len(self.samples) < CONFIRMING_SAMPLES:
             return False
+        # Progress is measured up to this status, so that the last status can repeat the claim.
         last_but_one = self.samples[-2]
         indexes = [max(sample.commit_index or 0, sample.last_applied or 0) for sample in self.samples]
-        first_step = next((index for index in indexes if index > indexes[0]), indexes[0])
-        inherited = first_step if terms_lag else indexes[0]
-        index_later = last_but_one.commit_index if last_but_one.last_applied is None else last_but_one.last_applied
-        if index_later is not None:
-            return index_later > inherited
+        first_advance = next((index for index in indexes if index > indexes[0]), indexes[0])
+        # If reported terms lag, the first advance may only commit entries of an earlier term, so it is not progress.
+        inherited_index = first_advance if terms_lag else indexes[0]
+        later_index = last_but_one.commit_index if last_but_one.last_applied is None else last_but_one.last_applied
+        if later_index is not None:
+            return later_index > inherited_index
         return _acknowledged_a_write(history, self.first.node, self.first.time_ns, last_but_one.time_ns)
 
 
@@ -73,17 +75,20 @@ def _acknowledged_a_write(history: History, node: int, begin_ns: int, end_ns: in
 
 
 def tenures_of(samples: Iterable[StatusSample]) -> list[Tenure]:
-    """Return the tenures in the order of their beginnings. `samples` are responses, in the order of time."""
+    """Return each run of consecutive statuses in which a node claimed to lead one term, the earliest first.
+
+    `samples` must be the statuses that nodes returned, in the order of time.
+    """
     by_replica: dict[tuple[str, int], list[StatusSample]] = defaultdict(list)
     for sample in samples:
         by_replica[sample.group, sample.node].append(sample)
     tenures = []
     for replica_samples in by_replica.values():
         earlier: list[StatusSample] = []
-        for (role, term, _), alike in groupby(
+        for (role, term, _), consecutive in groupby(
             replica_samples, lambda status: (status.role, status.term, status.incarnation)
         ):
-            claims = list(alike)
+            claims = list(consecutive)
             if role == "leader" and term is not None:
                 was_leader = any(status.role == "leader" and status.term != term for status in earlier[-1:])
                 was_elected = _shows_campaign(earlier, claims[0])

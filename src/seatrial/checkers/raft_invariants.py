@@ -63,6 +63,7 @@ class RaftInvariants:
         """Return the tenures in which a node certainly led its term, given that statuses are not atomic."""
         if self.rolls_back:  # Two branches of the history may give themselves the same number.
             return []
+        # A node that seems to lead two terms with no election between them reports its term later than its role.
         terms_lag = any(tenure.was_leader_before for tenure in tenures)
         return [tenure for tenure in tenures if tenure.is_confirmed(evidence.history, terms_lag=terms_lag)]
 

@@ -196,9 +196,10 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
 
 
 def _needs_exploring(recipe: Recipe, outcome: ExperimentResult) -> bool:
-    """Return whether a finding's replay has passed, so that a new exploration must show that the bug has not moved.
+    """Return whether a finding's replay has passed, but a new exploration must still confirm the fix.
 
-    Exploring a cluster takes many minutes, so there it is enough that the replay has injected its faults.
+    A change may only have moved the bug to another point. Exploring a cluster takes many minutes, so there it is enough
+    that the replay has injected its faults.
     """
     still_fails = bool(outcome.kinds - {Harm.PARTIAL})
     if still_fails or _is_remark(recipe) or not recipe.replays:

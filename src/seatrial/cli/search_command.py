@@ -176,6 +176,7 @@ class _Search:
             for file in self._memory_files:
                 self._memory.save(file)
             self._add(job.trial, verdict)
+            # A trial that only showed that the system cannot start with its number of nodes does not count.
             if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
                 remedy = "; try --env local" if job.trial.runs_in.has_engine else ""
                 return f"none of the first trials could be completed{remedy}"
@@ -214,21 +215,22 @@ class _Search:
             self.save(UNFINISHED)
         rounds = finding.failure.rounds
         is_exhausted = trial is None and is_short(rounds)
-        # A storm draws its faults, so one that passes without a rule does not show that the rule is needed.
+        # A storm injects random faults by rules, so a pass without one rule does not show that the rule is needed.
         self._campaign.settle(finding, is_minimal=is_exhausted and not has_storm(rounds))
         for place in self._root.glob("retry-*"):
-            with suppress(OSError):  # It holds an example.
+            with suppress(OSError):  # A directory that holds a finding's example is not empty, and stays.
                 place.rmdir()
 
     def _next_candidate(self, finding: Finding, tried: Sequence[Trial]) -> Trial | None:
         """Return the most promising smaller trial for a finding that has not been tried, or None.
 
-        A long plan or a storm depends more on chance, so its candidates are also tried with a second seed.
+        A long plan or a storm (faults injected at random by rules) depends more on chance, so its candidates are also
+        tried with a second seed.
         """
         trial, rounds = finding.example.trial, finding.failure.rounds
         cause = self._campaign.cause_of(finding)
-        line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
-        single_faults = without_storm(finding.failure, line)
+        unusual_log_line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
+        single_faults = without_storm(finding.failure, unusual_log_line)
         reduced = candidates(rounds, may_kill=Kill.name in self._space.kinds)
         plans = [plan_of(candidate) for candidate in (*single_faults, *reduced)]
         seeds = [trial.seed] if is_short(rounds) and not has_storm(rounds) else [trial.seed, trial.seed + 1]
@@ -236,12 +238,16 @@ class _Search:
         return next((candidate for candidate in smaller if candidate not in tried), None)
 
     def _may_shrink(self, runs: int) -> bool:
-        """Return whether the budget allows another attempt at shrinking a finding that has had `runs` of them."""
-        share = self._shrinking_s / max(self._repeats.budget_s or math.inf, SHRINK_BUDGET_S_MIN)
+        """Return whether the budget allows another attempt at shrinking a finding that has had `runs` of them.
+
+        The time for all shrinking is limited to a share of the budget. A finding's first attempts may use a larger
+        share.
+        """
+        share_spent = self._shrinking_s / max(self._repeats.budget_s or math.inf, SHRINK_BUDGET_S_MIN)
         runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
         if runs < SHRINK_RUNS_MIN:
-            return share < SHRINK_SHARE_MAX
-        return share < SHRINK_SHARE and runs < runs_max
+            return share_spent < SHRINK_SHARE_MAX
+        return share_spent < SHRINK_SHARE and runs < runs_max
 
 
 def _job_of(trial: Trial) -> Job:

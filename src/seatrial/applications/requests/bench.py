@@ -153,7 +153,11 @@ class RequestBench:
         return is_hit
 
     async def _until_caught(self, number: int, sending: asyncio.Task[None]) -> None:
-        """Wait until the request has failed once, has finished, or has had the time to reach each of its commits."""
+        """Wait until request `number` has failed once, has finished, or has had time to reach all its commits.
+
+        This is needed if the application also commits the same transaction by itself, because the first commit that the
+        fault hits may then not be the request's.
+        """
 
         async def has_begun() -> bool:
             return sending.done() or self.last_number >= number

@@ -143,7 +143,7 @@ class RequestExploration:
     def _strays(self, outcome: ObservedEffects, earlier: Counter[str]) -> list[str]:
         """Return the effects that have appeared since `earlier`, and belong to no request.
 
-        An application that produces such effects without any fault has none.
+        Return [] if the application produces such effects even without a fault, because their cause is then unknown.
         """
         if not self._can_tell_strays:
             return []

@@ -162,6 +162,7 @@ class RequestFeed:
 
 
 def open_http(feed: Feed, login: httpx.Auth | None = None) -> httpx.AsyncClient:
+    """Create the HTTP client for a feed, whose `topic` is the URL. It has no timeout and ignores proxy variables."""
     is_tls = str(feed.topic).lower().startswith("https")  # Loading the certificates is slow.
     return httpx.AsyncClient(trust_env=False, timeout=None, verify=is_tls, auth=login)
 

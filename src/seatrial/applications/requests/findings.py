@@ -265,13 +265,16 @@ def _fix(name: str, numbers: Sequence[int], source: Effects, log: ExplorationLog
 
 
 def _strays(explored: Explored) -> Iterator[_DamageAtCommit]:
-    """Yield a finding for each effect that belongs to no request, if every attempt of an experiment produced one."""
+    """Yield a finding for each commit whose failure reproducibly leaves an effect that belongs to no request.
+
+    An experiment counts only if ATTEMPTS of its requests each left such an effect.
+    """
     log = explored.log
-    effect_of = {number: effect for effect, number in log.strays if number in log.experiments and number is not None}
-    attempts = [log.experiments[number] for number in effect_of]
-    reproduced = [number for number in effect_of if attempts.count(log.experiments[number]) >= ATTEMPTS]
+    stray_of = {number: effect for effect, number in log.strays if number in log.experiments and number is not None}
+    attempts = [log.experiments[number] for number in stray_of]
+    reproduced = [number for number in stray_of if attempts.count(log.experiments[number]) >= ATTEMPTS]
     for group in _by_commit(reproduced, log):
-        symptom = f"request {group[0]} left the effect {effect_of[group[0]][:80]!r}, which belongs to no request"
+        symptom = f"request {group[0]} left the effect {stray_of[group[0]][:80]!r}, which belongs to no request"
         yield _DamageAtCommit(STRAY, group, symptom, FIXES[STRAY])
 
 

@@ -109,6 +109,7 @@ async def final_outcome(cluster: Cluster, shape: Shape, sent: Mapping[int, Sent]
         ]
         is_missing = any(wrong["lost"] or NEVER_COMPLETES in wrong for wrong in wrong_by_source)
         is_wrong = any(any(wrong.values()) for wrong in wrong_by_source)
+        # A missing effect may still arrive, but waiting does not remove a surplus one unless a job is pending.
         return is_wrong and not is_missing and not outcome.pending
 
     return await settled_outcome(cluster, shape, is_decided)

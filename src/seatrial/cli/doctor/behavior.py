@@ -79,6 +79,8 @@ async def _survival(cluster: ProcessCluster, registers: KvWorkload) -> Observati
     if await _is_visible(cluster, registers, key):
         return Observation("an acknowledged write survived a kill of all nodes")
     now = asyncio.get_running_loop().time
+    # The first read missed the write, but the nodes may still be replaying their logs. `needs_quiet` means that reads
+    # are not linearizable, so a stale one is allowed.
     deadline = now() + (REQUEST_S if registers.needs_quiet else REPLAY_S + (cluster.driver.failover_time or 0))
     while now() < deadline:
         await asyncio.sleep(PAUSE_S)

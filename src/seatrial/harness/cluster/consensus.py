@@ -34,7 +34,8 @@ class Consensus:
     def disagreement(self, statuses: StatusByNode, nodes: Collection[int]) -> str | None:
         """Return why the nodes are not in consensus, or None if they are.
 
-        A leader's uncommitted tail counts as consensus once the statuses have stood still for long enough.
+        A leader may have uncommitted entries at the end of its log (a tail). If that is the only difference, it is
+        accepted once the statuses have not changed for `standstill_s`.
         """
         reason = disagreement(statuses, nodes)
         tails = self._statuses_with_tails(statuses, nodes) if reason else []
@@ -64,6 +65,8 @@ class Consensus:
 
     def _have_caught_up(self, replicas: Sequence[NodeStatus]) -> bool:
         """Return whether each replica has applied all that it or the leader knows to be committed."""
+        # A replica may report only one of its commit index and applied index, which then stands in for the other.
+        # Assuming a commit index can hide a stuck leader, so it is done only if later requests would reveal one.
         if self._requests_follow:
             replicas = [_with_commit_index(replica) for replica in replicas]
         replicas = [_with_applied_index(replica) for replica in replicas]

@@ -49,7 +49,10 @@ class Cues:
         self._listeners: list[Callable[[Cue], None]] = []
 
     def emit(self, cue: Cue) -> None:
-        """Pass a cue to every listener, and remember the winner of an election."""
+        """Pass a cue (an event that can trigger a fault) to every listener, and remember the winner of an election.
+
+        The cue of a rare log line is then emitted a second time, as RARE_LOG.
+        """
         if cue.kind is CueKind.ELECTION:
             self.leader = cue.node
         for listener in tuple(self._listeners):
@@ -58,12 +61,15 @@ class Cues:
             self.emit(replace(cue, kind=CueKind.RARE_LOG))
 
     def _counts_as_rare(self, line: str) -> bool:
-        """Count one occurrence of a log line, and return whether the line is among the rarest."""
+        """Count one occurrence of a log line, and return whether the line is rare.
+
+        It is rare if the lines that are no more frequent than it make up at most RARE_SHARE of all occurrences.
+        """
         if line not in self._lines and len(self._lines) >= LINES_MAX:  # The lines contain text that always differs.
             return False
         self._lines[line] += 1
-        as_rare = sum(count for count in self._lines.values() if count <= self._lines[line])
-        return as_rare <= RARE_SHARE * self._lines.total()
+        rare_occurrences = sum(count for count in self._lines.values() if count <= self._lines[line])
+        return rare_occurrences <= RARE_SHARE * self._lines.total()
 
     def observe_status(self, status: NodeStatus) -> None:
         """Emit a cue if the status shows a leader that is newer than the last one."""

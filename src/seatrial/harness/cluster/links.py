@@ -291,9 +291,7 @@ class Links:
         await self._collect(added, fault)
 
     async def _has_taken_effect(self, added: Sequence[tuple[Link, ToxicPosition, str]], so_far: LinkFault) -> bool:
-        """Update the evidence `so_far` from the toxics that were added, and return whether they have affected any
-        traffic.
-        """
+        """Update the evidence `so_far` from the `added` toxics, and return whether they have affected any traffic."""
         await self._collect(added, so_far)
         return so_far.bit
 

@@ -154,7 +154,10 @@ class Machines(ABC):
     def preempting(
         self, node: int, rarity: int, longest_ms: float, counted: Counter[str]
     ) -> AbstractAsyncContextManager[None]:
-        """Hold the node's threads during the block, about once in `rarity` turns. `counted` receives the holds."""
+        """Suspend one of the node's threads about once in `rarity` scheduling turns, while the context is open.
+
+        `counted` receives the number of suspensions. This requires the engine, so the default raises CannotRunHere.
+        """
         raise CannotRunHere(WITHOUT_ENGINE)
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:

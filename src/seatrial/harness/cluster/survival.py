@@ -25,6 +25,7 @@ def total_crash_of(traits: Collection[Trait]) -> str:
 
 def declares_survival(driver: Driver) -> bool:
     """Return whether the driver sets `survives_on_all_nodes`, even if only to its default."""
+    # The default is this very object, so an equal value that a driver has set is not identical to it.
     return driver.survives_on_all_nodes is not TOTAL_CRASHES
 
 
@@ -51,6 +52,7 @@ class Survival:
         """Note the files that the nodes have before the load, such as their configuration. Those are not data."""
         if self._is_observable() and not self._stores_data:
             files = self._small_files()
+            # Files that are too many, too large or unreadable are taken to be data.
             self._stores_data = files is None
             self._files_before = files or {}
 
@@ -73,13 +75,14 @@ class Survival:
         return ""
 
     def _is_observable(self) -> bool:
-        """Return whether the nodes' files must show that they store data.
+        """Return whether the nodes' files decide if the system stores data.
 
-        A driver's declaration overrides the files. Those of simulated nodes and of containers cannot be read.
+        They do not if the driver declares `survives_on_all_nodes`, or if the files cannot be read because the nodes are
+        simulated or in containers.
         """
         cluster = self._cluster
-        is_elsewhere = cluster.answers_at_once or cluster.driver.container or cluster.driver.named_nodes
-        return not (is_elsewhere or declares_survival(cluster.driver))
+        has_unreadable_files = cluster.answers_at_once or cluster.driver.container or cluster.driver.named_nodes
+        return not (has_unreadable_files or declares_survival(cluster.driver))
 
     def _has_stored_data(self) -> bool:
         """Return whether a node has created or changed a file since `begin`."""

@@ -240,6 +240,7 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
 
 
 def _require_known_options(system: str, options: Mapping[str, Any]) -> None:
+    """Raise ValueError for an option that a built-in system lacks. A system that lists none checks them itself."""
     known = BUILT_IN[system].options
     for name in options:
         if known and name not in (*known, programs.OPTION):

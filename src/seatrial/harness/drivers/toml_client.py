@@ -43,11 +43,11 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
     if not table.python:
         return {"kv": _described(table).configured(**attributes)}
     try:
-        kind = found(_beside(table.python, here), Client, "client").configured(**attributes)
+        client_class = found(_beside(table.python, here), Client, "client").configured(**attributes)
     except ValueError as error:
         problems.append(f"[client] python: {error}")
         return {}
-    return dict.fromkeys(table.workloads or WORKLOADS, kind)
+    return dict.fromkeys(table.workloads or WORKLOADS, client_class)
 
 
 def _beside(reference: str, here: Path) -> str:
@@ -67,6 +67,7 @@ def _described(table: ClientTable) -> type[DescribedClient]:
 
 
 def _template(request: HttpRequest, method_without_body: str) -> RequestTemplate:
+    """Convert a request of the [client] table to a template. With a body, the default method is POST."""
     has_body = request.json is not None or request.body is not None
     method = request.method or ("POST" if has_body else method_without_body)
     return RequestTemplate(method=method.upper(), path=request.path, json=request.json, body=request.body)
@@ -120,6 +121,9 @@ def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ..
 
 
 def _unknown_placeholders(name: str, text: str, known: tuple[str, ...]) -> Iterator[str]:
+    """Yield a message for each {word} in the text of the setting `name` that is not among the `known` placeholders."""
     for word in dict.fromkeys(_WORD_IN_BRACES.findall(text)):
         if word not in known:
-            yield f"{name}: {unknown_name_message('placeholder', f'{{{word}}}', [f'{{{valid}}}' for valid in known])}"
+            known_in_braces = [f"{{{valid}}}" for valid in known]
+            message = unknown_name_message("placeholder", f"{{{word}}}", known_in_braces)
+            yield f"{name}: {message}"

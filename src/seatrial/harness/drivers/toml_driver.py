@@ -266,15 +266,19 @@ class TomlDriver(Driver):
         return self._words.command(template, words) if template else ()
 
     def _with_own_arguments(self, command: Sequence[str], node: Node) -> list[str]:
-        """Insert the arguments that bootstrap or join. They are appended if no command has a slot for them."""
+        """Return the command with the bootstrap arguments for node 1, or the join arguments for any other node.
+
+        They replace their slot, a word such as `{*join_arguments}`, and the other slot is removed. They are appended if
+        no command has their slot.
+        """
         system = self._system
         slot, arguments = (
             (JOIN_SLOT, system.join_arguments) if node.id > 1 else (BOOTSTRAP_SLOT, system.bootstrap_arguments)
         )
         if slot not in (*system.command, *system.first_command):
             command = [*command, slot]
-        slots = dict.fromkeys(ARGUMENT_SLOTS, ()) | {slot: arguments}
-        return [part for word in command for part in slots.get(word, (word,))]
+        replacements = dict.fromkeys(ARGUMENT_SLOTS, ()) | {slot: arguments}
+        return [part for word in command for part in replacements.get(word, (word,))]
 
     def environment(self, node: Node) -> Mapping[str, str]:
         words = self._words.of_node(node)

@@ -104,13 +104,17 @@ def _parts(prefix: str, address: Address) -> dict[str, str]:
 
 
 def _format_string(template: str, words: Words) -> str:
-    """Return the text with its literal braces doubled, unless they already are. JSON and HCL then need no escapes."""
+    """Return a template as a format string, with its literal braces doubled, so that JSON and HCL need no escapes.
+
+    A template that already is a format string, or whose braces are unbalanced, is returned unchanged.
+    """
     with suppress(ValueError):
         fields = [(name, spec) for _, name, spec, _ in Formatter().parse(template) if name is not None]
         if all(name in words or (re.fullmatch(_NAME, name) and not spec) for name, spec in fields):
             return template
     if template.count("{") != template.count("}"):
         return template
+    # Group 1 is a placeholder or an escaped {{word}}, which is kept. Any other match is a single brace.
     return _PLACEHOLDER_OR_BRACE.sub(lambda match: match[1] or match[0] * 2, template)
 
 

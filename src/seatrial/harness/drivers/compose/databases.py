@@ -95,7 +95,12 @@ DATABASES: Final = (
 
 
 def database_of(service: Service) -> Database | None:
-    """Return the database that a service runs, judging by the name of its image, unless its port is unknown."""
+    """Return the database that a service runs, judging by the name of its image.
+
+    Return None if the image is not a known database, if the service runs only a client such as psql, or if it lists TCP
+    ports and the database's port is not among them.
+    """
+    # For example, "docker.io/library/postgres:16" gives "postgres".
     name = re.split(r"[:@.]", service.image.rpartition("/")[2])[0]
     kind = next((database for database in DATABASES if re.fullmatch(database.images, name)), None)
     command = " ".join([*(service.entrypoint or ()), *(service.command or ())])
@@ -107,6 +112,7 @@ def database_of(service: Service) -> Database | None:
 
 def _with_port(kind: Database, service: Service) -> Database:
     """Return the database with the port that the service's command or variables set."""
+    # This matches "--port=N", "--port N", "port=N", "port N", "-p N" and "-PN".
     ports = re.findall(r"(?:(?<![\w-])(?:--)?port[= ]|(?<!\S)-[pP] ?)(\d+)\b", " ".join(service.command or ()))
     ports += [service.variables().get(name, "") for name in kind.port_variables]
     return kind._replace(port=next((int(port) for port in ports if _is_port(port)), kind.port))

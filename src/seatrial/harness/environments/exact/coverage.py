@@ -73,7 +73,7 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
         }
 
     def merged(self, other: Coverage) -> Coverage:
-        """Return the blocks that either run has reached. The result has no holds."""
+        """Return the blocks that either run has reached. The records of held (suspended) threads are dropped."""
         programs = {program.hash: program for program in self.programs}
         for program in other.programs:
             known = programs.get(program.hash, program)

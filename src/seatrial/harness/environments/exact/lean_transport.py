@@ -24,6 +24,10 @@ class LeanClient(httpx.AsyncClient):
         self._built: dict[tuple[str, str, str], httpx.Request] = {}
 
     async def request(self, method: str, url: httpx.URL | str, **options: Any) -> httpx.Response:
+        """Send a request. A simple one over plain HTTP is built only once, and goes straight to the transport.
+
+        This skips most of httpx's work for a repeated request, such as a status poll.
+        """
         is_plain = isinstance(url, str) and url.startswith("http://") and "@" not in url
         if not is_plain or options.keys() - {"json"} or self.cookies:
             return await super().request(method, url, **options)

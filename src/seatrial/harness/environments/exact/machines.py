@@ -136,15 +136,22 @@ class ExactMachines(Machines):
 
     @asynccontextmanager
     async def preempting(self, node: int, rarity: int, longest_ms: float, counted: Counter[str]) -> AsyncIterator[None]:
+        """Let the engine suspend one of the node's threads about once in `rarity` turns, while the context is open.
+
+        `counted` receives the number of suspensions. When the context closes while others are open for the node, the
+        one with the lowest `rarity` applies.
+        """
         active = self._preemptions[node]
         settings = rarity, round(longest_ms * 1e6)
         active.append(settings)
-        before = control(Request.PREEMPT_DENSELY, node, *settings)
+        # The engine returns the number of the node's suspensions so far.
+        held_before = control(Request.PREEMPT_DENSELY, node, *settings)
         try:
             yield
         finally:
             active.remove(settings)
-            counted["threads_held"] += control(Request.PREEMPT_DENSELY, node, *min(active, default=(0, 0))) - before
+            remaining = min(active, default=(0, 0))  # (0, 0) restores the engine's default.
+            counted["threads_held"] += control(Request.PREEMPT_DENSELY, node, *remaining) - held_before
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         return damaged(self._data(node), files, rng, cut=cut, spared=self._configuration)

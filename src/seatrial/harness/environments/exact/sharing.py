@@ -55,6 +55,7 @@ class Sharing:
         self._included = _paths_in(INCLUDE)
         self._checkouts = [root for path in own_paths for root in self._checkout_of(path.resolve())]
         python_directories = (sys.prefix, sys.base_prefix, site.getusersitepackages(), PACKAGE, cache_directory())
+        # A program at PREFIX/bin/NAME or PREFIX/lib/NAME shows that software is installed in PREFIX.
         programs = [os.path.realpath(path) for path in opened if INSTALLATION.fullmatch(path) and _is_program(path)]
         prefixes = {match[1] for path in programs if (match := INSTALLATION.fullmatch(path))}
         self._installations = [Path(path).resolve() for path in (*python_directories, *filter(None, prefixes))]
@@ -73,10 +74,10 @@ class Sharing:
 
         A root that holds all kinds of files, such as the home directory, does not count.
         """
-        general = {Path("/"), Path("/tmp"), *(self._home / name for name in SHARED_BY_APPLICATIONS)}
+        too_general = {Path("/"), Path("/tmp"), *(self._home / name for name in SHARED_BY_APPLICATIONS)}
         if path.is_relative_to(self._home):
-            general |= {self._home, *self._home.parents}
-        return not {path, *path.parents}.isdisjoint(set(roots) - general)
+            too_general |= {self._home, *self._home.parents}
+        return not {path, *path.parents}.isdisjoint(set(roots) - too_general)
 
     def allows(self, name: str) -> bool:
         """Return whether the file at a path may be shared. A link must be allowed under both of its names."""

@@ -28,12 +28,15 @@ def table_directory() -> Path:
 
 @contextmanager
 def disassembling() -> Iterator[int]:
-    """Yield the value for `Settings.disassembler`, and answer the engine's requests in a thread."""
-    ours, engines = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    """Run a thread that disassembles programs on the engine's request, and yield the engine's socket descriptor.
+
+    The descriptor is the value for `Settings.disassembler`.
+    """
+    our_end, engine_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
     # The thread ends when the engine's end is closed. An interrupt does not wait for a long analysis.
-    threading.Thread(target=_serve, args=(ours,), daemon=True).start()
-    with engines:
-        yield engines.fileno()
+    threading.Thread(target=_serve, args=(our_end,), daemon=True).start()
+    with engine_end:
+        yield engine_end.fileno()
 
 
 def _serve(channel: socket.socket) -> None:

@@ -49,7 +49,10 @@ class Decoded:
 
 
 def decode(code: bytes, start: int) -> Decoded:
-    """Return the notable addresses of the function at `start`, or none if its decoding is in doubt."""
+    """Disassemble the function at address `start`, and return its blocks, calls and atomic instructions.
+
+    The result is empty if the decoding is in doubt, because a misplaced breakpoint would corrupt the program.
+    """
     return _Sweep(code, start).reachable()
 
 
@@ -82,6 +85,7 @@ class _Sweep:
                 self._note_special(instruction)
 
     def _note_special(self, instruction: Instruction) -> None:
+        """Record an instruction that depends on the host's CPU, a pause, a halt, or an atomic access to memory."""
         if instruction.mnemonic in HOST_INSTRUCTIONS:
             self._found.host_instructions.add(instruction.ip)
         elif instruction.mnemonic == Mnemonic.PAUSE:
@@ -94,7 +98,8 @@ class _Sweep:
     def _note_transfer(self, instruction: Instruction) -> None:
         """Record a jump, call or return.
 
-        The next instruction begins a block, and a new run unless control can reach it.
+        The next instruction begins a basic block. It also begins a new run (a stretch of code that ends in a jump or a
+        return) unless control can fall through to it.
         """
         address, following, flow = instruction.ip, instruction.next_ip, instruction.flow_control
         target = instruction.near_branch_target
@@ -145,7 +150,11 @@ class _Sweep:
         return start
 
     def _entries(self, roots: list[int]) -> dict[int, int] | None:
-        """Return the first reachable address of each reachable run, or None if a jump leads into an instruction."""
+        """Follow the jumps from the `roots`, and return the first reachable address of each run, by the run's index.
+
+        A run is a stretch of code that ends in a jump or a return. Unreachable runs are omitted. Return None if a jump
+        leads into the middle of an instruction.
+        """
         entries: dict[int, int] = {}
         pending = list(roots)
         while pending:
@@ -153,13 +162,17 @@ class _Sweep:
             if address not in self._found.instructions:
                 return None
             run = self._run_of(address)
-            known = entries.get(run, self._range.stop)
-            if address < known:
+            known_entry = entries.get(run, self._range.stop)
+            if address < known_entry:
                 entries[run] = address
-                pending += [target for source, target in self._jumps[run] if address <= source < known]
+                pending += [target for source, target in self._jumps[run] if address <= source < known_entry]
         return entries
 
     def reachable(self) -> Decoded:
+        """Return the addresses that control can reach and that can take a breakpoint.
+
+        The result is empty if a reachable instruction is invalid, or if a jump leads into the middle of one.
+        """
         found, roots = self._found, self._roots()
         entries = self._entries(roots)
         if entries is None:

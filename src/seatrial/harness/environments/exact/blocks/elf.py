@@ -58,11 +58,12 @@ class Elf:
     """A program or a shared library. Raises one of `MALFORMED` if the content is neither."""
 
     def __init__(self, content: bytes) -> None:
-        machine, table, entry_size, count, names_index = HEADER.unpack_from(content)
+        machine, headers_offset, entry_size, count, names_index = HEADER.unpack_from(content)
         if not content.startswith(IDENTITY) or machine != EM_X86_64:
             raise ValueError("it is not an ELF file for x86-64")
         self.content = content
-        headers = [SECTION.unpack_from(content, table + index * entry_size) for index in range(count)]
+        headers = [SECTION.unpack_from(content, headers_offset + index * entry_size) for index in range(count)]
+        # Field 4 of a header is the section's offset in the file. This section holds the names of all sections.
         names_offset = headers[names_index][4]
         self.sections = [Section(self.string_at(names_offset + name), *rest) for name, *rest in headers]
         self.code_sections = [
@@ -117,10 +118,11 @@ class Elf:
         """Parse a symbol table. A symbol counts as a function only if this file defines it."""
         if table is None:
             return []
-        names = self.sections[table.link].offset
+        names_offset = self.sections[table.link].offset
+        # The low four bits of `info` are the symbol's type. Section 0 means that the symbol is undefined.
         return [
-            Symbol(self.string_at(names + name), address, size, info & 0xF == STT_FUNC and section != 0)
-            for name, info, section, address, size in SYMBOL.iter_unpack(self.data_of(table))
+            Symbol(self.string_at(names_offset + name_at), address, size, info & 0xF == STT_FUNC and section != 0)
+            for name_at, info, section, address, size in SYMBOL.iter_unpack(self.data_of(table))
         ]
 
     @cached_property
@@ -151,18 +153,22 @@ class Elf:
         return slots
 
     def unwound_ranges(self) -> Iterator[Function]:
-        """Yield the ranges that have unwind information, which stripping keeps."""
+        """Yield the functions that .eh_frame describes. Even a stripped program has this unwind information.
+
+        Each entry begins with its length and the distance back to its parent. An entry without a parent (a CIE) defines
+        how its children (FDEs) encode addresses. Each child holds the start and size of one function.
+        """
         section = self.section(".eh_frame")
         data = self.data_of(section)
         encodings: dict[int, int | None] = {}
         at = 0
         while section and at + 8 <= len(data):
-            length, parent = struct.unpack_from("<II", data, at)
-            if length in (0, 0xFFFFFFFF):
+            length, parent_distance = struct.unpack_from("<II", data, at)
+            if length in (0, 0xFFFFFFFF):  # the end of the table, or a 64-bit entry, which is not supported
                 return
-            if not parent:
+            if not parent_distance:
                 encodings[at] = _pointer_encoding(data[at + 8 : at + 4 + length])
-            elif (encoding := encodings[at + 4 - parent]) is not None:
+            elif (encoding := encodings[at + 4 - parent_distance]) is not None:
                 start, size = struct.unpack_from(f"<2{POINTER_FORMATS[encoding & 0xF]}", data, at + 8)
                 start += section.address + at + 8 if encoding & PC_RELATIVE else 0
                 yield Function(start, start + size)
@@ -180,13 +186,18 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _pointer_encoding(entry: bytes) -> int | None:
-    """Return how a CIE's ranges are encoded, or None for a signal trampoline, whose range starts before its code."""
+    """Return the encoding of addresses that a CIE (a parent entry in .eh_frame) defines for its functions.
+
+    Return None if it is missing or unsupported, and for a signal trampoline, whose range starts before its code.
+    """
+    # After the version byte, a string has a letter for each optional field. "S" marks a signal trampoline.
     augmentation = entry[1 : entry.index(0, 1)]
     if not augmentation.startswith(b"z") or b"S" in augmentation:
         return None
     at = len(augmentation) + 2
     for _ in range(4):  # Skip two alignments, the return register and the size of the augmentation's data.
         _, at = read_varint(entry, at)
+    # "R" is the wanted encoding. Each field before it takes one byte, which for "P" is followed by a pointer.
     for letter in augmentation[1:].decode():
         if letter == "R":
             return entry[at] if entry[at] & 0xF in POINTER_FORMATS else None

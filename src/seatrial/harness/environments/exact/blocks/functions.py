@@ -82,6 +82,7 @@ class Program:
         return self.functions[index - 1] if index and address < self.functions[index - 1].end else None
 
     def origin_of(self, function: Function) -> Origin:
+        """Classify a function as the program's own code, a dependency or a runtime, by its name and its file."""
         name = function.name
         if self._file_origin is Origin.RUNTIME or RUNTIME_NAMES.search(name):
             return Origin.RUNTIME

@@ -51,6 +51,7 @@ class GoTable:
         self._data = elf.data_of(elf.section(".gopclntab") or elf.section(".data.rel.ro.gopclntab"))
         self._records: dict[int, _Record] = {}
         self.functions: list[Function] = []
+        # The magic number identifies the header's layout. Since Go 1.18, addresses are 32-bit offsets from a base.
         magic = int.from_bytes(self._data[:4], "little")
         if magic == MAGIC_1_16:
             count, _, *tables = struct.unpack_from("<7Q", self._data, 8)
@@ -73,6 +74,7 @@ class GoTable:
         names, self._units, self._file_names, self._values, index = tables
         for number in range(count):
             at = index + 2 * number * struct.calcsize(word)
+            # An entry holds a function's start and the position of its record. The next entry's start is its end.
             start, position, end = struct.unpack_from(f"<3{word}", self._data, at)
             record = _Record(*struct.unpack_from("<I12xII4xI", self._data, index + position + struct.calcsize(word)))
             self._records[base + start] = record
@@ -91,33 +93,39 @@ class GoTable:
     @cached_property
     def _own_prefixes(self) -> tuple[str, ...]:
         """The beginnings of the names of the functions in the main package and in the main module's project."""
-        found = MAIN_MODULE.search(self._elf.content)
-        project = "/".join(found[1].decode(errors="replace").split("/")[:2]) if found else "main"
+        main_module = MAIN_MODULE.search(self._elf.content)
+        # The project is the first two parts of the module's path, as "go.etcd.io/etcd" of "go.etcd.io/etcd/server/v3".
+        project = "/".join(main_module[1].decode(errors="replace").split("/")[:2]) if main_module else "main"
         return "main.", f"{project}.", f"{project}/"
 
     def spans(self, function: Function) -> Iterator[Span]:
         """Yield each range of a function's code that belongs to one line of one file."""
         record = self._records[function.start]
+        # One table maps ranges of code to files, and another to lines. A span ends where either range ends.
         files = self._steps(record.files, function.start)
         start = file_end = function.start
         for line_end, line in self._steps(record.lines, function.start):
             while start < line_end:
                 if start >= file_end:
-                    file_end, number = next(files, (function.end, 0))
-                    (name,) = struct.unpack_from("<I", self._data, self._units + 4 * (record.unit + number))
-                    file = self._string_at(self._file_names + name)
+                    file_end, file_number = next(files, (function.end, 0))
+                    (name_offset,) = struct.unpack_from("<I", self._data, self._units + 4 * (record.unit + file_number))
+                    file = self._string_at(self._file_names + name_offset)
                 end = min(line_end, file_end)
                 yield Span(start, end, file, line)
                 start = end
 
     def _steps(self, table: int, address: int) -> Iterator[tuple[int, int]]:
-        """Yield the end of each range of code in which a table has one value, and that value."""
+        """Decode one of Go's tables from addresses to values, such as lines, for the function at `address`.
+
+        Yield the end of each range of code, and the value in that range. `table` is the table's offset, or 0 if there
+        is none. Each entry is two varints: the change of the value, and the size of the range.
+        """
         at, value, first = self._values + table, -1, address
         while table:
             change, at = read_varint(self._data, at)
             if not change and address != first:
                 return
             size, at = read_varint(self._data, at)
-            value += ~(change >> 1) if change & 1 else change >> 1
+            value += ~(change >> 1) if change & 1 else change >> 1  # zigzag encoding: the lowest bit is the sign
             address += size
             yield address, value

@@ -61,7 +61,11 @@ class SourceCoverage:
         return sorted(unused, key=lambda function: (-len(self.functions[function]), function))
 
     def format_lcov(self) -> Iterator[str]:
-        """Yield the lines of a tracefile. Every count is 0 or 1."""
+        """Yield the lines of an LCOV tracefile. Every count is 0 or 1.
+
+        For each source file (SF), it lists the functions (FN), whether each ran (FNDA), and whether each line ran (DA).
+        FNF and LF count the functions and lines, and FNH and LH count those that ran.
+        """
         by_file = defaultdict(list)
         for function in sorted(self.functions):
             by_file[function.file].append(function)

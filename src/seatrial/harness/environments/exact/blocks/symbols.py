@@ -35,7 +35,7 @@ def _with_symbols(elf: Elf) -> bytearray | None:
     functions = GoTable(elf).functions
     if not functions:
         return None
-    _, table, _, count, names_index = HEADER.unpack_from(elf.content)
+    _, headers_at, _, section_count, names_index = HEADER.unpack_from(elf.content)
     strings = bytearray(elf.data_of(elf.sections[names_index]))  # One table holds the names of sections and symbols.
 
     def add_string(text: str) -> int:
@@ -43,18 +43,21 @@ def _with_symbols(elf: Elf) -> bytearray | None:
         strings.extend(text.encode() + b"\0")
         return start
 
-    symbols = bytearray(SYMBOL.size)
+    symbols = bytearray(SYMBOL.size)  # ELF requires the first symbol to be all zeros.
     for start, end, name in functions:
         if section := elf.code_section_at(start):
             symbols += SYMBOL.pack(add_string(name), GLOBAL_FUNCTION, elf.sections.index(section), start, end - start)
     symbols_name, strings_name = add_string(".symtab"), add_string(".strtab")
+    # The new file is the old one padded to 8 bytes, the section headers with two more, the symbols and the strings.
     content = bytearray(elf.content) + bytes(-len(elf.content) % 8)
-    headers = elf.content[table : table + count * SECTION.size]
+    headers = elf.content[headers_at : headers_at + section_count * SECTION.size]
     symbols_at = len(content) + len(headers) + 2 * SECTION.size
+    # The fields are: name, type, flags, address, offset, size, link, info, alignment and the size of an entry.
     headers += WHOLE_SECTION.pack(
-        symbols_name, SHT_SYMTAB, 0, 0, symbols_at, len(symbols), count + 1, 1, 8, SYMBOL.size
+        symbols_name, SHT_SYMTAB, 0, 0, symbols_at, len(symbols), section_count + 1, 1, 8, SYMBOL.size
     )
     headers += WHOLE_SECTION.pack(strings_name, SHT_STRTAB, 0, 0, symbols_at + len(symbols), len(strings), 0, 0, 1, 0)
+    # Point the ELF header at the new section headers, and at the new strings for the names of sections.
     struct.pack_into("<Q", content, TABLE_FIELD, len(content))
-    struct.pack_into("<HH", content, COUNT_FIELD, count + 2, count + 1)
+    struct.pack_into("<HH", content, COUNT_FIELD, section_count + 2, section_count + 1)
     return content + headers + symbols + strings

@@ -34,7 +34,11 @@ class Trait(IntFlag):
 
 
 def table_of(content: bytes) -> bytes:
-    """Return the table for a file. It is empty if the file is not understood, so that it runs without breakpoints."""
+    """Encode the places in an ELF file at which the engine may set breakpoints, as a table.
+
+    The table of an interpreter holds only the name of its language. That of a file that cannot be parsed is empty, so
+    that it runs without breakpoints.
+    """
     try:
         program = Program(content)
         if language := program.interpreted_language:
@@ -49,7 +53,11 @@ def table_of(content: bytes) -> bytes:
 
 
 def find_blocks(program: Program) -> dict[int, int]:
-    """Return the traits of each address that gets a breakpoint."""
+    """Return the `Trait` flags of each address that gets a breakpoint.
+
+    In a language's runtime, only the instructions that the engine must emulate, such as cpuid, get one.
+    """
+    # Breakpoints change the code, so they are unsafe if the loader patches it or the program verifies its hash.
     if program.elf.has_relocated_code or SELF_CHECK in program.elf.content:
         return {}
     blocks: dict[int, int] = {}
@@ -88,6 +96,8 @@ def _near_sync(found: Decoded, synchronizing: set[int]) -> Iterator[int]:
 def _synchronizing_targets(program: Program, decoded: dict[Function, Decoded]) -> set[int]:
     """Return the addresses of the functions, stubs and slots through which a program locks, unlocks or waits."""
     elf = program.elf
+    # An imported function is called through a slot that holds its address, or through a stub in .plt that uses the
+    # slot.
     targets = {slot for slot, name in elf.imports().items() if SYNCHRONIZING_NAMES.search(name)}
     for address in {call.target for found in decoded.values() for call in found.calls}:
         section = elf.code_section_at(address)
@@ -96,6 +106,7 @@ def _synchronizing_targets(program: Program, decoded: dict[Function, Decoded]) -
         if slot_of_stub(elf.code_of(Function(address, address + STUB_BYTES)), address) in targets:
             targets.add(address)
     targets |= {function.start for function in program.functions if SYNCHRONIZING_NAMES.search(function.name)}
+    # A small function that synchronizes is a wrapper, and counts too. Each round finds one more layer of wrappers.
     small = {function.start: found for function, found in decoded.items() if _is_small(function)}
     for _ in range(WRAPPER_DEPTH):
         targets |= {start for start, found in small.items() if any(_near_sync(found, targets))}

@@ -66,44 +66,55 @@ class Pattern(NamedTuple):
 def explanations_of(
     run: RunDirectory, crash: ErrorExit | None, find_file: Callable[[str], Path | None]
 ) -> dict[str, Json]:
-    """Return the field `explanations` of an INVALID run's verdict with the holds, or no field if they say nothing."""
+    """Return the field `explanations` of an INVALID run's verdict, with an explanation by held threads added.
+
+    A hold is a time for which the engine suspended one thread while the others ran. Return {} if the holds do not
+    coincide with the violations of the first anomaly's kind.
+    """
     summary, coverage = load_summary(run.verdict), Coverage.of_run(run.root)
     if not coverage.holds:
         return {}
     name = summary.anomalies[0][1].name
-    violations = windows_of([one for _, one in summary.anomalies if one.name == name], run.load_history())
+    violations = windows_of([anomaly for _, anomaly in summary.anomalies if anomaly.name == name], run.load_history())
     if not violations and crash:
         violations = [[Window(crash.time_ns, crash.time_ns, crash.node)]]
     places = describe_blocks({hold.block for hold in coverage.holds}, coverage.programs, find_file)
     pattern = find_pattern(violations, coverage.holds, places)
     if pattern is None:
         return {}
-    found = _explain(name, pattern, len(violations))
+    by_holds = _explain(name, pattern, len(violations))
     # A single violation overlaps a hold by chance too often for that to displace a fault as the explanation.
-    ordered = [found, *summary.explanations] if pattern.is_repeated else [*summary.explanations, found]
+    ordered = [by_holds, *summary.explanations] if pattern.is_repeated else [*summary.explanations, by_holds]
     return {"explanations": msgspec.to_builtins(ordered)}
 
 
 def windows_of(anomalies: Sequence[AnomalySummary], history: History) -> list[list[Window]]:
-    """Return the windows of each violation. A hold in any one of them could be behind that violation."""
+    """Return the time windows of each violation. A thread held in any of them could have caused that violation.
+
+    A violation has a window for each of its operations, from request to response. An anomaly without operations has one
+    window, which is its moment.
+    """
     violations = [events for anomaly in anomalies for events in _events_of(anomaly)]
-    wanted = {index for events in violations for index in events}
+    involved_events = {index for events in violations for index in events}
     windows = {}
     for response, request in history.answered():
-        if request is not None and not wanted.isdisjoint((request.index, response.index)):
+        if request is not None and not involved_events.isdisjoint((request.index, response.index)):
             window = Window(request.time_ns, response.time_ns, response.node, request.index)
             windows[request.index] = windows[response.index] = window
-    found = [[windows[index] for index in events if index in windows] for events in violations]
+    of_operations = [[windows[index] for index in events if index in windows] for events in violations]
     moments = [
         Window(anomaly.time_ns, anomaly.time_ns, anomaly.node)
         for anomaly in anomalies
         if anomaly.time_ns and not anomaly.ops
     ]
-    return [*filter(None, found), *([moment] for moment in moments)]
+    return [*filter(None, of_operations), *([moment] for moment in moments)]
 
 
 def _events_of(anomaly: AnomalySummary) -> list[Sequence[int]]:
-    """Return the events of each violation in an anomaly, which may stand for many lost writes."""
+    """Return the history indexes of each violation in an anomaly.
+
+    If the anomaly lists the acknowledgements of lost writes, each is a violation. Otherwise the anomaly is one.
+    """
     listed = anomaly.detail.get("acknowledgements")
     if isinstance(listed, list | tuple) and listed:
         return [[index] for index in listed if isinstance(index, int)]
@@ -112,32 +123,47 @@ def _events_of(anomaly: AnomalySummary) -> list[Sequence[int]]:
 
 def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], places: Places) -> Pattern | None:
     """Return the one or two functions in which threads were held during most violations, unless chance explains it."""
-    overlapping = [_holds_during(windows, holds) for windows in violations]
-    functions = Counter(name for some in overlapping for name in dict.fromkeys(_functions(some, places)))
-    suspects = _by_surprise(overlapping, holds, places)
-    frequent = [place.function for place in suspects if 2 * functions[place.function] > len(violations)]
-    named = list(dict.fromkeys([*frequent, *(name for name, _ in functions.most_common())]))[:FUNCTIONS_NAMED]
-    covered = [windows for windows, some in zip(violations, overlapping, strict=True) if _any_in(named, some, places)]
+    holds_by_violation = [_holds_during(windows, holds) for windows in violations]
+    violations_by_function = Counter(
+        name for its_holds in holds_by_violation for name in dict.fromkeys(_functions(its_holds, places))
+    )
+    suspects = _by_surprise(holds_by_violation, holds, places)
+    # Prefer the functions that were held in over half of the violations, the least likely by chance first.
+    frequent = [place.function for place in suspects if 2 * violations_by_function[place.function] > len(violations)]
+    by_frequency = [name for name, _ in violations_by_function.most_common()]
+    named = list(dict.fromkeys([*frequent, *by_frequency]))[:FUNCTIONS_NAMED]
+    covered = [
+        windows
+        for windows, its_holds in zip(violations, holds_by_violation, strict=True)
+        if _any_in(named, its_holds, places)
+    ]
     if not covered or len(covered) < SHARE_MIN * len(violations):
         return None
-    times = _count_separate(covered)
-    if times < VIOLATIONS_FOR_A_PATTERN and len(functions) > FUNCTIONS_NAMED:
+    occasions = _count_separate(covered)
+    # With few occasions and many functions to choose from, some function matches by chance.
+    if occasions < VIOLATIONS_FOR_A_PATTERN and len(violations_by_function) > FUNCTIONS_NAMED:
         return None
-    chosen = [hold for some in overlapping for hold in some if places[hold.block].function in named]
-    return Pattern(covered, chosen, [place for place in suspects if place.function in named], is_repeated=times > 1)
+    chosen = [hold for its_holds in holds_by_violation for hold in its_holds if places[hold.block].function in named]
+    return Pattern(covered, chosen, [place for place in suspects if place.function in named], is_repeated=occasions > 1)
 
 
 def _by_surprise(overlapping: Sequence[Sequence[Hold]], holds: Sequence[Hold], places: Places) -> list[Place]:
-    """Order the places by how unlikely it is that holds of such lengths at them overlap the violations by chance."""
+    """Return the places at which threads were held during violations, the least likely by chance first.
+
+    `overlapping` has the holds during each violation, and `holds` has all holds of the run. A place's surprise is the
+    sum, over the violations, of -log of the chance that so long a hold at that place is among the violation's holds.
+    """
     lengths_ns: dict[Place, list[int]] = defaultdict(list)
     for hold in holds:
         lengths_ns[places[hold.block]].append(hold.duration_ns)
     surprise: dict[Place, float] = defaultdict(float)
-    for some in overlapping:
-        longest = {places[hold.block]: hold.duration_ns for hold in sorted(some, key=lambda hold: hold.duration_ns)}
+    for violation_holds in overlapping:
+        longest = {
+            places[hold.block]: hold.duration_ns for hold in sorted(violation_holds, key=lambda hold: hold.duration_ns)
+        }
         for place, duration_ns in longest.items():
-            as_long = sum(length_ns >= duration_ns for length_ns in lengths_ns[place])
-            surprise[place] -= math.log(min(1, as_long * len(some) / len(holds)))
+            at_least_as_long = sum(length_ns >= duration_ns for length_ns in lengths_ns[place])
+            surprise[place] -= math.log(min(1, at_least_as_long * len(violation_holds) / len(holds)))
     return sorted(surprise, key=lambda place: -surprise[place])
 
 
@@ -151,6 +177,7 @@ def _any_in(functions: Sequence[str], holds: Sequence[Hold], places: Places) -> 
 
 def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
     """Count the violations. Those at the same time meet the same holds, so they count once."""
+    # Each span is (end, begin), so that the spans sort by their ends.
     spans = [
         (max(window.end_ns for window in windows), min(window.begin_ns for window in windows)) for windows in violations
     ]
@@ -162,10 +189,11 @@ def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
 
 
 def _explain(anomaly: str, pattern: Pattern, total: int) -> Explanation:
+    """Describe where threads were held during the violations of a pattern, out of `total` violations of the anomaly."""
     ranked = [place.text for place in pattern.places]
     where = " or ".join(ranked) if len(ranked) <= PLACES_NAMED else f"{', '.join(ranked[:PLACES_NAMED])} or nearby"
     when = "the violation" if total == 1 else f"{len(pattern.violations)} of {total} violations"
-    ops = [window.op for some in pattern.violations for window in some if window.op is not None]
+    ops = [window.op for windows in pattern.violations for window in windows if window.op is not None]
     return Explanation(
         anomaly=anomaly,
         sentence=f"during {when}, the engine held a thread in {where}, and the others ran on",
@@ -188,7 +216,7 @@ def describe_blocks(
     for block in blocks:
         offsets[block.program].append(block.offset)
     described: dict[Block, Place] = {}
-    for program in (one for one in programs if one.hash in offsets):
+    for program in (candidate for candidate in programs if candidate.hash in offsets):
         name, file = Path(program.path).name, find_file(program.path)
         if file is None or not file.is_file():
             for offset in offsets[program.hash]:
@@ -203,5 +231,6 @@ def describe_blocks(
 
 
 def _describe(location: Location, address: str) -> Place:
+    """Return a location as "function (file:line)". `address` stands in for an unknown file and line."""
     place = f"{Path(location.file).name}:{location.line}" if location.file else address
     return Place(location.function, f"{location.function} ({place})") if location.function else Place(place, place)

@@ -178,7 +178,10 @@ class ExactRun:
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
     def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
-        """Add the place at which a thread was held at the first anomaly to the verdict and the report."""
+        """Add to an INVALID verdict, and to its report, where the engine had suspended a thread during the anomaly.
+
+        Return the verdict unchanged if there is nothing to add.
+        """
         if verdict["validity"] != "INVALID":
             return verdict
         crash = first_crash(self.run)

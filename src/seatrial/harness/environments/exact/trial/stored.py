@@ -38,7 +38,11 @@ def has_recorded_settings(new: Path, stored: Path, recorded: Recording) -> bool:
 
 
 def _settings(path: Path) -> Trial:
-    """Return a stored trial without what depends on the release or the checkout that wrote it."""
+    """Load a stored trial, without the details that depend on the release or the checkout that wrote it.
+
+    Old fields are upgraded, references to files lose their directories, and the format, recording and bundle are
+    cleared.
+    """
     trial = Trial(**upgraded(Trial.read_fields(path), {}))
     trial = trial.renamed(lambda name: Path(name).name if file_of(name) else name)
     return msgspec.structs.replace(trial, format=None, planner=trial.planner or 1, recording=None, bundle=None)

@@ -174,7 +174,9 @@ class Call:
             directory, address = address, 0
         if name.startswith("mknod"):
             return [self._change(Intent.CREATE, directory, address)]
+        # Only these calls take flags, each at its own position among the remaining arguments.
         flags = {"utimensat": rest[1], "fchmodat2": rest[1], "fchownat": rest[2]}.get(name, 0)
+        # A call whose name begins with "l", such as lchown, changes a symbolic link itself.
         follow = not name.startswith("l") and not flags & AT_SYMLINK_NOFOLLOW
         return [self._change(Intent.ALTER, directory, address, follow=follow)]
 
@@ -192,7 +194,11 @@ class Call:
         return [self._change(Intent.CREATE if kind in ("mkdir", "symlink") else Intent.ALTER, directory, address)]
 
     def _change(self, intent: Intent, directory: int, address: int, *, follow: bool = False) -> Change:
-        """Describe the change of a path argument. Without a name, the call changes the descriptor `directory`."""
+        """Describe the change of a path that a syscall passes as a directory's descriptor and the `address` of a name.
+
+        If the address is 0, the syscall changes the descriptor's own file. `follow` is whether it follows a final
+        symbolic link.
+        """
         name = self._string(address) if address else ""
         named = self._absolute(directory, name)
         return Change(intent, self._resolve(named, follow=follow), os.path.normpath(named))
