@@ -236,6 +236,7 @@ class Applications:
 
     async def _require_effects(self, verdict: Verdict, kinds: Sequence[str], first_input_ms: int) -> Verdict:
         """Turn VALID into UNKNOWN if a kind of fault has had no effect. An active fault's evidence is read now."""
+        # Faults count from the first input record, or from the beginning if there was none (`first_input_ms` is 0).
         since_ns = self._records.recorder.since_begin_ns(1000 * first_input_ms) if first_input_ms else self._began_ns
         active = await self._faults.as_if_healed()
         faults = faults_since([*self._records.faults, *active], since_ns)

@@ -52,7 +52,7 @@ def is_numbered(template: str) -> bool:
 
 def uuid_of(number: int) -> UUID:
     """Return the value of `{uuid}`. It looks random, but ends in the record's number."""
-    tail = (number % (1 << 48)).to_bytes(6, "big")
+    tail = (number % (1 << 48)).to_bytes(6, "big")  # The last 6 of a UUID's 16 bytes hold the number.
     return UUID(bytes=hashlib.sha256(tail).digest()[:10] + tail, version=4)
 
 

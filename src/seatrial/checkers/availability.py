@@ -177,8 +177,8 @@ class _Majorities:
 
     def _at(self, time_ns: int) -> Sequence[int] | None:
         """Return the nodes of the connected majority at a time, or None if there was none or no fault had begun."""
-        earlier = bisect_right(self._events, time_ns, key=lambda fault: fault.time_ns)
-        return self._events[earlier - 1].majority if earlier else None
+        events_so_far = bisect_right(self._events, time_ns, key=lambda fault: fault.time_ns)
+        return self._events[events_so_far - 1].majority if events_so_far else None
 
 
 def _services(history: History, majorities: _Majorities, end_ns: int) -> dict[tuple[str, Access | None], _Service]:

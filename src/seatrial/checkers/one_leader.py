@@ -50,13 +50,15 @@ class Tenure:
             return False
         # Progress is measured up to this status, so that the last status can repeat the claim.
         last_but_one = self.samples[-2]
-        indexes = [max(sample.commit_index or 0, sample.last_applied or 0) for sample in self.samples]
-        first_advance = next((index for index in indexes if index > indexes[0]), indexes[0])
+        known_committed = [max(sample.commit_index or 0, sample.last_applied or 0) for sample in self.samples]
+        initial_index = known_committed[0]
+        first_advance = next((index for index in known_committed if index > initial_index), initial_index)
         # If reported terms lag, the first advance may only commit entries of an earlier term, so it is not progress.
-        inherited_index = first_advance if terms_lag else indexes[0]
+        inherited_index = first_advance if terms_lag else initial_index
         later_index = last_but_one.commit_index if last_but_one.last_applied is None else last_but_one.last_applied
         if later_index is not None:
             return later_index > inherited_index
+        # The status has no index, so only a write that the node acknowledged can show progress.
         return _acknowledged_a_write(history, self.first.node, self.first.time_ns, last_but_one.time_ns)
 
 
@@ -90,6 +92,7 @@ def tenures_of(samples: Iterable[StatusSample]) -> list[Tenure]:
         ):
             claims = list(consecutive)
             if role == "leader" and term is not None:
+                # Whether the status just before these, if there is one, claimed to lead another term.
                 was_leader = any(status.role == "leader" and status.term != term for status in earlier[-1:])
                 was_elected = _shows_campaign(earlier, claims[0])
                 tenures.append(Tenure(claims, was_seen_elected=was_elected, was_leader_before=was_leader))
@@ -104,9 +107,9 @@ def _shows_campaign(before: Sequence[StatusSample], leading: StatusSample) -> bo
     term without a leader, and applies nothing.
     """
     campaign = list(takewhile(lambda status: status.term == leading.term, reversed(before)))
-    if not campaign or len(campaign) == len(before):
+    if not campaign or len(campaign) == len(before):  # The change of term was not seen before the node led.
         return False
-    earlier = before[-len(campaign) - 1]
+    earlier = before[-len(campaign) - 1]  # the last status before the campaign
     if earlier.term is None or earlier.last_applied is None or earlier.incarnation != leading.incarnation:
         return False
     is_idle = all(status.last_applied == earlier.last_applied for status in campaign)
@@ -115,7 +118,10 @@ def _shows_campaign(before: Sequence[StatusSample], leading: StatusSample) -> bo
 
 
 def two_leaders(tenures: Sequence[Tenure], *, atomic: bool) -> Iterator[Anomaly]:
-    """Yield an anomaly for each term in which two nodes had one of these tenures."""
+    """Yield an anomaly for each term in which two nodes had one of these tenures.
+
+    `atomic` is whether a status reports its role and its term as of the same moment.
+    """
     terms: dict[str, dict[int | None, list[Tenure]]] = defaultdict(lambda: defaultdict(list))
     for tenure in tenures:
         terms[tenure.first.group][tenure.first.term].append(tenure)

@@ -147,10 +147,11 @@ def _before_early_end(recorded: Recording) -> Moment:
     """
     if not recorded.error_exits:
         return Moment(0)
+    # A negative status is the signal that ended the process. SIGTERM is a request to stop, not a failure.
     by_signal = [exited for exited in recorded.error_exits if exited.status < 0 and exited.status != -signal.SIGTERM]
     cause = (by_signal or recorded.error_exits)[0]
     begin_ns = max(cause.started_ns, cause.time_ns - CALLS_BEFORE_NS)
-    begin_ns = min(begin_ns, recorded.elapsed_ns - 1)
+    begin_ns = min(begin_ns, recorded.elapsed_ns - 1)  # The moment must be before the end of the recording.
     return Moment(max(0, begin_ns - recorded.origin_ns), cause.node, ", before the failure that ended the run")
 
 
@@ -287,7 +288,7 @@ class _Session:
         self._gdb.terminate()
         with suppress(subprocess.TimeoutExpired):
             self._gdb.wait(QUIT_TIMEOUT_S)
-        self._gdb.kill()
+        self._gdb.kill()  # This does nothing if gdb has quit in time.
         self._gdb.wait()
 
     def _interrupt(self, number: int, _: object) -> None:

@@ -152,6 +152,7 @@ def _explore_in(
 def _interrupted(result: Exploration, root: Path) -> dict[str, Any]:
     """Return the verdict of an exploration that was interrupted, with its failures so far."""
     result.regroup()
+    # Each finding is represented by its first failure. A remark is reported, but does not count as a failure.
     firsts = (finding.first for finding in result.findings if not finding.first.is_remark)
     failures = [describe(first.symptom.kind, first.entry.experiment.trail) for first in firsts]
     resume = shlex.join(["seatrial", "explore", "--resume", str(root)])
@@ -201,9 +202,12 @@ def _needs_exploring(recipe: Recipe, outcome: ExperimentResult) -> bool:
     A change may only have moved the bug to another point. Exploring a cluster takes many minutes, so there it is enough
     that the replay has injected its faults.
     """
+    # Serving incomplete data (PARTIAL) is only a remark, which does not count as a failure.
     still_fails = bool(outcome.kinds - {Harm.PARTIAL})
+    # `recipe.replays` is whether a replay reproduced the finding when it was stored.
     if still_fails or _is_remark(recipe) or not recipe.replays:
         return False
+    # `outcome.reached` is whether the replay got to the points at which its faults are injected.
     return recipe.subject.nodes == 1 or not outcome.reached
 
 
@@ -214,8 +218,10 @@ def _is_remark(recipe: Recipe) -> bool:
 def _explore_again(subject: Subject, recipe: Recipe, *, quiet: bool) -> dict[str, Any]:
     """Explore the phases of a finding with its kinds of fault, and return the verdict on the fix."""
     modes = {fault.mode for fault in recipe.trail}
+    # A fault that is not live is computed from recorded file operations. The fix may have removed the sync or the long
+    # write that such a fault needs, so plain power failures are explored too.
     if any(not fault.is_live and fault.mode not in ("kill", *CORRUPTIONS) for fault in recipe.trail):
-        modes.add("power")  # A change can remove the sync or the long write that the fault needs.
+        modes.add("power")
     phases = {fault.at.phase for fault in recipe.trail}
     limits = Limits(
         modes=modes, phases=phases, budget_s=REPLAY_BUDGET_S, jobs=DEFAULT_JOBS, may_overrun=True, stops_at_failure=True

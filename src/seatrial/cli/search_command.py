@@ -69,6 +69,7 @@ def search_command(
     require_place_for_junit(junit_file)
     require_coverage(lcov, space.base.environment)
     stored = [] if findings_file is None else load_findings(findings_file, space.base)
+    # The memory is the state that a search has learned. `resume` is its file, or an earlier search's directory.
     memory_file = resume / MEMORY if resume is not None and resume.is_dir() else resume
     memory = Memory(system=space.driver.name) if memory_file is None else load_memory(memory_file, space)
     if memory_file is not None:
@@ -113,7 +114,8 @@ class _Search:
         """Run the search, and return the content of search.json."""
         space = self._space
         try:
-            if self._repeats.on is None:  # A download or a build must not use up the budget.
+            # If the trials run on this host, download or build the system first, outside the time budget.
+            if self._repeats.on is None:
                 systems.prepare(space.driver)
             _note(f"searching with --env {space.base.environment} --seed {space.base.seed}, in {self._root}")
             if space.why_not_exact:
@@ -147,14 +149,14 @@ class _Search:
                 self._shrink(finding)
             if problem := self._find(trials):
                 return problem
-            if not self._unshrunk():
+            if not self._unshrunk():  # `_find` did not stop for a finding, so the trials have run out.
                 return ""
 
     def _trials(self, began_us: int) -> Iterator[Trial]:
         """Yield new trials until the budget is spent. The time for shrinking does not count."""
         for number in islice(count(), self._repeats.runs):
             spent_s = (self._clock.now_us() - began_us) / 1e6 - self._shrinking_s
-            if number and spent_s >= (self._repeats.budget_s or math.inf):
+            if number > 0 and spent_s >= (self._repeats.budget_s or math.inf):  # The first trial always runs.
                 return
             yield self._schedule.next_trial()
 
@@ -177,7 +179,8 @@ class _Search:
                 self._memory.save(file)
             self._add(job.trial, verdict)
             # A trial that only showed that the system cannot start with its number of nodes does not count.
-            if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
+            counted_trials = campaign.trials - len(campaign.unusable)
+            if counted_trials >= TRIES and not campaign.checked:
                 remedy = "; try --env local" if job.trial.runs_in.has_engine else ""
                 return f"none of the first trials could be completed{remedy}"
         return ""
@@ -214,6 +217,8 @@ class _Search:
             self._shrinking_s += (self._clock.now_us() - began_us) / 1e6
             self.save(UNFINISHED)
         rounds = finding.failure.rounds
+        # `trial` is None if the loop ran out of candidates, not of budget. Only a short plan is tried without each of
+        # its faults.
         is_exhausted = trial is None and is_short(rounds)
         # A storm injects random faults by rules, so a pass without one rule does not show that the rule is needed.
         self._campaign.settle(finding, is_minimal=is_exhausted and not has_storm(rounds))
@@ -245,7 +250,8 @@ class _Search:
         """
         share_spent = self._shrinking_s / max(self._repeats.budget_s or math.inf, SHRINK_BUDGET_S_MIN)
         runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
-        if runs < SHRINK_RUNS_MIN:
+        is_early_attempt = runs < SHRINK_RUNS_MIN
+        if is_early_attempt:
             return share_spent < SHRINK_SHARE_MAX
         return share_spent < SHRINK_SHARE and runs < runs_max
 

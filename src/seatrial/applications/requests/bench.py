@@ -117,6 +117,7 @@ class RequestBench:
     def _saw_after_response(self, transaction: str) -> None:
         """Note that a transaction committed after the response, which shows that there is background work."""
         self.log.works_in_background = True
+        # `idle_names` are the transactions that the application also commits without a request.
         if transaction not in {*self.log.late_commits, *self.idle_names}:
             self.log.late_commits.append(transaction)
 
@@ -162,12 +163,13 @@ class RequestBench:
         async def has_begun() -> bool:
             return sending.done() or self.last_number >= number
 
-        async def has_response() -> bool:
+        async def has_finished_or_failed() -> bool:
             return sending.done() or bool(self.last.error)
 
+        # A timeout is not an error here, because the fault may be holding the request.
         await holds_within(START_TIMEOUT_S, has_begun)
-        await holds_within(REACH_S_MIN + 3 * self.slowest_s, has_response)
-        if self.is_acknowledged():
+        await holds_within(REACH_S_MIN + 3 * self.slowest_s, has_finished_or_failed)
+        if self.is_acknowledged():  # A background job may still have commits to make.
             await self._until_finished(RECOVERY_S_MIN, quiet_s=0)
 
     async def _send_until_hit(self, toxic: CommitToxic, *, is_once: bool) -> None:

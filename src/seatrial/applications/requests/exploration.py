@@ -147,6 +147,7 @@ class RequestExploration:
         """
         if not self._can_tell_strays:
             return []
+        # A request's effect is named by the request's number.
         request_numbers = set(map(str, self._bench.requests.sent))
         expected = self._own_effects | request_numbers
         new_effects = outcome.total - earlier
@@ -198,11 +199,13 @@ class RequestExploration:
             return outcome
         self._progress(f"repeating {plural(len(numbers), 'incomplete request')}")
         await bench.requests.repeat(numbers, max(bench.shape.settle_s, COMPLETION_S_MIN), bench.http)
+        # Send one new request. Only if the application serves it can a failed repeat be blamed on the faults' damage.
         await bench.record(RECOVERY_S_MIN, quiet_s=0)
         if not bench.is_acknowledged():
             raise ClusterError(f"the application acknowledged no request after the faults: {bench.last.error}")
         for number in numbers:
             request = sent[number]
+            # A deferred request was told to come back later, so it may still complete.
             request.is_abandoned = request.outcome is not OpType.OK and not request.is_deferred
         outcome = await final_outcome(bench.cluster, bench.shape, sent)
         if problem := undecided(sent, outcome, numbers):

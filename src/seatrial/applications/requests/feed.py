@@ -163,7 +163,8 @@ class RequestFeed:
 
 def open_http(feed: Feed, login: httpx.Auth | None = None) -> httpx.AsyncClient:
     """Create the HTTP client for a feed, whose `topic` is the URL. It has no timeout and ignores proxy variables."""
-    is_tls = str(feed.topic).lower().startswith("https")  # Loading the certificates is slow.
+    # Verification loads the CA certificates, which is slow, so it is enabled only for an HTTPS URL.
+    is_tls = str(feed.topic).lower().startswith("https")
     return httpx.AsyncClient(trust_env=False, timeout=None, verify=is_tls, auth=login)
 
 

@@ -215,7 +215,7 @@ class _DamageAtCommit:
 
     @property
     def may_be_repaired(self) -> bool:
-        """Whether a background job could still undo the damage."""
+        """Whether a background job could still undo the damage. A request that was applied too often stays so."""
         return self.name not in ("duplicated", "rejected-but-applied")
 
 
@@ -261,6 +261,7 @@ def _fix(name: str, numbers: Sequence[int], source: Effects, log: ExplorationLog
             return FIX_OUTSIDE
         if not experiments[0].commit.is_sql:
             fix = FIX_IN_REDIS
+    # A source that is a function, not a query, may report effects outside the database, which need more advice.
     return fix if source.is_query else f"{fix} {FIXES_IF_OUTSIDE.get(name, '')}".strip()
 
 
@@ -271,8 +272,9 @@ def _strays(explored: Explored) -> Iterator[_DamageAtCommit]:
     """
     log = explored.log
     stray_of = {number: effect for effect, number in log.strays if number in log.experiments and number is not None}
-    attempts = [log.experiments[number] for number in stray_of]
-    reproduced = [number for number in stray_of if attempts.count(log.experiments[number]) >= ATTEMPTS]
+    # An experiment is listed once for each of its requests that left such an effect.
+    with_stray = [log.experiments[number] for number in stray_of]
+    reproduced = [number for number in stray_of if with_stray.count(log.experiments[number]) >= ATTEMPTS]
     for group in _by_commit(reproduced, log):
         symptom = f"request {group[0]} left the effect {stray_of[group[0]][:80]!r}, which belongs to no request"
         yield _DamageAtCommit(STRAY, group, symptom, FIXES[STRAY])
@@ -300,7 +302,7 @@ def _describe_doubts(doubtful: Sequence[_DamageAtCommit], explored: Explored) ->
     for finding in doubtful:
         ending = " yet" if finding.name == "lost" else ""
         doubts.append(f"{_cause(finding, log)}, {finding.symptom}{ending}")
-    if doubts and explored.outcome.pending is None:
+    if doubts and explored.outcome.pending is None:  # The user gave no way to count the pending jobs.
         late = f" ({quoted(*log.late_commits)} commits after the response)" if log.late_commits else ""
         advice = f"give `pending`, to count the jobs that may still run{late}, or `--pending 0` if there are none"
         doubts[-1] += f": {advice}"

@@ -21,6 +21,7 @@ class Login(httpx.Auth):
 
     async def renew(self) -> None:
         """Log in, and keep the session's headers. Raises ValueError if the user's function returns anything else."""
+        # The user's function may block, so it runs in a thread. If it is async, that only creates its coroutine.
         headers = await asyncio.to_thread(self._log_in)
         if inspect.isawaitable(headers):
             headers = await headers

@@ -67,12 +67,14 @@ async def read_outcome(cluster: Cluster, shape: Shape) -> ObservedEffects:
 async def violation_of(check: Callable[[], Any]) -> str:
     """Run the check of an invariant. Return its complaint, or "" if the invariant holds."""
     try:
+        # The user's function may block, so it runs in a thread. If it is async, that only creates its coroutine.
         result = await asyncio.to_thread(check)
         if inspect.isawaitable(result):
             result = await result
     except AssertionError as error:
         return " ".join(str(error).split()) or "an assertion failed"
-    return "" if result is None or result else f"it returned {result!r}"
+    has_passed = result is None or bool(result)  # A check that only asserts returns None.
+    return "" if has_passed else f"it returned {result!r}"
 
 
 async def settled_outcome(

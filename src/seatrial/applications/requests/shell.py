@@ -66,7 +66,7 @@ class Shell:
                 output = (self._directory / option / "stdout.log").read_text("utf-8-sig", "replace")
                 return [line.strip() for line in output.splitlines() if line.strip()]
             await asyncio.sleep(PAUSE_S)
-        raise ValueError(_describe(process))
+        raise ValueError(_describe(process))  # Every attempt failed. Report the last.
 
     async def check(self, command: str) -> None:
         """Run the command of --check.

@@ -94,6 +94,7 @@ def incomplete(sent: Mapping[int, Sent], outcome: ObservedEffects) -> list[int]:
 def undecided(sent: Mapping[int, Sent], outcome: ObservedEffects, repeated: Sequence[int]) -> str:
     """Describe a request that was repeated after the faults and may still complete, or return ""."""
     for number in incomplete({number: sent[number] for number in repeated}, outcome):
+        # An abandoned request failed although the application worked, so its fate is decided.
         if not sent[number].is_abandoned:
             advice = "allow more time to settle" if sent[number].is_deferred else "keep the application running"
             return f"request {number} has not completed, and its last repeat failed ({sent[number].error}): {advice}"

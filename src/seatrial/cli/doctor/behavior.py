@@ -49,6 +49,7 @@ async def observe(cluster: ProcessCluster, workloads: Sequence[Workload]) -> Asy
 async def _failover(cluster: ProcessCluster) -> Observation:
     """Pause the leader, and measure how long the others take to replace it."""
     declared_s = cluster.driver.failover_time
+    # Wait well beyond the declared time, so that a slower failover is still measured.
     limit_s = 3 * declared_s + 2 if declared_s else FAILOVER_S_MAX
     now = asyncio.get_running_loop().time
     leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S)
@@ -65,7 +66,8 @@ async def _failover(cluster: ProcessCluster) -> Observation:
         taken_s = now() - began
         await cluster.resume(leader)
     text = f"a paused leader was replaced after {taken_s:.1f} s"
-    if declared_s is not None and taken_s <= 2 * declared_s:
+    is_declared_well_enough = declared_s is not None and taken_s <= 2 * declared_s
+    if is_declared_well_enough:
         return Observation(text)
     return Observation(text, ("failover_time", math.ceil(taken_s)))
 
@@ -79,13 +81,13 @@ async def _survival(cluster: ProcessCluster, registers: KvWorkload) -> Observati
     if await _is_visible(cluster, registers, key):
         return Observation("an acknowledged write survived a kill of all nodes")
     now = asyncio.get_running_loop().time
-    # The first read missed the write, but the nodes may still be replaying their logs. `needs_quiet` means that reads
-    # are not linearizable, so a stale one is allowed.
-    deadline = now() + (REQUEST_S if registers.needs_quiet else REPLAY_S + (cluster.driver.failover_time or 0))
+    # The first read missed the write, but it may have been stale, or the nodes may still be replaying their logs.
+    allows_stale_reads = registers.needs_quiet
+    deadline = now() + (REQUEST_S if allows_stale_reads else REPLAY_S + (cluster.driver.failover_time or 0))
     while now() < deadline:
         await asyncio.sleep(PAUSE_S)
         if await _is_visible(cluster, registers, key):
-            stale = "" if registers.needs_quiet else ", but a read just after the restart missed it: a stale read"
+            stale = "" if allows_stale_reads else ", but a read just after the restart missed it: a stale read"
             return Observation(f"an acknowledged write survived a kill of all nodes{stale}")
     text = "an acknowledged write was lost when all nodes were killed"
     if "kill" not in cluster.driver.survives_on_all_nodes:

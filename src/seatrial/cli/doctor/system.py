@@ -133,7 +133,7 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     report.add("report", str(run.report))
     problems = []
     for checker in verdict["checkers"]:
-        if checker["validity"] != verdict["validity"]:
+        if checker["validity"] != verdict["validity"]:  # Report only the checkers that decided the verdict.
             continue
         anomalies = checker["anomalies"]
         cause = f"{anomalies[0]['name']}: {anomalies[0]['message']}" if anomalies else checker["reason"]
@@ -201,7 +201,7 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
                 lines.append(f"{key} = {json_library.dumps(value)}")
     except COULD_NOT as error:
         return [str(error)]
-    if lines and prepared.trial.system not in (*DRIVERS, *BUILT_IN):
+    if lines and prepared.trial.system not in (*DRIVERS, *BUILT_IN):  # Users can edit only their own descriptions.
         place = "above the first table of the file" if isinstance(cluster.driver, TomlDriver) else "in the driver"
         report.add("add", "\n".join([f"# {place}", *lines]))
     return []

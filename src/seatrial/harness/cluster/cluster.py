@@ -347,6 +347,7 @@ class Cluster(NodeGroup):
             percent: The share of the messages or connections, if the network can tell them apart.
             delay_ms: The longest delay in milliseconds.
         """
+        # The delay is the latency plus or minus the jitter, so it ranges from 0 to `delay_ms`.
         return self.links.applied("latency", {"latency": delay_ms // 2, "jitter": delay_ms // 2, SHARE: percent}, links)
 
     def bandwidth(self, links: Sequence[Link], kilobytes_per_second: int) -> LinkContext:

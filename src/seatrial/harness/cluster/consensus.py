@@ -29,7 +29,7 @@ class Consensus:
         self._standstill_s = standstill_s
         self._now = asyncio.get_running_loop().time
         self._tails: list[NodeStatus] = []
-        self._since = self._now()
+        self._since = self._now()  # when `_tails` last changed
 
     def disagreement(self, statuses: StatusByNode, nodes: Collection[int]) -> str | None:
         """Return why the nodes are not in consensus, or None if they are.
@@ -56,10 +56,12 @@ class Consensus:
         tails = []
         for group in sorted({status.group for status in all_statuses}):
             replicas = of_group(statuses, group)
-            if disagreement({node: [status] for node, status in replicas.items()}, replicas) is None:
+            group_agrees = disagreement({node: [status] for node, status in replicas.items()}, replicas) is None
+            if group_agrees:
                 continue
             if not self._have_caught_up([*replicas.values()]):
                 return []
+            # The digest is cleared, so that a change of it alone does not restart the wait for a standstill.
             tails += [replace(status, digest=None) for status in replicas.values()]
         return tails
 

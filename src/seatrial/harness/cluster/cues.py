@@ -65,7 +65,8 @@ class Cues:
 
         It is rare if the lines that are no more frequent than it make up at most RARE_SHARE of all occurrences.
         """
-        if line not in self._lines and len(self._lines) >= LINES_MAX:  # The lines contain text that always differs.
+        # So many distinct lines mean that they contain text that always differs. A new one is then not rare.
+        if line not in self._lines and len(self._lines) >= LINES_MAX:
             return False
         self._lines[line] += 1
         rare_occurrences = sum(count for count in self._lines.values() if count <= self._lines[line])
@@ -78,6 +79,7 @@ class Cues:
         if status.term is not None and last_term is not None:
             is_new = status.term > last_term
         else:
+            # Without terms, a follower's view may be out of date, so only a node's claim to lead counts.
             is_new = status.role == "leader" and leader != last_leader
         if leader is not None and is_new:
             self._elected[status.group] = leader, status.term

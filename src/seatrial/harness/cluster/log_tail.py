@@ -54,7 +54,7 @@ async def emit_rare_lines(tails: Mapping[int, LogTail], cues: Cues, silence_s: f
     logged_at: dict[Cue, float] = {}
     while tails:
         await asyncio.sleep(POLL_S)
-        if len(logged_at) > TEMPLATES_MAX:
+        if len(logged_at) > TEMPLATES_MAX:  # This limits the memory if the templates never repeat.
             logged_at.clear()
         for node, tail in tails.items():
             for line in tail.read():

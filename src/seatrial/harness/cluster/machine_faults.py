@@ -53,7 +53,7 @@ def simulation_lacks(need: str) -> str | None:
         return f"{NEEDS[need]} requires real processes: {remedy}"
     if need == "logs":
         return f"a log trigger requires real processes: {remedy}"
-    if need in DRIVER_NEEDS and need != "leaders":
+    if need in DRIVER_NEEDS and need != "leaders":  # Simulated nodes do report their leader.
         return f"a driver's operations require real processes: {remedy}"
     return None
 

@@ -81,13 +81,15 @@ class Survival:
         simulated or in containers.
         """
         cluster = self._cluster
-        has_unreadable_files = cluster.answers_at_once or cluster.driver.container or cluster.driver.named_nodes
+        is_simulated = cluster.answers_at_once
+        has_unreadable_files = is_simulated or cluster.driver.container or cluster.driver.named_nodes
         return not (has_unreadable_files or declares_survival(cluster.driver))
 
     def _has_stored_data(self) -> bool:
         """Return whether a node has created or changed a file since `begin`."""
         if not self._stores_data:
             files = self._small_files()
+            # Files that are too many, too large or unreadable (None) are taken to be data.
             self._stores_data = files is None or not files.items() <= self._files_before.items()
         return self._stores_data
 
@@ -96,7 +98,7 @@ class Survival:
         files: dict[Path, bytes] = {}
         try:
             for node in self._cluster.nodes:
-                paths = self._cluster.log_files(node, "**/*")
+                paths = self._cluster.log_files(node, "**/*")  # With this pattern, these are not only logs.
                 if len(paths) > SMALL_FILES_MAX or any(path.stat().st_size > SMALL_FILE_BYTES for path in paths):
                     return None
                 files |= {path: path.read_bytes() for path in paths}

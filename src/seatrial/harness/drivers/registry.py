@@ -243,7 +243,7 @@ def _require_known_options(system: str, options: Mapping[str, Any]) -> None:
     """Raise ValueError for an option that a built-in system lacks. A system that lists none checks them itself."""
     known = BUILT_IN[system].options
     for name in options:
-        if known and name not in (*known, programs.OPTION):
+        if known and name not in (*known, programs.OPTION):  # Any system accepts the option of --system-binary.
             raise ValueError(unknown_name_message(f"option of {system}", name, known))
 
 

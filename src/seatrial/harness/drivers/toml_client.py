@@ -20,8 +20,8 @@ from seatrial.inputs.suggestions import unknown_name_message
 WORKLOADS: Final = ("kv", "txn", "bank", "queue", "stream")
 HTTP_KEYS: Final = ("read", "write", "headers", "value", "encoding", "error", "acknowledged", "missing", "refused")
 _WORD_IN_BRACES: Final = re.compile(r"\{(\w+(?::\w+)?)\}")
-KEYS: Final = ("key", *(f"key:{form}" for form in FORMS))
-VALUES: Final = ("value", "value:hex", "value:base64", "number")
+KEY_PLACEHOLDERS: Final = ("key", *(f"key:{form}" for form in FORMS))
+VALUE_PLACEHOLDERS: Final = ("value", "value:hex", "value:base64", "number")
 
 
 def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str, type[Client]]:
@@ -40,7 +40,7 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
     if table.command:
         argv = [word.replace("{here}", str(here)) for word in table.command]
         return dict.fromkeys(table.workloads or WORKLOADS, program_client(argv, directory=here, **attributes))
-    if not table.python:
+    if not table.python:  # The table describes HTTP requests.
         return {"kv": _described(table).configured(**attributes)}
     try:
         client_class = found(_beside(table.python, here), Client, "client").configured(**attributes)
@@ -76,7 +76,8 @@ def _template(request: HttpRequest, method_without_body: str) -> RequestTemplate
 def _errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
     """Yield a message for each mistake in a [client] table."""
     is_http = any(getattr(table, key) for key in HTTP_KEYS)
-    if bool(table.command) + bool(table.python) + is_http != 1:
+    kinds_of_client = bool(table.command) + bool(table.python) + is_http
+    if kinds_of_client != 1:
         yield "needs exactly one of: command, python, or the requests read and write"
     elif is_http:
         yield from _http_errors(table, system)
@@ -87,9 +88,9 @@ def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
         yield "read and write require http under [endpoints], the address to which their paths are appended"
     if set(table.workloads) - {"kv", "set"}:
         yield "read and write serve only the workloads kv and set; omit workloads"
-    yield from _request_errors("read", table.read, KEYS)
-    yield from _request_errors("write", table.write, (*KEYS, *VALUES))
-    yield from _unknown_placeholders("value", table.value, KEYS)
+    yield from _request_errors("read", table.read, KEY_PLACEHOLDERS)
+    yield from _request_errors("write", table.write, (*KEY_PLACEHOLDERS, *VALUE_PLACEHOLDERS))
+    yield from _unknown_placeholders("value", table.value, KEY_PLACEHOLDERS)
     for key in ("acknowledged", "missing", "refused"):
         try:
             re.compile(getattr(table, key))
@@ -108,15 +109,16 @@ def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ..
     if request.json is not None and request.body is not None:
         yield f"{name} has both json and body"
     try:
+        # Join all parts of the request in which placeholders may occur.
         text = f"{request.path} {request.body} {json.dumps(request.json)}"
     except TypeError:
         yield f"{name}: json has a date or a time, which JSON lacks; put it in quotes"
         return
     yield from _unknown_placeholders(name, text, known)
     used = set(_WORD_IN_BRACES.findall(text))
-    if used.isdisjoint(KEYS):
+    if used.isdisjoint(KEY_PLACEHOLDERS):
         yield f"{name} does not use {{key}}"
-    if name == "write" and used.isdisjoint(VALUES):
+    if name == "write" and used.isdisjoint(VALUE_PLACEHOLDERS):
         yield "write does not use {value} or {number}"
 
 

@@ -108,8 +108,9 @@ def _format_string(template: str, words: Words) -> str:
 
     A template that already is a format string, or whose braces are unbalanced, is returned unchanged.
     """
-    with suppress(ValueError):
+    with suppress(ValueError):  # A template that cannot be parsed is not a format string, and is handled below.
         fields = [(name, spec) for _, name, spec, _ in Formatter().parse(template) if name is not None]
+        # An unknown name with a format spec, as in {a: 1}, is literal text and not a placeholder.
         if all(name in words or (re.fullmatch(_NAME, name) and not spec) for name, spec in fields):
             return template
     if template.count("{") != template.count("}"):

@@ -90,6 +90,7 @@ def _metrics(text: str) -> dict[str, object]:
     for series, number in _METRIC.findall(text):
         with suppress(ValueError):  # It only resembles a number.
             if float(number).is_integer():
+                # Decimal accepts forms such as 1e+06, which int rejects, and does not round large numbers.
                 metrics[series] = metrics[series.partition("{")[0]] = int(Decimal(number))
     return metrics
 

@@ -125,7 +125,8 @@ def _is_port(text: str) -> bool:
 def found_databases(services: Mapping[str, Service], replicas: Collection[str] = ()) -> dict[str, Database]:
     """Return the databases that get a proxy. Replicas get none, because they must see each other's addresses.
 
-    The databases of one protocol count as replicas if one is configured to replicate, or is among the `replicas`.
+    Several databases of one protocol all count as replicas if one is configured to replicate, or if at least two are
+    among the declared `replicas`.
     """
     found = {name: database for name, service in services.items() if (database := database_of(service))}
     for protocol in {database.protocol for database in found.values()}:
@@ -146,6 +147,7 @@ def _replicates(service: Service) -> bool:
 def _mounted_lines(service: Service) -> Iterator[str]:
     """Yield the lines of the configuration files and scripts that a service mounts, without the comments."""
     for mount in service.volumes:
+        # The source of a "content" mount is the text itself. That of a "bind" or "file" mount is a path.
         texts = [mount.source] if mount.type == "content" else []
         if mount.type in ("bind", "file"):
             with suppress(OSError):  # The start of the service reports a file that cannot be read.

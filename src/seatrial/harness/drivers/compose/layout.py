@@ -92,6 +92,7 @@ class ComposeLayout(ProjectDriver):
         """Return the databases that the user has named, or else those that are recognized among the services."""
         if self.settings.databases:
             return named_databases(self.services, self.settings.databases)
+        # A job is a service that runs to completion, such as a migration.
         lasting = {name: service for name, service in self.services.items() if name not in self.jobs}
         return found_databases(lasting, named_services(self.services, self.settings.replicas))
 

@@ -77,6 +77,7 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
         programs = {program.hash: program for program in self.programs}
         for program in other.programs:
             known = programs.get(program.hash, program)
+            # If both runs reached a block, this run's time is kept.
             programs[program.hash] = replace(known, reached=program.reached | known.reached)
         return Coverage(
             programs=list(programs.values()), interpreters=sorted({*self.interpreters, *other.interpreters})
@@ -97,7 +98,7 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
             self.interpreters.append(fields)
         elif kind == "program":
             hash_, blocks, path = fields.split(" ", 2)
-            printable = path.encode(errors="replace").decode()
+            printable = path.encode(errors="replace").decode()  # JSON cannot hold a name that is not valid UTF-8.
             self.programs.append(ProgramCoverage(hash=hash_, path=printable, blocks=int(blocks)))
         elif kind == "reached":
             number, offset, time_ns = map(int, fields.split())

@@ -72,11 +72,12 @@ class Inspector:
 
     def await_start(self, node: int) -> None:
         """Continue the run until the node has started a program other than a wrapper."""
+        # The condition also holds while the node has no process at all.
         while all(process.name in WRAPPERS for process in self.processes if process.node == node):
             with open(os.devnull) as nothing:  # noqa: PTH123  # Each request comes with a descriptor.
                 socket.send_fds(self._channel, [f"wait {node}".encode()], [nothing.fileno()])
             try:
-                self._list_processes()
+                self._list_processes()  # This waits for the engine's response, and updates `self.processes`.
             except _EngineEnded:
                 raise CannotInspect(f"node {node} is down at this time, and the run does not start it again") from None
 

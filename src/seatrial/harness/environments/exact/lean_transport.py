@@ -28,6 +28,7 @@ class LeanClient(httpx.AsyncClient):
 
         This skips most of httpx's work for a repeated request, such as a status poll.
         """
+        # Credentials in the URL ("@"), cookies and any option but `json` need httpx's full handling.
         is_plain = isinstance(url, str) and url.startswith("http://") and "@" not in url
         if not is_plain or options.keys() - {"json"} or self.cookies:
             return await super().request(method, url, **options)

@@ -45,6 +45,7 @@ class ExactLinks:
         """Let the engine carry the connections to the nodes' addresses for clients, which then need no proxies."""
         for place in places:
             for port, address in place.clients.items():
+                # The engine ignores the node (0) of this request.
                 control(Request.FORWARD, 0, _packed(Address.of(address)), _packed(place.address(port)))
                 self._forwards_clients = True
 

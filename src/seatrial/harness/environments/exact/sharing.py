@@ -57,6 +57,7 @@ class Sharing:
         python_directories = (sys.prefix, sys.base_prefix, site.getusersitepackages(), PACKAGE, cache_directory())
         # A program at PREFIX/bin/NAME or PREFIX/lib/NAME shows that software is installed in PREFIX.
         programs = [os.path.realpath(path) for path in opened if INSTALLATION.fullmatch(path) and _is_program(path)]
+        # The pattern is matched again, because a link may lead to another prefix.
         prefixes = {match[1] for path in programs if (match := INSTALLATION.fullmatch(path))}
         self._installations = [Path(path).resolve() for path in (*python_directories, *filter(None, prefixes))]
         self._installations += [path for name in INHERITED for path in _paths_in(name)]
@@ -80,8 +81,9 @@ class Sharing:
         return not {path, *path.parents}.isdisjoint(set(roots) - too_general)
 
     def allows(self, name: str) -> bool:
-        """Return whether the file at a path may be shared. A link must be allowed under both of its names."""
+        """Return whether the file at a path may be shared. Both names of a link are checked for credentials."""
         path = Path(os.path.realpath(name))
+        # The paths in SEATRIAL_BUNDLE_INCLUDE are shared on the user's request, even if they hold credentials.
         if self._included and not {path, *path.parents}.isdisjoint(self._included):
             return True
         if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):
@@ -105,7 +107,7 @@ def keyed_digest(content: bytes) -> str:
         path.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=path.parent, buffering=0) as file, suppress(FileExistsError):
             file.write(secrets.token_bytes(32))
-            path.hardlink_to(file.name)  # Of two concurrent runs, the first decides.
+            path.hardlink_to(file.name)  # This fails if a concurrent run was first, whose key is then used.
     return KEYED + hmac.new(path.read_bytes(), content, "sha256").hexdigest()[:16]
 
 

@@ -15,14 +15,14 @@ from typing import Final
 from seatrial.harness.environments.exact.build import short_digest
 from seatrial.sim.shim import cache_directory
 
-ANALYSIS: Final = ("elf.py", "golang.py", "functions.py", "decoding.py", "tables.py")
+ANALYSIS_SOURCES: Final = ("elf.py", "golang.py", "functions.py", "decoding.py", "tables.py")
 PACKET_BYTES: Final = 4096
 KEPT_S: Final = 14 * 24 * 3600
 
 
 def table_directory() -> Path:
     """Return the directory for the tables of this version of the analysis."""
-    version = short_digest(b"".join(Path(__file__).with_name(name).read_bytes() for name in ANALYSIS))
+    version = short_digest(b"".join(Path(__file__).with_name(name).read_bytes() for name in ANALYSIS_SOURCES))
     return cache_directory().absolute() / "exact" / "blocks" / version
 
 
@@ -60,7 +60,8 @@ def _write_table(path: Path, descriptor: int) -> None:
     # Imported here, because the disassembler is installed only on x86-64.
     from seatrial.harness.environments.exact.blocks.tables import table_of
 
-    table = table_of(os.pread(descriptor, os.fstat(descriptor).st_size, 0))  # The node shares the file's position.
+    # pread does not move the file's position, which the node shares.
+    table = table_of(os.pread(descriptor, os.fstat(descriptor).st_size, 0))
     path.parent.mkdir(parents=True, exist_ok=True)
     _remove_old(path.parent.parent)
     with tempfile.NamedTemporaryFile(dir=path.parent, delete=False) as file:
@@ -71,7 +72,7 @@ def _write_table(path: Path, descriptor: int) -> None:
 
 def _remove_old(root: Path) -> None:
     """Delete the cached tables that have not been read for a long time."""
-    for table in root.glob("*/" + "[0-9a-f]" * 16):
+    for table in root.glob("*/" + "[0-9a-f]" * 16):  # A table's path is VERSION/HASH, with 16 hex digits of hash.
         with suppress(FileNotFoundError):  # A concurrent run has removed it.
             if table.stat().st_atime < time.time() - KEPT_S:
                 table.unlink()

@@ -59,6 +59,7 @@ def decode(code: bytes, start: int) -> Decoded:
 def slot_of_stub(code: bytes, start: int) -> int | None:
     """Return the slot through which a stub of the procedure linkage table jumps."""
     for instruction in Decoder(64, code, ip=start):
+        # The first instruction that transfers control is the stub's jump.
         if instruction.flow_control != FlowControl.NEXT:
             return instruction.ip_rel_memory_address if instruction.is_ip_rel_memory_operand else None
     return None
@@ -107,14 +108,14 @@ class _Sweep:
             self._unsuitable.add(address)
         if instruction.is_invalid:
             self._invalid.append(address)
-        if target in self._range:
+        if target in self._range:  # a direct branch within this function
             self._jumps[-1].append((address, target))
             self._found.blocks.add(target)
-        elif target:
+        elif target:  # a direct branch to another function (`target` is 0 if the branch is not direct)
             self._found.calls.append(Call(address, following, target))
-        elif instruction.is_ip_rel_memory_operand:
+        elif instruction.is_ip_rel_memory_operand:  # a branch through a slot that holds the address
             self._found.calls.append(Call(address, following, instruction.ip_rel_memory_address))
-        elif flow == FlowControl.INDIRECT_BRANCH:
+        elif flow == FlowControl.INDIRECT_BRANCH:  # a jump to a computed address
             self._has_switch = True
         self._found.blocks.add(following)
         if flow not in FALLS_THROUGH:
@@ -130,6 +131,7 @@ class _Sweep:
         The targets of a switch are unknown. If the function has one and seems to hold no data, every run may be a
         target.
         """
+        # An invalid instruction, or a memory operand that points into the function, is a sign of data among the code.
         if not self._has_switch or self._invalid or self._refers_to_itself():
             return [self._range.start]
         return [start for start in map(self._after_padding, self._run_starts) if start in self._range]
@@ -144,7 +146,8 @@ class _Sweep:
         """Return the first address from `start` on that does not hold a NOP for alignment."""
         if start == self._range.start:
             return start
-        for instruction in Decoder(64, self._code[start - self._range.start :][:64], ip=start):
+        next_bytes = self._code[start - self._range.start :][:64]  # Longer padding is not skipped.
+        for instruction in Decoder(64, next_bytes, ip=start):
             if instruction.mnemonic != Mnemonic.NOP:
                 return instruction.ip
         return start
@@ -165,6 +168,7 @@ class _Sweep:
             known_entry = entries.get(run, self._range.stop)
             if address < known_entry:
                 entries[run] = address
+                # Follow the jumps in the newly reached part of the run. Those from `known_entry` on are done.
                 pending += [target for source, target in self._jumps[run] if address <= source < known_entry]
         return entries
 

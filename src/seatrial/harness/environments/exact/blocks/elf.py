@@ -164,24 +164,29 @@ class Elf:
         at = 0
         while section and at + 8 <= len(data):
             length, parent_distance = struct.unpack_from("<II", data, at)
+            # The length and the distance both count from the end of the length field.
+            after_length, body_at = at + 4, at + 8
             if length in (0, 0xFFFFFFFF):  # the end of the table, or a 64-bit entry, which is not supported
                 return
             if not parent_distance:
-                encodings[at] = _pointer_encoding(data[at + 8 : at + 4 + length])
-            elif (encoding := encodings[at + 4 - parent_distance]) is not None:
-                start, size = struct.unpack_from(f"<2{POINTER_FORMATS[encoding & 0xF]}", data, at + 8)
-                start += section.address + at + 8 if encoding & PC_RELATIVE else 0
+                encodings[at] = _pointer_encoding(data[body_at : after_length + length])
+            elif (encoding := encodings[after_length - parent_distance]) is not None:
+                pointer_format = POINTER_FORMATS[encoding & 0xF]  # The low four bits give the size and signedness.
+                start, size = struct.unpack_from(f"<2{pointer_format}", data, body_at)
+                if encoding & PC_RELATIVE:  # The start counts from the address of its own field.
+                    start += section.address + body_at
                 yield Function(start, start + size)
-            at += 4 + length
+            at = after_length + length
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
     """Return an unsigned LEB128 number, and the position after it."""
     value = shift = 0
     while True:
-        value |= (data[at] & 0x7F) << shift
+        byte = data[at]  # It holds seven bits of the number. Its high bit is set if more bytes follow.
+        value |= (byte & 0x7F) << shift
         at, shift = at + 1, shift + 7
-        if data[at - 1] < 0x80:
+        if byte < 0x80:
             return value, at
 
 
@@ -192,12 +197,14 @@ def _pointer_encoding(entry: bytes) -> int | None:
     """
     # After the version byte, a string has a letter for each optional field. "S" marks a signal trampoline.
     augmentation = entry[1 : entry.index(0, 1)]
+    # The optional fields are present only if the string begins with "z".
     if not augmentation.startswith(b"z") or b"S" in augmentation:
         return None
-    at = len(augmentation) + 2
+    at = len(augmentation) + 2  # after the version byte, the string and its terminating zero
     for _ in range(4):  # Skip two alignments, the return register and the size of the augmentation's data.
         _, at = read_varint(entry, at)
     # "R" is the wanted encoding. Each field before it takes one byte, which for "P" is followed by a pointer.
+    # The low four bits of an encoding byte give the pointer's format.
     for letter in augmentation[1:].decode():
         if letter == "R":
             return entry[at] if entry[at] & 0xF in POINTER_FORMATS else None

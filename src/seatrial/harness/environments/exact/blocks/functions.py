@@ -98,5 +98,7 @@ class Program:
         library = self.elf.library_name
         if RUNTIME_LIBRARIES.match(library):
             return Origin.RUNTIME
+        # A library without debug information is taken to be installed, not built by the user. In a Go program, the
+        # functions that Go's table does not describe, such as linked C code, count as dependencies.
         is_installed_library = bool(library) and not self.elf.has_debug_information
         return Origin.DEPENDENCY if is_installed_library or self.go.functions else Origin.OWN

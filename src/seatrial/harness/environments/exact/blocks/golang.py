@@ -53,6 +53,7 @@ class GoTable:
         self.functions: list[Function] = []
         # The magic number identifies the header's layout. Since Go 1.18, addresses are 32-bit offsets from a base.
         magic = int.from_bytes(self._data[:4], "little")
+        # After 8 bytes come the numbers of functions and files, the base (since 1.18), and the offsets of five tables.
         if magic == MAGIC_1_16:
             count, _, *tables = struct.unpack_from("<7Q", self._data, 8)
             self._read_functions(count, 0, "Q", tables)
@@ -76,7 +77,9 @@ class GoTable:
             at = index + 2 * number * struct.calcsize(word)
             # An entry holds a function's start and the position of its record. The next entry's start is its end.
             start, position, end = struct.unpack_from(f"<3{word}", self._data, at)
-            record = _Record(*struct.unpack_from("<I12xII4xI", self._data, index + position + struct.calcsize(word)))
+            # The record begins with one word for the start. The format skips the fields that `_Record` lacks.
+            fields_at = index + position + struct.calcsize(word)
+            record = _Record(*struct.unpack_from("<I12xII4xI", self._data, fields_at))
             self._records[base + start] = record
             self.functions.append(Function(base + start, base + end, self._string_at(names + record.name)))
 
@@ -108,6 +111,7 @@ class GoTable:
             while start < line_end:
                 if start >= file_end:
                     file_end, file_number = next(files, (function.end, 0))
+                    # The file's number counts within its compilation unit, in a table of 4-byte offsets of names.
                     (name_offset,) = struct.unpack_from("<I", self._data, self._units + 4 * (record.unit + file_number))
                     file = self._string_at(self._file_names + name_offset)
                 end = min(line_end, file_end)
@@ -120,10 +124,13 @@ class GoTable:
         Yield the end of each range of code, and the value in that range. `table` is the table's offset, or 0 if there
         is none. Each entry is two varints: the change of the value, and the size of the range.
         """
-        at, value, first = self._values + table, -1, address
-        while table:
+        if not table:
+            return
+        at, first = self._values + table, address
+        value = -1  # Go defines the first change relative to this.
+        while True:
             change, at = read_varint(self._data, at)
-            if not change and address != first:
+            if not change and address != first:  # A change of 0 ends the table, except in the first entry.
                 return
             size, at = read_varint(self._data, at)
             value += ~(change >> 1) if change & 1 else change >> 1  # zigzag encoding: the lowest bit is the sign

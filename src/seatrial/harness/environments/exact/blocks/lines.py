@@ -17,7 +17,7 @@ from seatrial.harness.environments.exact.blocks.sources import Location, Sources
 from seatrial.harness.environments.exact.blocks.tables import find_blocks
 from seatrial.harness.environments.exact.coverage import ProgramCoverage
 
-WORD: Final = 2**64
+UINT64_MODULUS: Final = 2**64
 
 
 class SourceFunction(NamedTuple):
@@ -81,10 +81,12 @@ class SourceCoverage:
 def hash_of(content: bytes) -> str:
     """Return the hash by which `engine/block_tables.c` identifies a file."""
     value = 0
-    for (word,) in struct.iter_unpack("<Q", content + bytes(-len(content) % 8)):
-        value = ((value ^ word) * 0x9E3779B97F4A7C15 + 1) % WORD
+    padded = content + bytes(-len(content) % 8)  # to a whole number of 64-bit words
+    # The constants only mix the bits, and must equal those of the engine.
+    for (word,) in struct.iter_unpack("<Q", padded):
+        value = ((value ^ word) * 0x9E3779B97F4A7C15 + 1) % UINT64_MODULUS
         value ^= value >> 29
-    return f"{(value + len(content)) % WORD:016x}"
+    return f"{(value + len(content)) % UINT64_MODULUS:016x}"
 
 
 def _instructions(program: Program, reached: set[int]) -> Iterator[tuple[int, bool]]:
@@ -92,6 +94,7 @@ def _instructions(program: Program, reached: set[int]) -> Iterator[tuple[int, bo
     blocks = sorted(find_blocks(program))
     for function in _candidates(program):
         for address in decode(program.elf.code_of(function), function.start).instructions:
+            # The instruction's block is the last that starts at or before it, provided that is in the same function.
             index = bisect_right(blocks, address)
             if index and blocks[index - 1] >= function.start:
                 yield address, blocks[index - 1] in reached

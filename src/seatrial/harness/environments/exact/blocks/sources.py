@@ -66,6 +66,7 @@ class Sources:
         for address in addresses:
             while address >= end and (span := next(spans, None)):
                 end = span.end
+                # `_go_files` are the files outside the standard library. The first span is taken in any case.
                 if not location.file or span.file in self._go_files:
                     location = Location(function.name, span.file, span.line)
             found[address] = location
@@ -90,9 +91,11 @@ class Sources:
         except subprocess.SubprocessError as error:
             raise OSError(f"addr2line cannot read {self.path}: {error}") from error
         found = {}
+        # Each answer is an address on one line, and then two lines for each frame, the innermost inlined one first.
         for answer in re.split(r"^0x(?=[0-9a-f]{16}$)", done.stdout, flags=re.MULTILINE)[1:]:
             address, *lines = answer.splitlines()
             frames = [_frame(function, place) for function, place in zip(lines[::2], lines[1::2], strict=False)]
+            # Prefer the innermost frame in the user's code, so that inlined library code counts as its caller's.
             location = next((frame for frame in frames if not frame.is_foreign), frames[-1])
             if location.file or self._has_symbol(int(address, 16)):  # Otherwise the name is that of a nearby export.
                 found[int(address, 16)] = location
@@ -105,6 +108,7 @@ class Sources:
 
 def _frame(function: str, place: str) -> Location:
     """Convert the two lines that addr2line prints for a frame. It writes ?? for what it does not know."""
+    # Rust appends a hash such as ::h0123456789abcdef to a function's name.
     name = "" if function == "??" else re.sub(r"::h[0-9a-f]{16}$", "", function)
     known = PLACE.match(place)
     if known is None or known[1] == "??" or known[2] == "0":

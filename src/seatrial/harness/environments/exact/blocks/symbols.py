@@ -53,6 +53,7 @@ def _with_symbols(elf: Elf) -> bytearray | None:
     headers = elf.content[headers_at : headers_at + section_count * SECTION.size]
     symbols_at = len(content) + len(headers) + 2 * SECTION.size
     # The fields are: name, type, flags, address, offset, size, link, info, alignment and the size of an entry.
+    # The symbol table links to the strings, which are the last section. Its info is the first global symbol's index.
     headers += WHOLE_SECTION.pack(
         symbols_name, SHT_SYMTAB, 0, 0, symbols_at, len(symbols), section_count + 1, 1, 8, SYMBOL.size
     )

@@ -46,7 +46,8 @@ def table_of(content: bytes) -> bytes:
         entries = []
         for address, traits in sorted(find_blocks(program).items()):
             offset = program.elf.offset_of(address)
-            entries.append(ENTRY.pack(offset, traits, content[offset : offset + 8]))
+            original_code = content[offset : offset + 8]
+            entries.append(ENTRY.pack(offset, traits, original_code))
     except MALFORMED:
         entries = []
     return HEADER.pack(b"") + b"".join(entries)
@@ -65,7 +66,7 @@ def find_blocks(program: Program) -> dict[int, int]:
     for function in program.functions:
         code = program.elf.code_of(function)
         is_runtime = program.origin_of(function) is Origin.RUNTIME
-        if is_runtime and not HOST_OPCODES.search(code):
+        if is_runtime and not HOST_OPCODES.search(code):  # Without these bytes, it has nothing to emulate.
             continue
         found = decode(code, function.start)
         blocks |= dict.fromkeys(found.host_instructions, Trait.EMULATED.value)
@@ -78,6 +79,7 @@ def find_blocks(program: Program) -> dict[int, int]:
         traits = dict.fromkeys(found.blocks, own)
         traits |= dict.fromkeys(_near_sync(found, synchronizing), own | Trait.NEAR_SYNC.value)
         traits |= dict.fromkeys(found.pauses, Trait.PAUSE.value)
+        # An emulated instruction keeps EMULATED as its only trait.
         blocks |= {address: value for address, value in traits.items() if address not in found.host_instructions}
     return blocks
 

@@ -39,7 +39,8 @@ class Window(NamedTuple):
 
     def overlaps(self, hold: Hold) -> bool:
         """Return whether a thread was held during this window, or shortly before it."""
-        if self.op is None and self.node not in (None, hold.node):  # An operation may involve every node.
+        # An operation may involve every node, but a moment on a known node is affected only by holds on that node.
+        if self.op is None and self.node not in (None, hold.node):
             return False
         return hold.time_ns <= self.end_ns and self.begin_ns <= hold.time_ns + hold.duration_ns + BEFORE_NS
 
@@ -74,7 +75,8 @@ def explanations_of(
     summary, coverage = load_summary(run.verdict), Coverage.of_run(run.root)
     if not coverage.holds:
         return {}
-    name = summary.anomalies[0][1].name
+    _, first_anomaly = summary.anomalies[0]
+    name = first_anomaly.name
     violations = windows_of([anomaly for _, anomaly in summary.anomalies if anomaly.name == name], run.load_history())
     if not violations and crash:
         violations = [[Window(crash.time_ns, crash.time_ns, crash.node)]]
@@ -124,6 +126,7 @@ def _events_of(anomaly: AnomalySummary) -> list[Sequence[int]]:
 def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], places: Places) -> Pattern | None:
     """Return the one or two functions in which threads were held during most violations, unless chance explains it."""
     holds_by_violation = [_holds_during(windows, holds) for windows in violations]
+    # A function counts once for each violation, however often it was held during it.
     violations_by_function = Counter(
         name for its_holds in holds_by_violation for name in dict.fromkeys(_functions(its_holds, places))
     )
@@ -158,12 +161,14 @@ def _by_surprise(overlapping: Sequence[Sequence[Hold]], holds: Sequence[Hold], p
         lengths_ns[places[hold.block]].append(hold.duration_ns)
     surprise: dict[Place, float] = defaultdict(float)
     for violation_holds in overlapping:
+        # The holds are sorted by duration, so the longest at each place overwrites the others.
         longest = {
             places[hold.block]: hold.duration_ns for hold in sorted(violation_holds, key=lambda hold: hold.duration_ns)
         }
         for place, duration_ns in longest.items():
             at_least_as_long = sum(length_ns >= duration_ns for length_ns in lengths_ns[place])
-            surprise[place] -= math.log(min(1, at_least_as_long * len(violation_holds) / len(holds)))
+            chance = min(1, at_least_as_long * len(violation_holds) / len(holds))
+            surprise[place] -= math.log(chance)
     return sorted(surprise, key=lambda place: -surprise[place])
 
 
@@ -183,7 +188,7 @@ def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
     ]
     count, last_end_ns = 0, -math.inf
     for end_ns, begin_ns in sorted(spans):
-        if begin_ns > last_end_ns + HOLD_NS_MAX:
+        if begin_ns > last_end_ns + HOLD_NS_MAX:  # The gap is too long for one hold to overlap both violations.
             count, last_end_ns = count + 1, end_ns
     return count
 

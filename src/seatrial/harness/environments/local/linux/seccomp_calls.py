@@ -163,6 +163,7 @@ class Call:
             directory, address, flags = self._open_arguments()
             if not flags & seccomp_exec.WRITING_FLAGS:
                 return []
+            # With O_NOFOLLOW, or O_EXCL (which comes with O_CREAT), open does not follow a final symbolic link.
             follow = not flags & (os.O_NOFOLLOW | os.O_EXCL)
             return [self._change(Intent.OPEN, directory, address, follow=follow)._replace(flags=flags)]
         if name in seccomp_exec.NAMES:
@@ -171,7 +172,7 @@ class Call:
         is_relative = name.endswith(("at", "at2"))
         directory, address, *rest = self.arguments if is_relative else [CURRENT_DIRECTORY, *self.arguments]
         if name.startswith("f") and not is_relative:
-            directory, address = address, 0
+            directory, address = address, 0  # The first argument is a descriptor, and there is no name.
         if name.startswith("mknod"):
             return [self._change(Intent.CREATE, directory, address)]
         # Only these calls take flags, each at its own position among the remaining arguments.
