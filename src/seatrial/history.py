@@ -79,7 +79,10 @@ class FaultEvent:
     held_site: str | None = None
 
     def __post_init__(self) -> None:
-        """Derive the traits and the held call of an event that an earlier release stored without them."""
+        """Fill in the fields that an event from an earlier release lacks.
+
+        The traits follow from the fault's name. The call at which a trigger held a thread is parsed from the evidence.
+        """
         if self.traits is not None:
             return
         object.__setattr__(self, "traits", traits_by_name(self.fault))

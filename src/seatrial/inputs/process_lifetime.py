@@ -66,12 +66,13 @@ def fork_below_subreaper(parent: int, report: int, supervise: Callable[[], objec
     The subreaper writes the child's id to the descriptor `report` and calls `supervise`, which must not return. The
     child gets a new session, and returns the subreaper's id.
     """
+    # The signals stay pending until `supervise` is ready for them. Only the child restores the mask.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
     die_with_parent(parent, signal.SIGTERM)
     adopt_orphans()
     subreaper = os.getpid()
     if child := os.fork():
-        os.write(report, b"%10d" % child)
+        os.write(report, b"%10d" % child)  # The width is fixed, because the reader takes exactly 10 bytes.
         supervise()
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     os.setsid()

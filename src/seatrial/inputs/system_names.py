@@ -8,5 +8,5 @@ BUILTIN: Final = "builtin"
 
 
 def system_name(name: str) -> str:
-    """Return the name under which a system is stored."""
+    """Return the name under which a system is stored. For the built-in server, that is "own"."""
     return "own" if name == BUILTIN else name

@@ -21,5 +21,6 @@ def plan_of_episode(name: str, faults: str, cluster: Cluster, seed: int) -> Faul
     for kind in (kind for fault in episode.faults for kind in fault.kinds):
         if reason := build_fault(kind, {}).unavailable(cluster):
             raise NotSupported(reason)
+    # The test has asked for this episode, so a fault is not skipped even if it leaves no majority.
     asked_for = [replace(fault, assumes_survival=False) for fault in episode.faults]
     return in_sequence([replace(episode, faults=asked_for)], 0)

@@ -55,7 +55,7 @@ class NodeChecks:
                 self._inner.excuse_exit(exited)
 
     def _crashes(self) -> list[NodeExited]:
-        """Return the crashes, except for failed starts, which are raised to the test."""
+        """Return the unexcused exits apart from failed starts, which the test already receives as exceptions."""
         return [exited for exited in self._unexcused_exits() if not exited.starting]
 
     def _unexcused_exits(self) -> list[NodeExited]:
@@ -73,6 +73,7 @@ class NodeChecks:
             return False
         if exited.node in self.expected or self._inner.may_exit[exited.node]:
             return True
+        # A node may refuse to run once the test has removed it from the cluster or damaged its data.
         return exited.node not in self._cluster.nodes or exited.node in self._cluster._damaged
 
     def demand_no_crash(self) -> None:
@@ -105,6 +106,7 @@ class NodeChecks:
             await self._await_convergence(wait.seconds)
         evidence = cluster.records.evidence(cluster.nodes, ())
         statuses = [sample for sample in evidence.statuses if sample.node in cluster.nodes]
+        # The check that replicas catch up uses only the statuses that were sampled from `duration_ns` on.
         evidence = replace(evidence, statuses=statuses, duration_ns=idle_since_ns or evidence.duration_ns)
         checks = Checks(cluster=node_checkers(StatusTraits.of(cluster.driver), statuses))
         verdicts = judge(RunRecord(evidence, observed=Observations(wait=wait)), checks).verdicts
@@ -115,14 +117,18 @@ class NodeChecks:
         self._demand([*self._failures(self._crashes()), *invalid])
 
     async def _await_convergence(self, timeout: float) -> None:
-        """Wait for the replicas to converge. The wait is short, unless a replica lags and nothing moves."""
+        """Wait for the replicas to converge. The wait is short, unless a replica lags and nothing moves.
+
+        There is no result, because each poll records the statuses, and the checkers judge those.
+        """
         ask = partial(self._cluster.statuses, digest=True, timeout=DIGEST_TIMEOUT_S)
         before = _positions(await self._cluster.statuses())
         difference = await converged(ask, min(BUSY_WAIT_S, timeout), requests_follow=False)
-        if difference is None or difference.in_state:
+        if difference is None or difference.in_state:  # They agree, or their data differs at the same index.
             return
         after = _positions(await self._cluster.statuses())
-        if after == before and any(len(indexes) > 1 for indexes in after.values()):
+        has_lagging_replica = any(len(indexes) > 1 for indexes in after.values())
+        if after == before and has_lagging_replica:
             # Only a long standstill shows that a replica is stuck.
             await converged(ask, timeout - BUSY_WAIT_S, requests_follow=False)
 
@@ -146,7 +152,7 @@ class NodeChecks:
         ]
 
     def _unreported(self, exits: Sequence[NodeExited]) -> list[Verdict]:
-        """Return those results of `_failures` that no earlier check of the test has recorded."""
+        """Return the verdicts on these exits, the sanitizers and the assertions that no earlier check has recorded."""
         reported = {(verdict.checker, verdict.validity) for verdict in self._cluster.records.verdicts}
         return [verdict for verdict in self._failures(exits) if (verdict.checker, verdict.validity) not in reported]
 

@@ -63,7 +63,8 @@ class Performance:
 def _has_sessions(workload: KvWorkload, endpoints: Sequence[Endpoint]) -> bool:
     """Return whether the workload's first client sends a session and a sequence number with each write."""
     is_default_client = workload.kind is None and workload.dialect is Dialect.SEATRIAL
-    return is_default_client and not workload.needs_quiet and all(endpoint.sessions for endpoint in endpoints)
+    is_linearizable = not workload.needs_quiet
+    return is_default_client and is_linearizable and all(endpoint.sessions for endpoint in endpoints)
 
 
 class Traffic:
@@ -309,9 +310,9 @@ class Traffic:
         while True:
             await self._healed.wait()
             self._healed.clear()
-            with contextlib.suppress(Unavailable):
+            with contextlib.suppress(Unavailable):  # The write is retried even if the load has not recovered in time.
                 await self.progress(RECOVERED_OPERATIONS)
-            if self._has_healed():
+            if self._has_healed():  # Another fault may still be active, or may have begun meanwhile.
                 async with self._probing:
                     await retries.retry(self._last_fault())
                 await retries.prepare()

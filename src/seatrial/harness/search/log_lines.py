@@ -76,7 +76,8 @@ def read_logs(run: RunDirectory) -> list[LogLine]:
 def _time_at(offset: int, samples: Sequence[LogSize], of_all_files: Sequence[LogSize]) -> int:
     """Return the time at which a log was first seen to be at least `offset` bytes long.
 
-    `samples` are the recorded sizes of that log. If none is that large, return the time of the run's last sample.
+    `samples` are the recorded sizes of that log. If none is that large, return the time of the last sample in
+    `of_all_files`, which holds the sizes of all the run's logs.
     """
     index = bisect_left(samples, offset, key=lambda sample: sample.size)
     if index < len(samples):
@@ -94,12 +95,16 @@ def first_of_each_template(lines: Sequence[LogLine]) -> dict[str, LogLine]:
 
 
 def programming_errors(lines: Sequence[LogLine]) -> Iterator[ProgrammingError]:
-    """Yield the programming errors in the lines of `read_logs`."""
+    """Yield the programming errors, such as a null dereference, in consecutive log lines.
+
+    An error is uncaught if it has ended its thread. Java reports both in one line. Python and Rust first report the
+    thread's death, then any stack trace, and then the error.
+    """
     is_dying = False  # whether the lines belong to the trace of a thread that has died
     for line in lines:
         if found := PROGRAMMING_ERROR.search(line.text):
             prefix = line.text[: found.start()]
-            ends_trace = is_dying and not prefix  # Python and Rust print the error on a line of its own.
+            ends_trace = is_dying and not prefix
             is_uncaught = ends_trace or bool(JAVA_THREAD_DIED.match(prefix))
             yield ProgrammingError(found[0], line.text[found.start() :].strip()[:LINE_MAX], line, is_uncaught)
         is_in_trace = line.text.startswith((" ", "Traceback ("))

@@ -48,7 +48,7 @@ class KeptRound(msgspec.Struct, kw_only=True, eq=False):
 
     @property
     def episode(self) -> Episode:
-        """The round itself. Raises ValueError."""
+        """The round, parsed from its stored plan. Raises ValueError if that is malformed or names a missing node."""
         plan = FaultPlan.from_data(self.plan)
         plan.require_nodes(self.setup.nodes)
         return Episode.of(plan.faults)
@@ -88,7 +88,7 @@ class Memory(msgspec.Struct, kw_only=True):
         trials (`is_drawn`), because a variation of a kept round is meant to reach the same finds again.
         """
         self._forget_replaced_builds(examination.coverage)
-        for visit in examination.visits:
+        for visit in examination.visits:  # Each lists the finds of one part of the run, usually a round.
             new = [name for name in visit.reached if name not in self.hits]
             for name in visit.reached:
                 self.hits[name] = self.hits.get(name, 0) + (1 if is_drawn else 0)
@@ -131,7 +131,8 @@ def load_memory(path: Path, space: Space) -> Memory:
             raise ValueError(f"it has format {memory.format}; upgrade Seatrial to read it")
         if memory.system != space.driver.name:
             raise ValueError(f"it is from a search of {memory.system}, not of {space.driver.name}")
-        plan_of([kept.episode for kept in memory.rounds if kept.suits(space)])  # This validates them.
+        # The plan is not needed. Building it raises ValueError for a malformed round now, instead of mid-search.
+        plan_of([kept.episode for kept in memory.rounds if kept.suits(space)])
     except OSError as error:
         raise BadTrial(f"--resume {path}: {error.strerror}") from error
     except ValueError as error:

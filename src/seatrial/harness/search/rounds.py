@@ -40,10 +40,10 @@ def draw_rounds(
     """
     if not (choices and count):
         return []
+    # `weighted` drops the faults that no shape can use, and repeats each other one by its weight.
     for_shapes = list(dict.fromkeys(weighted(choices)))
-    others = [choice for choice in choices if choice not in for_shapes]
-    first_other = turn * OTHER_KINDS
-    others = list(islice(cycle(others), first_other, first_other + min(len(others), OTHER_KINDS)))
+    others = _others_of_turn([choice for choice in choices if choice not in for_shapes], turn)
+    # Some faults are left out of a share of the trials, because a frequent failure after them would hide other bugs.
     omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
     for_shapes = [choice for choice in for_shapes if built_in_of(choice.kind) not in omitted] or for_shapes
     obligations = _obligations(Catalogue([*for_shapes, *others], setting), rng.child("obligations"))
@@ -54,7 +54,8 @@ def draw_rounds(
     rounds: list[Episode] = []
     while len(rounds) + len(late) < count:
         episode = catalogue.random_episode(rng.choice(catalogue.choices), rng)
-        # A series of crash points mostly waits for calls that silent clients do not cause.
+        # A shape usually replaces this plain episode. It always replaces a series of faults that syscalls trigger,
+        # because those would mostly wait for syscalls that idle clients do not cause.
         is_series = sum(bool(fault.when and fault.when.syscall) for fault in episode.faults) > 1
         keeps_episode = not shapes or (rng.chance(EPISODE_CHANCE) and not is_series)
         rounds.append(episode if keeps_episode else rng.choice(shapes).draw())
@@ -80,6 +81,12 @@ def _obligations(catalogue: Catalogue, rng: Rng) -> list[Episode]:
 
 def _has_maintenance(episode: Episode) -> bool:
     return any(built_in_of(fault.kind) is Maintenance for fault in episode.faults)
+
+
+def _others_of_turn(others: Sequence[Choice], turn: int) -> list[Choice]:
+    """Return up to OTHER_KINDS consecutive faults. Each turn continues after the previous one, and wraps around."""
+    first = turn * OTHER_KINDS
+    return list(islice(cycle(others), first, first + min(len(others), OTHER_KINDS)))
 
 
 def plan_of(rounds: Sequence[Episode]) -> FaultPlan:

@@ -48,10 +48,10 @@ class Schedule:
     def next_trial(self) -> Trial:
         """Return a newly drawn trial, or at intervals one that varies the rounds which reached something rare."""
         avoided = self._campaign.avoided()
-        is_due = self._memory.drawn >= BREADTH_FIRST and self._drawn_in_a_row >= DRAWN_PER_VARIED
-        kept = (
-            [kept_round for kept_round in self._memory.rounds if self._is_usable(kept_round, avoided)] if is_due else []
-        )
+        has_drawn_enough = self._memory.drawn >= BREADTH_FIRST
+        is_variation_due = has_drawn_enough and self._drawn_in_a_row >= DRAWN_PER_VARIED
+        candidates = self._memory.rounds if is_variation_due else []
+        kept = [kept_round for kept_round in candidates if self._is_usable(kept_round, avoided)]
         trial = self._variations(kept, avoided) if kept else self._drawn(avoided)
         rng = Rng(trial.seed).child("avoid")
         return self._space.without(self._campaign.avoided_tunables(rng), trial, rng)
@@ -61,11 +61,12 @@ class Schedule:
         self._memory.learn(trial, examination, self._space.base.faults, is_drawn=is_drawn)
 
     def _drawn(self, avoided: Collection[str]) -> Trial:
-        """Draw the trial of the next seed, without the sizes that have proved unusable."""
+        """Draw the trial of the next seed, without the cluster sizes or large values that have proved unusable."""
         campaign = self._campaign
         seed = self._space.base.seed + self._memory.drawn
         self._memory.drawn += 1
         self._drawn_in_a_row += 1
+        # These are numbers of nodes, apart from the sentinel LARGE_VALUES.
         unusable = [*campaign.unusable, *([LARGE_VALUES] if campaign.large_values_refused else [])]
         space = self._space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
         return space.trial(seed, unusable=unusable, avoided=avoided)
@@ -80,7 +81,7 @@ class Schedule:
         """Return a trial that consists of variations of kept rounds.
 
         The first round that is chosen decides the trial's settings. The others have the same settings, and are storms
-        if and only if it is one.
+        (faults injected by rules, in reaction to the cluster's events) if and only if it is one.
         """
         seed = self._space.base.seed + VARIED_SEEDS + self._memory.varied
         self._varied_seeds.add(seed)
@@ -96,9 +97,10 @@ class Schedule:
         trial = self._space.trial(seed, avoided=avoided, like=first.setup)
         plan = FaultPlan.from_data(trial.plan)
         rounds = [Episode.of([plan.faults[number] for number in numbers]) for numbers in plan.episodes()]
+        upgrades = [episode for episode in rounds if episode.required]
         fresh = [episode for episode in rounds if not episode.required]
         varied = [vary(kept_round.episode, fresh, rng) for kept_round in chosen]
-        for upgrade in (episode for episode in rounds if episode.required):
+        for upgrade in upgrades:
             last_upgrade = max((place for place, episode in enumerate(varied) if episode.required), default=0)
             varied.insert(min(last_upgrade + 2, len(varied)), upgrade)  # One varied round runs between two upgrades.
         return with_plan(replace(trial, value_size=first.value_size), plan_of(varied))

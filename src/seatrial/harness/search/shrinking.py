@@ -47,7 +47,8 @@ def at_any_site(fault: PlannedFault) -> PlannedFault:
     """
     if fault.when is None:
         return fault
-    return replace(fault, when=structs.replace(fault.when, site=fault.when.site.partition(":")[0]))
+    kind_of_site, _, _site_id = fault.when.site.partition(":")
+    return replace(fault, when=structs.replace(fault.when, site=kind_of_site))
 
 
 def has_storm(rounds: Rounds) -> bool:
@@ -68,7 +69,7 @@ def size_of(rounds: Rounds) -> Size:
     """Return the measure by which shrinking compares two plans."""
     faults = [fault for episode in distinct(rounds) for fault in episode.faults]
     return Size(
-        faults=sum(FAULTS_PER_RULE * len(reactions_of(fault)) or 1 for fault in faults),
+        faults=sum(FAULTS_PER_RULE * len(reactions_of(fault)) if reactions_of(fault) else 1 for fault in faults),
         storms_us=sum(fault.duration_us for fault in faults if reactions_of(fault)),
         triggers=sum(fault.when is not None for fault in faults),
         power_failures=sum(fault.has(Trait.LOSES_UNSYNCED_DATA) for fault in faults),
@@ -112,7 +113,8 @@ def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
     if not failure.rounds:
         return []
     rules = {by_name(rule["kind"]).name: rule for fault in failure.rounds[-1].faults for rule in reactions_of(fault)}
-    events = [event for event in failure.events[-1] if event.fault in rules]
+    events_of_last_round = failure.events[-1]
+    events = [event for event in events_of_last_round if event.fault in rules]
     if line is not None:
         before_line = [event for event in events if event.time_ns <= line.time_ns]
         events = [event for event in before_line if line.node in map(str, event.targets)][-1:]
@@ -148,7 +150,8 @@ def _last(rounds: Rounds, count: int) -> list[Episode]:
 def _smaller_storms(rounds: Rounds) -> Iterator[Rounds]:
     """Yield plans with smaller versions of the last round's storm.
 
-    Each repeats its storm. That costs nothing if it fails, because a run ends at its failure.
+    A storm injects other faults each time, so most plans repeat it for more chances to fail. A run ends at its first
+    failure, so the later repeats then cost nothing.
     """
     *upgrades, episode = _last(rounds, 1)
     storm = next(fault for fault in episode.faults if reactions_of(fault))
@@ -156,7 +159,8 @@ def _smaller_storms(rounds: Rounds) -> Iterator[Rounds]:
     def repeated(fault: PlannedFault, times: int) -> Rounds:
         return [*upgrades, *[replace(episode, faults=[fault])] * times]
 
-    shortest_us = 1000 * STORM_FAILOVERS_MIN * storm.settings.get("failover_ms", 1000)
+    failover_ms = storm.settings.get("failover_ms", 1000)  # The default is that of `Storm`.
+    shortest_us = 1000 * STORM_FAILOVERS_MIN * failover_ms
     can_halve = storm.duration_us >= 2 * shortest_us
     halved = [replace(storm, duration_us=storm.duration_us // 2)] if can_halve else []
     with_fewer_rules = [with_reactions(storm, rules) for rules in _fewer(reactions_of(storm))]
@@ -176,7 +180,8 @@ def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
     """Yield plans with some of the rounds. Most keep the last one, which is the likely cause."""
     yield _last(rounds, 1)
     if not has_storm(rounds[-1:]):
-        yield [*_last(rounds, 1), *list(rounds[-1:]) * (REPEATS - 1)]
+        repeats_of_last = list(rounds[-1:]) * (REPEATS - 1)  # A race may need several attempts.
+        yield [*_last(rounds, 1), *repeats_of_last]
     for count in (2, 4, 8):
         yield _last(rounds, count)
     if len(rounds) > 2:  # The last round may only have revealed the damage.
@@ -202,6 +207,7 @@ def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
     for number, fault in numbered_faults:
         for rules in _fewer(reactions_of(fault)):
             yield changed(number, fault, with_reactions(fault, rules))
+        # A fault that targets the node on which its trigger fires would have no target without it.
         if fault.when is not None and fault.target is not Target.TRIGGER:
             yield changed(number, fault, replace(fault, when=None))
         if may_kill and fault.has(Trait.LOSES_UNSYNCED_DATA):
@@ -216,7 +222,9 @@ def _fewer(rules: Sequence[Mapping[str, Any]]) -> Iterator[list[Mapping[str, Any
     kinds = dict.fromkeys(rule["kind"] for rule in reversed(rules))
     if len(rules) > FEW_RULES:
         yield list(rules[: len(rules) // 2 + 1])
-    for kind in kinds if len(kinds) > 1 else ():
-        yield [rule for rule in rules if rule["kind"] != kind]
-    for place in reversed(range(len(rules))) if len(rules) > 1 else ():
-        yield [*rules[:place], *rules[place + 1 :]]
+    if len(kinds) > 1:
+        for kind in kinds:
+            yield [rule for rule in rules if rule["kind"] != kind]
+    if len(rules) > 1:
+        for place in reversed(range(len(rules))):
+            yield [*rules[:place], *rules[place + 1 :]]

@@ -45,12 +45,15 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         differing = {
             name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED
         }
-        return cls(title=title, cause=structs.replace(cause, log=cause.log[: TELLING_LINES_MAX + 1]), trial=differing)
+        # One line beyond the limit is kept, so that a log with too many unusual lines is still recognized as such.
+        log = cause.log[: TELLING_LINES_MAX + 1]
+        return cls(title=title, cause=structs.replace(cause, log=log), trial=differing)
 
     def trials(self, base: Trial) -> Iterator[Trial]:
         """Yield the finding's trial, and then the same rounds with other seeds. Raises ValueError.
 
-        The program may have changed, so the later trials are not tied to its sites, and repeat a short plan.
+        The program may have changed, so the triggers of the later trials fire at any call site. These trials also
+        repeat the rounds of a short plan, apart from its upgrades, because a race may need several attempts.
         """
         parsed = Trial.of_table(self.trial, Path())
         trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})

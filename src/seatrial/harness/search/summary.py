@@ -48,6 +48,7 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
 
 def format_junit(result: Mapping[str, Any]) -> bytes:
     """Return a test case for each finding, and one for the search itself. An accepted finding is skipped."""
+    # Each case has the form of a checker's entry in verdict.json, because `junit` formats those.
     cases: list[dict[str, Any]] = []
     for finding in result["findings"]:
         story = [

@@ -51,11 +51,11 @@ ROUNDS_PER_STORM: Final = 2  # Each storm of a trial displaces this many other r
 USUAL_SIZE_WEIGHT: Final = 6
 OTHER_SIZES: Final = {1: 1, 5: 1}
 STORMS: Final = {6: 3, 1: 1}  # by their number in a trial
-EXTREMES: Final = {Extreme.NONE: 20, Extreme.BACKLOG: 4, Extreme.LARGE_VALUES: 4, Extreme.LONG_OUTAGE: 1}
+EXTREME_WEIGHTS: Final = {Extreme.NONE: 20, Extreme.BACKLOG: 4, Extreme.LARGE_VALUES: 4, Extreme.LONG_OUTAGE: 1}
 FIRST_EXTREMES: Final = (Extreme.BACKLOG, Extreme.LARGE_VALUES)  # Even the shortest search has these.
 LARGE_ROUNDS: Final = 2  # after a large absence, because every later snapshot and check is large too
 SMALLEST_WEIGHT: Final = 2  # of a tunable's smallest number, because a trial has too few writes for larger limits
-SMALL_LIMITS: Final = {True: 7, False: 3}
+SMALL_LIMITS_WEIGHTS: Final = {True: 7, False: 3}
 REGISTER_WORKLOADS: Final = {"kv": 4, "set": 1.5}  # Any other workload has the weight 1.
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
 LARGE_VALUES: Final = 0  # Among the unusable numbers of nodes, it says that the system rejects large values.
@@ -144,12 +144,13 @@ class Space:
         run on real processes, unless the user has chosen the environment.
         """
         # The first such trial comes right after the opening trials, which have the FIRST_EXTREMES.
-        is_due = is_interpreted and (seed - self.base.seed) % REAL_TIME_PERIOD == len(FIRST_EXTREMES)
+        number, opening_trials = seed - self.base.seed, len(FIRST_EXTREMES)
+        is_due = is_interpreted and number % REAL_TIME_PERIOD == opening_trials
         return self._without_engine if is_due and "environment" not in self.fixed else self
 
     @cached_property
     def _without_engine(self) -> Space:
-        """The same search on real processes, with those of its faults that work there."""
+        """The same search on real processes, with the faults that work there. If none does, it is this search."""
         base = replace(self.base, environment=self.driver.required_environment or "local")
         choices = zip(base.faults, self.choices, strict=True)
         faults = tuple(
@@ -163,7 +164,8 @@ class Space:
         """Return the trial of a seed, without the `unusable` numbers of nodes, and if possible the `avoided` faults.
 
         Its plan opens with the rounds of contention between threads and any extreme round, such as a long outage. The
-        storms and the random rounds follow. `like` replaces the settings that the seed would choose.
+        storms and the random rounds follow. `like` replaces the settings that the seed would choose. `unusable` may
+        also hold the sentinel LARGE_VALUES, which rules out padded values.
         """
         rng = Rng(seed).child("search")
         number = (seed - self.base.seed) % SEQUENCE
@@ -183,7 +185,7 @@ class Space:
         choices = self._choices_for(nodes)
         choices = [choice for choice in choices if by_name(choice.kind).name not in avoided] or choices
         contended = contention_rounds(choices, setting, rng.child("contention"))
-        choices = [choice for choice in choices if not choice.is_a(Preempt)]
+        choices = [choice for choice in choices if not choice.is_a(Preempt)]  # It is only for the contention rounds.
         catalogue = Catalogue(choices, setting)
         storms = [catalogue.storm(rng.child(f"storm {n}")) for n in range(settings.storms) if catalogue.storm_kinds]
         count = ROUNDS - ROUNDS_PER_STORM * len(storms)
@@ -194,7 +196,9 @@ class Space:
         is_large = settings.extreme is Extreme.BACKLOG or has_large_values
         # With large values, a hang under contention would be mistaken for the system's limit on their size.
         opening = extreme if has_large_values else [*contended, *extreme]
-        plan = plan_of([*opening, *(usual[:LARGE_ROUNDS] if extreme and is_large else usual)])
+        if extreme and is_large:  # Every later snapshot and check is large too, so only a few rounds follow.
+            usual = usual[:LARGE_ROUNDS]
+        plan = plan_of([*opening, *usual])
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
         return with_plan(replace(trial, faults=()), plan)
@@ -235,17 +239,17 @@ class Space:
     def _covering(self) -> Iterator[Settings]:
         """Yield the settings of successive trials, so that each pair of values occurs in proportion to its weights."""
         tunables = {name: values for name, values in self.driver.tunables.items() if name not in self.base.options}
-        extremes = dict(EXTREMES)
+        extremes = dict(EXTREME_WEIGHTS)
         if not self.base.runs_in.is_deterministic:  # Minutes are cheap only in virtual time.
             del extremes[Extreme.LONG_OUTAGE]
         sizes = self._sizes()
-        factors: list[Mapping[Any, float]] = [sizes, STORMS, extremes, self._workloads(), SMALL_LIMITS]
+        factors: list[Mapping[Any, float]] = [sizes, STORMS, extremes, self._workloads(), SMALL_LIMITS_WEIGHTS]
         factors += map(_weights_of, tunables.values())
-        # The opening trials have the first three factors prescribed. They are short, so count as having few storms.
-        opening = [dict(enumerate((self.base.nodes, min(STORMS), extreme))) for extreme in FIRST_EXTREMES]
+        # The opening trials prescribe factors 0 to 2: nodes, storms and extreme. They are short, so have few storms.
+        opening = [{0: self.base.nodes, 1: min(STORMS), 2: extreme} for extreme in FIRST_EXTREMES]
         for values in covering(factors, Rng(self.base.seed).child("cover"), opening):
-            nodes, storms, extreme, workloads, has_small_limits, *places = values
-            options = {name: tunables[name][place] for name, place in zip(tunables, places, strict=True)}
+            nodes, storms, extreme, workloads, has_small_limits, *value_indexes = values
+            options = {name: tunables[name][index] for name, index in zip(tunables, value_indexes, strict=True)}
             if has_small_limits:  # The options of `explore` make snapshots and new files frequent despite few writes.
                 options |= self.driver.explore_options
             texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
@@ -257,8 +261,9 @@ class Space:
         sizes: dict[int, float] = {}
         if "nodes" not in self.fixed and not self.driver.node_count:
             sizes = {nodes: weight for nodes, weight in OTHER_SIZES.items() if self._choices_for(nodes)}
-        if not set(TOTAL_CRASHES) <= set(self.driver.survives_on_all_nodes):
-            sizes.pop(1, None)  # Such a system relies on its replicas for durability.
+        survives_crash_of_all = set(TOTAL_CRASHES) <= set(self.driver.survives_on_all_nodes)
+        if not survives_crash_of_all:
+            sizes.pop(1, None)  # Such a system relies on its replicas for durability, so one node is too few.
         return sizes | {self.base.nodes: USUAL_SIZE_WEIGHT}
 
     def _workloads(self) -> dict[tuple[str, ...], float]:
@@ -289,7 +294,8 @@ class _Lazy(Generic[T]):
         self._generated: list[T] = []
 
     def __getitem__(self, index: int) -> T:
-        self._generated.extend(islice(self._items, max(0, index + 1 - len(self._generated))))
+        missing = max(0, index + 1 - len(self._generated))
+        self._generated.extend(islice(self._items, missing))
         return self._generated[index]
 
 
@@ -331,7 +337,7 @@ def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> s
     for choice in parse_kinds(",".join(trial.faults)) if has_named_faults else ():
         if reason := EXACT.lacks(driver, by_name(choice.kind).needs):
             return f"{choice.kind}: {reason}"
-    try:
+    try:  # Running a trivial program shows whether the engine works on this host.
         return execute(["/bin/true"], EngineSettings(seed=0)).failure or ""
     except CannotRunHere as error:
         return str(error)

@@ -38,10 +38,10 @@ def _varied_rules(rules: Sequence[Rule], spares: Sequence[Rule], rng: Rng) -> Se
     index = rng.integer(0, len(rules) - 1)
     before, after = rules[:index], rules[index + 1 :]
     variants = [rules, [*before, _rescaled(rules[index], rng), *after]]
-    if index:  # The first rule keeps a storm going.
+    if index > 0:  # The first rule is never dropped, because it keeps a storm going.
         variants.append([*before, *after])
     if spares and len(rules) < REACTIONS_MAX:
-        variants += [[*rules, rng.choice(spares)]] * 2
+        variants += [[*rules, rng.choice(spares)]] * 2  # Listing it twice doubles its chance.
     return rng.choice(variants)
 
 
@@ -67,8 +67,10 @@ def _varied_faults(faults: Sequence[PlannedFault], fresh: Sequence[Episode], rng
     if len(faults) > 1:
         dropped = rng.choice(faults)
         variants.append([fault for fault in faults if fault is not dropped])
+    # A sequel contributes only its faults, so it must not depend on a particular load.
     if sequels := [other.faults for other in fresh if other.load is Load.ANY and not has_storm([other])]:
         sequel = rng.choice(sequels)  # It follows at once, before the cluster has recovered.
         shift_us = end_us(faults) - min(fault.at_us for fault in sequel)
-        variants += [[*faults, *(replace(fault, at_us=fault.at_us + shift_us) for fault in sequel)]] * 2
+        extended = [*faults, *(replace(fault, at_us=fault.at_us + shift_us) for fault in sequel)]
+        variants += [extended] * 2  # Listing it twice doubles its chance.
     return rng.choice(variants)

@@ -102,6 +102,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         verdicts.append(conditions)
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
+    # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
     return Result(observed.environment.departures.review(verdicts))
 
 
@@ -134,7 +135,7 @@ def _verdict_of_conditions(record: RunRecord, stores: Mapping[str, str]) -> Verd
     """Return the verdict on whether the run tested enough to be VALID, for example that its faults took effect.
 
     The record's `claims` list the things that the run set out to test. Without them, return None unless there is a
-    problem. `stores` is the result of `_unproven_stores`.
+    problem. `stores` maps the workloads that must still show that they stored something to their key prefixes.
     """
     evidence, claims = record.evidence, record.observed.claims
     unfinished = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
@@ -147,6 +148,7 @@ def _verdict_of_conditions(record: RunRecord, stores: Mapping[str, str]) -> Verd
 
 def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> list[Checker]:
     """Return the checkers of terms, indexes and digests that apply to these statuses."""
+    # An atomic status is one consistent snapshot of a node, and is expected to include the applied index.
     has_indexes = traits.is_atomic or any(sample.last_applied is not None for sample in statuses)
     has_digests = traits.gives_digests or any(sample.digest is not None for sample in statuses)
     checkers: list[Checker] = [raft_invariants(traits)] if traits.tells_leader else []

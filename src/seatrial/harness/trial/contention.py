@@ -59,12 +59,13 @@ class Contention:
         for number, fault in enumerate(plan.faults):
             if fault.load in (Load.VOLLEYS, Load.OVERWRITING_VOLLEYS) and not fault.has(Trait.OUTAGE):
                 self._planned[number] = fault
-        registers = [workload for workload in auditable(workloads) if not workload.needs_quiet]
+        registers = [workload for workload in auditable(workloads) if not workload.needs_quiet]  # linearizable ones
         while True:
             event = await self._begun.get()
             planned = self._planned[event.id]
             try:
                 if registers:
+                    # The clients must wait longer than the timeout after which a missing response is reported.
                     workload = registers[0].with_timeout(2 * self._timeout)
                     fault_rng = rng.child(str(event.id))
                     overwrites = planned.load is Load.OVERWRITING_VOLLEYS
@@ -113,7 +114,8 @@ class Contention:
 
     def _report_silence(self, volleys: Volleys) -> None:
         """Report the oldest request that still has no response, if there is one."""
-        for request in volleys.in_flight[:1]:
+        if volleys.in_flight:
+            request = volleys.in_flight[0]
             node = "" if request.node is None else f" at node {request.node}"
             self._report(
                 f"a {request.f} of {request.key}{node} got no response for {self._timeout:g} s, although no node or "

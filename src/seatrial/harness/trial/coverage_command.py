@@ -81,13 +81,12 @@ def _stored_in(directory: Path) -> list[Coverage]:
 
 
 def _print_summary(source: SourceCoverage) -> None:
-    lines = [ran for file in source.files.values() for ran in file.values()]
+    has_line_run = [ran for file in source.files.values() for ran in file.values()]
     unused, functions = source.never_run(), len(source.functions)
-    print(
-        f"ran       {sum(lines):,} of {len(lines):,} lines, in {functions - len(unused):,} of {functions:,} functions"
-    )
+    lines_run, lines, functions_run = sum(has_line_run), len(has_line_run), functions - len(unused)
+    print(f"ran       {lines_run:,} of {lines:,} lines, in {functions_run:,} of {functions:,} functions")
     for number, function in enumerate(unused[:FUNCTIONS_LISTED]):
         line_numbers = source.functions[function]
         size = plural(len(line_numbers), "line")
-        label = "" if number else "never ran"
+        label = "never ran" if number == 0 else ""
         print(printable_line(f"{label:9} {function.name} ({Path(function.file).name}:{min(line_numbers)}), {size}"))

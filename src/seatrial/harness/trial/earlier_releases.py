@@ -29,15 +29,15 @@ def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, A
         return dict(file)
     fields = {**file, "format": FORMAT}
     if trial.faults and trial.planner is None:
-        fields["planner"] = 1
-    if trial.generated is not None:
+        fields["planner"] = 1  # the original planner, which injects one fault after another
+    if trial.generated is not None:  # The stored plan may have the obsolete key `obligation`.
         plan = tuple(map(dict, without_obligations(trial.generated.plan)))
         return fields | {"generated": replace(trial.generated, plan=plan)}
     if options.get("system", trial.system) != trial.system:
         return fields
     if trial.version is None and PROGRAM_OPTION not in trial.options:
         fields["version"] = FORMER_DEFAULTS.get(trial.system)
-    if trial.planner == 2 and trial.faults:  # Release 0.2 stored no plan.
+    if trial.planner == 2 and trial.faults:  # Release 0.2 planned episodes, but stored no plan.
         driver = systems.by_name(trial.system, fields.get("version"), trial.options)
         plan = tuple(unstored_plan(trial, driver).to_data())
         fields["generated"] = Generated(inputs=trial.plan_inputs, plan=plan)
@@ -46,8 +46,8 @@ def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, A
 
 def _was_stored(file: Mapping[str, Any]) -> bool:
     """Return whether a release up to 0.4 wrote the file. Only its keys tell it from a handwritten one."""
-    if file.get("generated") is not None:
+    if file.get("generated") is not None:  # Only a run writes its generated plan.
         return True
-    if file.get("planner") == 2:
+    if file.get("planner") == 2:  # A run with this planner also stored the tunables that its seed had picked.
         return file.get("tunables") is not None
     return file.keys() >= STORED_KEYS

@@ -206,7 +206,10 @@ def reasons_apart_from_faults(checker: Mapping[str, Json]) -> Sequence[str]:
     if checker["validity"] != Validity.UNKNOWN.name:
         return ()
     reasons = [checker["reason"]]
-    return checker.get("stats", {}).get(OTHER_REASONS, reasons) if checker["checker"] == ASSUMPTIONS else reasons
+    if checker["checker"] == ASSUMPTIONS:
+        # This checker lists its other reasons separately if a fault had no effect.
+        reasons = checker.get("stats", {}).get(OTHER_REASONS, reasons)
+    return reasons
 
 
 def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str]:

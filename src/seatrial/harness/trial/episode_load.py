@@ -32,8 +32,9 @@ def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) ->
 def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
     """Return the load shape, which paces the clients around the plan's faults.
 
-    The clients keep sending during a `loaded` fault, and build up a backlog for the absent node during a `backlogged`
-    one. They are silent while the target of the quiet fault recovers.
+    Faults are identified by their numbers in the plan. The clients keep sending during a `loaded` fault, and build up
+    a backlog for the absent node during a `backlogged` one. At most one fault is `quiet`: the clients are silent while
+    its target recovers.
     """
     faults = dict(enumerate(plan.faults))
     loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}
@@ -44,7 +45,8 @@ def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> Loa
     backlogged = {number for number in loaded if _leaves_a_node_behind(faults[number])}
     quiet_fault = None
     if (quiet := _quiet_fault(trial, plan)) is not None:
-        quiet_fault = quiet, faults[quiet].duration_us / 1e6
+        quiet_duration_s = faults[quiet].duration_us / 1e6
+        quiet_fault = quiet, quiet_duration_s
         loaded.discard(quiet)
     return LoadShape(rng if trial.load_shape == "varied" else None, quiet_fault, loaded, backlogged)
 
@@ -56,7 +58,8 @@ def _quiet_fault(trial: Trial, plan: FaultPlan) -> int | None:
     if stated := [number for number, fault in enumerate(plan.faults) if fault.load is Load.QUIET_RECOVERY]:
         return stated[-1]
     # Otherwise it is the last fault of a generated plan, unless that fault states another load.
-    return len(plan.faults) - 1 if plan.faults[-1].load is Load.ANY and not trial.plan else None
+    is_generated = not trial.plan
+    return len(plan.faults) - 1 if plan.faults[-1].load is Load.ANY and is_generated else None
 
 
 def _outlasts(fault: PlannedFault, failover_s: float) -> bool:

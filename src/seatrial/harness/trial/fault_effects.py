@@ -46,6 +46,6 @@ def objection_to(event: FaultEvent) -> str:
 
 
 def _halts_at_once(event: FaultEvent) -> bool:
-    """Return whether the fault has taken effect as soon as it begins."""
+    """Return whether the fault stops or freezes a process without waiting for load, so it takes effect at once."""
     halts = event.has(Trait.STOPS_PROCESS) or event.has(Trait.FREEZES_PROCESS)
     return halts and event.has(Trait.WORKS_WHEN_IDLE)

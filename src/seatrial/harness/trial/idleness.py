@@ -15,24 +15,24 @@ class Idleness:
     """The long periods of a history in which no request was in flight."""
 
     def __init__(self, history: Iterable[Op] = ()) -> None:
-        self._periods: list[tuple[int, int]] = []
+        self._periods: list[tuple[int, int]] = []  # the start and end of each finished idle period, in order
         self._in_flight = 0
-        self._last_ns = 0
+        self._last_ns = 0  # the time of the latest event
         for op in history:
             self.add(op)
 
     def add(self, op: Op) -> None:
-        """Take the next event of the history."""
+        """Process the next event of the history. If it ends a long time without requests, record that period."""
         if not self._in_flight and op.time_ns - self._last_ns > IDLE_NS_MIN:
             self._periods.append((self._last_ns, op.time_ns))
         self._in_flight = max(0, self._in_flight + (1 if op.type is OpType.INVOKE else -1))
         self._last_ns = op.time_ns
 
     def covers_most_of(self, begin_ns: int, end_ns: int) -> bool:
-        """Return whether no request was in flight for more than half of this interval."""
+        """Return whether idle periods cover more than half of this interval."""
         ended_before = bisect_right(self._periods, begin_ns, key=lambda period: period[1])
         later = self._periods[ended_before:]
-        if not self._in_flight:
+        if not self._in_flight:  # A period may still be open. It counts from the end of the clients' usual pause.
             later.append((self._last_ns + IDLE_NS_MIN, end_ns))
         idle_ns = sum(min(end, end_ns) - max(start, begin_ns) for start, end in later if start < end_ns)
         return 2 * idle_ns > end_ns - begin_ns

@@ -49,13 +49,15 @@ class LogSizes:
                     self._sizes[path] = size
                     changed.append(LogSize(time_ns, int(path.parent.name), path.name, size))
             if changed:
-                self._records = self._records or self._files.enter_context(self._run.log_sizes.open("ab", buffering=0))
+                if self._records is None:
+                    self._records = self._files.enter_context(self._run.log_sizes.open("ab", buffering=0))
                 self._records.write(msgspec.json.Encoder().encode_lines(changed))
 
     def _reopen(self) -> None:
         """Close all files and open the nodes' current logs, to pick up those that are new or have been replaced."""
         self.close()
-        for path in self._run.node(0).parent.glob("*/*.log"):
+        nodes_directory = self._run.node(0).parent  # It has a subdirectory for each node, named by the node's id.
+        for path in nodes_directory.glob("*/*.log"):
             if path.parent.name.isdecimal() and path.is_file():
                 self._logs[path] = self._files.enter_context(path.open("rb", buffering=0))
 

@@ -33,6 +33,7 @@ def _impossible_faults(prepared: Prepared) -> Iterator[str]:
         kind = by_name(fault.kind)
         if fault.target in (Target.FOLLOWER, Target.FOLLOWERS) and not has_followers:
             yield f"{fault.kind}:{fault.target}: a cluster of one node has no follower"
+        # A fault on single messages requires the built-in server's test hooks. Some also work on a SQL database.
         if kind.needs != "messages" or driver.test_hooks:
             continue
         if not getattr(kind, "on_sql", False):
@@ -57,6 +58,7 @@ def _missing_clients(trial: Trial, driver: Driver) -> Iterator[str]:
 
 def _may_speak(driver: Driver, nodes: int, protocol: str) -> bool:
     """Return false if the driver gives its nodes no endpoint of this protocol."""
+    # No node runs yet, so the driver is asked about a made-up one. Nothing connects to these addresses.
     ports = {name: Address("127.0.0.1", number) for name, number in driver.ports.items()}
     peers = dict.fromkeys(range(1, nodes + 1), ports["peer"])
     try:
@@ -72,7 +74,7 @@ def _invalid_server_options(trial: Trial) -> Iterator[str]:
     from seatrial.harness.environments.simulated.hosts import OF_REAL_PROCESSES, read_options
 
     options = {name.replace(".", "_").replace("-", "_"): value for name, value in trial.options.items()}
-    try:
+    try:  # Parsing validates the options. The simulator's parser does not know those that only real processes have.
         read_options({name: value for name, value in options.items() if name not in OF_REAL_PROCESSES})
     except ValueError as error:
         yield str(error)

@@ -77,13 +77,15 @@ def _require_no_run_files(run: RunDirectory) -> None:
     # Each property of RunDirectory is the path of something that a run writes.
     paths = [getattr(run, name) for name, member in vars(RunDirectory).items() if isinstance(member, property)]
     paths += [path for pattern in OTHER_RUN_FILES for path in run.root.glob(pattern)]
-    for path in filter(os.path.lexists, paths):
-        raise BadTrial(f"a run would overwrite {path}; give another --out")
+    for path in paths:
+        if os.path.lexists(path):
+            raise BadTrial(f"a run would overwrite {path}; give another --out")
 
 
 def _did_not_start(run: RunDirectory) -> bool:
     """Return whether the directory holds only a run whose cluster did not start, which the user may try again."""
-    return run.command_line(1).exists() and run.trial.exists() and not run.verdict.exists()
+    has_launched_first_node = run.command_line(1).exists()
+    return has_launched_first_node and run.trial.exists() and not run.verdict.exists()
 
 
 @contextmanager

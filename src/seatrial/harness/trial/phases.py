@@ -202,6 +202,7 @@ def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[
 def _missed_upgrades(prepared: Prepared, cluster: Cluster) -> Iterator[str]:
     """Yield a reason for UNKNOWN if a node still runs the older build, although the plan ends with its upgrade."""
     steps = [fault for fault in prepared.plan.faults if fault.required and fault.kind == UPGRADE.kind]
+    # A step's target is a tuple of one node. Later steps replace earlier ones, and the last may be a downgrade.
     last_step_by_target = {fault.target: fault for fault in steps}
     still_old = [node for node in sorted(cluster.on_older_build) if (node,) in last_step_by_target]
     if missed := [node for node in still_old if not last_step_by_target[(node,)].settings.get("downgrade")]:

@@ -64,7 +64,7 @@ class Prepared:
     def majority_assumed_by(self) -> str:
         """Return the name of a check that may rely on a surviving majority, or "" if there is none."""
         is_users_system = self.trial.system not in (*systems.DRIVERS, *systems.BUILT_IN)
-        if is_users_system and declares_survival(self.driver):
+        if is_users_system and declares_survival(self.driver):  # The user has stated which faults all nodes survive.
             return ""
         if self.trial.unavailability_max_s is not None:
             return "--unavailability-max"

@@ -190,9 +190,10 @@ class QuietCheck(Observer):
 
     def _has_worked(self, part: Part) -> bool:
         """Return whether this part of the load has ever had a write acknowledged."""
-        probed = [workload for workload in auditable(self.workloads) if workload.name == part.service]
-        is_probed = any(workload.registers.writers for workload in probed)
-        return is_probed or self.collected.recovery.parts[part].acknowledged_ns >= 0
+        of_service = [workload for workload in auditable(self.workloads) if workload.name == part.service]
+        if any(workload.registers.writers for workload in of_service):  # the nodes that have accepted a write
+            return True
+        return self.collected.recovery.parts[part].acknowledged_ns >= 0  # It is -1 until the first acknowledgement.
 
     def _note_outage(self, outage: str) -> None:
         """Record that the healed cluster refuses writes, unless it has never accepted any."""
@@ -331,18 +332,21 @@ class QuietCheck(Observer):
     async def _write_keys_in_use(self, doubtful: Sequence[str]) -> None:
         """Write to the last `doubtful` keys and to a sample of the used keys, to show that none stays locked.
 
-        Each key is read first, so that the write hides no loss from the checkers.
+        A key is `doubtful` if a fault has interrupted a write to it. Each key is read first, so that the write hides no
+        loss from the checkers.
         """
         recorder = self.collected.recorder
         for workload in auditable(self.workloads):
-            if workload.needs_quiet or not self._can_check():  # A write could hide that the replicas differ.
+            # Replicas that are not linearizable are compared once they are quiet. A write could hide that they differ.
+            if workload.needs_quiet or not self._can_check():
                 continue
             rng = self.rng.child(f"rewrite {workload.name} {recorder.events}")
             interrupted = [key for key in doubtful if key.startswith(workload.prefix)][-REWRITTEN_KEYS:]
             keys = list(dict.fromkeys([*interrupted, *workload.registers.sample(REWRITTEN_KEYS, rng)]))
             reads = workload.reads_back(keys, self.endpoints)
             done = await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=self.timeout, only=reads)
-            for read, error in done.missing[:1]:
+            if done.missing:
+                read, error = done.missing[0]
                 self._stop_at_outage(
                     f"after {self._last_fault()}, a read of {read.key} got no response for {self.timeout:g} s while no "
                     f"fault was active (last error: {error}): see the system's logs, and {LONGER_WAIT}"
@@ -367,7 +371,7 @@ class QuietCheck(Observer):
                 if completion.type is OpType.OK:
                     self._writer = node
                     return
-            if is_last_attempt:
+            if is_last_attempt:  # Stopping makes `_can_check` false, which ends the loop.
                 self._stop_at_outage(
                     f"after {self._last_fault()}, no node accepted a write of {key} for {self.timeout:g} s while no "
                     f"fault was active (last error: {completion.error}): see the system's logs, and {LONGER_WAIT}"

@@ -241,7 +241,10 @@ def _verdict_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -
 
 
 def _output_of(process: subprocess.Popen[bytes], job: Job, seconds: float) -> tuple[bytes, bytes]:
-    """Wait for a run to end, and return its stdout and stderr. Raises TimeoutError."""
+    """Wait for a run to end, and return its stdout and stderr. Raises TimeoutError after about `seconds`.
+
+    If the job shows progress, the run's latest line on stderr is printed at intervals.
+    """
     for _ in range(math.ceil(seconds / PROGRESS_EVERY_S)):
         try:
             return process.communicate(timeout=min(seconds, PROGRESS_EVERY_S))

@@ -83,11 +83,13 @@ def _with_defaults(trial: Trial, request: Mapping[str, Any], file: Trial) -> Tri
     """Fill in what `request` leaves open. `file` is the trial before the options were applied."""
     driver = systems.by_name(trial.system, trial.version, trial.options)
     trial = _with_defaults_of(driver, trial, request)
+    # A trial that was stored by a run under the engine keeps its rate, even if that is None.
     has_stored_rate = file.format is not None and file.runs_in.has_engine
     if trial.runs_in.has_engine and trial.rate is None and not has_stored_rate:
         trial = replace(trial, rate=EXACT_RATE)
     if not _is_sized(trial, file):
         trial = _with_load_shape(sized(trial, driver, may_grow="duration_s" not in request))
+    # The tunables are picked from the system's options by the seed, so they are picked again if either has changed.
     if trial.tunables is None or (file.seed, file.system) != (trial.seed, trial.system):
         trial = tuned(trial, driver)
     return replace(trial, format=FORMAT)

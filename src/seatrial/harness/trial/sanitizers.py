@@ -15,7 +15,8 @@ from seatrial.harness.trial.run_record import EnvironmentRecord
 
 SANITIZERS: Final = "sanitizers"
 LOGS: Final = ("stderr.log", "stdout.log")
-HINTS: Final = (b"Sanitizer: ", b"WARNING: DATA RACE", b": runtime error: ")  # A regular expression is too slow.
+# A line that begins a report contains one of these. A regular expression is too slow for a whole log.
+REPORT_MARKERS: Final = (b"Sanitizer: ", b"WARNING: DATA RACE", b": runtime error: ")
 FIRST_LINE: Final = re.compile(
     r"(?:==\d+==)? ?(?:ERROR|WARNING): (?P<what>\w+Sanitizer: .*?|DATA RACE)(?: on .*| at pc .*| \(pid=\d+\))?\s*"
     r"|(?P<place>\S+:\d+):\d+: runtime error: (?P<undefined>.*)"
@@ -34,7 +35,7 @@ def with_sanitizers(environment: EnvironmentRecord, run: RunDirectory, nodes: Se
 
 
 def verdicts_of_sanitizers(run: RunDirectory, nodes: Sequence[int]) -> list[Verdict]:
-    """Return one INVALID verdict with each different report, or nothing if there is no report."""
+    """Return a single INVALID verdict with an anomaly for each distinct report, or nothing if there is no report."""
     found: dict[str, Anomaly] = {}
     for node in nodes:
         for description, report in (entry for name in LOGS for entry in _reports_in(run.node(node) / name)):
@@ -47,11 +48,11 @@ def verdicts_of_sanitizers(run: RunDirectory, nodes: Sequence[int]) -> list[Verd
 
 
 def _reports_in(log: Path) -> Iterator[tuple[str, str]]:
-    """Yield the description and the text of each report."""
-    if not log.is_file() or not log.stat().st_size:
+    """Yield the description and the text of each report. Lack of memory is skipped, since a fault may cause it."""
+    if not log.is_file() or not log.stat().st_size:  # An empty file cannot be mapped.
         return
     with log.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-        for start in sorted({start for hint in HINTS for start in _lines_with(hint, content)}):
+        for start in sorted({start for marker in REPORT_MARKERS for start in _lines_with(marker, content)}):
             text = content[start : start + REPORT_BYTES].decode(errors="replace")
             first = FIRST_LINE.fullmatch(text.partition("\n")[0])
             if first is not None and not OUT_OF_MEMORY.search(first[0]):
@@ -70,7 +71,7 @@ def _lines_with(hint: bytes, content: mmap.mmap) -> Iterator[int]:
 
 def _describe(first: re.Match[str], text: str) -> tuple[str, str]:
     """Return a one-line description and the text of a report. `first` matches the first line of `text`."""
-    if first["undefined"]:
+    if first["undefined"]:  # A report of undefined behavior has its place and message in the first line.
         stack = re.findall(r"\A.*\n((?: +#\d+ .*\n)+)", text)  # the frames right after the first line, if any
         report = "\n".join([first[0], *stack])
         return f"undefined behavior at {Path(first['place']).name}: {first['undefined']}", report
@@ -78,7 +79,7 @@ def _describe(first: re.Match[str], text: str) -> tuple[str, str]:
     report = text[: last.end()] if last else text
     what = "a data race" if first["what"] == "DATA RACE" else first["what"]
     for frame in FRAME.finditer(report):  # Name the first frame that is in the system's own code.
-        function, place = filter(None, frame.groups())
+        function, place = filter(None, frame.groups())  # FRAME has two alternatives, each with these two groups.
         if not RUNTIME_FRAME.search(place):
             return f"{what} in {function} ({Path(place).name})", report
     return what, report

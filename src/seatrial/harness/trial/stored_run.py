@@ -90,8 +90,10 @@ def _judge_without_observations(
 
     The results that depend on the live cluster are copied from the stored verdict, if there is one.
     """
+    # A stored verdict already has the result for the exits, which is copied below.
     exits = None if run.verdict.exists() else load_crashes(run) or None
     observed = Observations(claims=_claims(trial, is_complete=not problems), unfinished=problems)
+    # Because there are claims, the last verdict is the one on the assumptions: whether the run tested enough.
     *verdicts, assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
     checked_again = {verdict.checker for verdict in verdicts}
     # A workload's checker is named "checker (workload)".

@@ -236,7 +236,8 @@ def write_with_report(run: RunDirectory, verdict: dict[str, Json]) -> dict[str, 
 
     write(run, verdict)
     noted = amended(verdict, "the report", lambda: {"report": str(render(run))})
-    if noted.get("report_errors") == verdict.get("report_errors"):
+    has_failed = noted.get("report_errors") != verdict.get("report_errors")  # `amended` appends any error there.
+    if not has_failed:
         return verdict
     noted["report"] = None
     with suppress(OSError):  # The stored verdict stands.

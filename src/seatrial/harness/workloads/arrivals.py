@@ -65,7 +65,7 @@ class Arrivals:
         try:
             while not stop.is_set():
                 rate = missed_rate()
-                missed += min(1.0, rate * tick_s)
+                missed += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
                 if missed >= 1:
                     missed -= 1
                     self._send_to(next(lanes))
@@ -92,7 +92,8 @@ class Arrivals:
 
     def _open(self) -> Client:
         """Create another spare client, with a number that no ordinary client has."""
-        number = 2 * (self._workload.clients + len(self._opened)) + 1  # Odd clients have no session, so never retry.
+        # The number is odd, because only clients with even numbers get a session and so retry their writes.
+        number = 2 * (self._workload.clients + len(self._opened)) + 1
         self._opened.append(self._workload.client(self._endpoints, number, self._rng.child(f"spare {number}")))
         return self._opened[-1]
 

@@ -75,9 +75,11 @@ class DescribedClient(Client):
 
     async def read(self, key: str) -> object:
         response = await self._send(self.read_request, {"key": key})
+        # The pattern for a key that does not exist is matched against the status code, a space and the body.
         if re.search(self.missing or "^404 ", _text_of(response)):
             return None
         self._require_success(response)
+        # The value is the whole body, unless `self.value` gives its path in a JSON body.
         value: object = response.content.decode(errors="replace").strip().strip('"')
         if self.value:
             value = value_at(response.json(), _fill(self.value, {"key": key}))
@@ -86,6 +88,7 @@ class DescribedClient(Client):
         return None if value == "" else value
 
     async def write(self, key: str, value: int) -> None:
+        # In a JSON body, {value} becomes a string, and {number} on its own becomes a number.
         response = await self._send(self.write_request, {"key": key, "value": value, "number": value})
         self._require_success(response, self.acknowledged)
 

@@ -135,7 +135,7 @@ class RegisterGenerator:
     def _key_at_risk(self) -> _Key | None:
         """Sometimes return the key of the last acknowledged write, and otherwise None.
 
-        An outdated node is most likely to lack that key. It is returned only if some writes get keys of their own.
+        An outdated node is most likely to lack that key. Without `single_writes`, the result is always None.
         """
         return self._written if self.single_writes and self.rng.chance(READ_AT_RISK_CHANCE) else None
 

@@ -18,6 +18,7 @@ READ_BYTES: Final = 64 << 10
 HEAD_BYTES_MAX: Final = 100 << 10  # as in httpx
 _PLAIN_HEAD: Final = re.compile(rb"HTTP/(1\.[01]) ([2-5]\d\d) [ -~]*\r\n((?:[\w-]+:[ -~]*\r\n)*)\r\n")
 _WITHOUT_BODY: Final = (204, 304)
+_LENGTH_DIGITS_MAX: Final = 10  # A longer Content-Length is left to h11.
 
 
 @dataclass(slots=True)
@@ -50,7 +51,7 @@ async def read_response(reader: asyncio.StreamReader, method: str, *, is_reused:
         response = await _read_any(reader, method, data)
     except h11.RemoteProtocolError as error:
         raise httpx.RemoteProtocolError(str(error)) from error
-    if "content-encoding" in response.headers:
+    if "content-encoding" in response.headers:  # A temporary httpx.Response decompresses the body.
         encoding = [(b"content-encoding", response.headers["content-encoding"].encode())]
         response.content = httpx.Response(200, headers=encoding, content=response.content).content
     return response
@@ -72,7 +73,7 @@ async def _read_plain(reader: asyncio.StreamReader, data: bytes) -> Response | N
         return None
     status = int(status_code)
     declared = headers.get("content-length", "0" if status in _WITHOUT_BODY else "")
-    if not declared.isdigit() or len(declared) > 10:
+    if not declared.isdigit() or len(declared) > _LENGTH_DIGITS_MAX:
         return None
     length = 0 if status in _WITHOUT_BODY else int(declared)
     body = bytearray(data[head.end() :])
@@ -100,7 +101,8 @@ async def _read_any(reader: asyncio.StreamReader, method: str, data: bytes) -> R
     assert head is not None
     headers = dict(httpx.Headers(list(head.headers)).items())
     surplus, is_closed = parser.trailing_data
-    return Response(head.status_code, headers, bytes(body), parser.their_state is h11.DONE and not is_closed, surplus)
+    keeps_connection = parser.their_state is h11.DONE and not is_closed
+    return Response(head.status_code, headers, bytes(body), keeps_connection, surplus)
 
 
 async def _more(reader: asyncio.StreamReader) -> bytes:

@@ -107,7 +107,7 @@ class KvWorkload:
         client_spans_nodes = self.kind is not None and self.kind.sessions_span_nodes
         self.sessions_span_nodes = client_chooses_node or client_spans_nodes or places[0].sessions_span_nodes
         if not client_chooses_node:
-            new_client = partial(self._plain_client, places, 1, Rng(0))
+            new_client = partial(self._plain_client, places, 1, Rng(0))  # An odd number means no session or retries.
             self.is_leader_only = await is_leader_only(places, new_client, f"{self.prefix}first")
 
     async def _prepare(self, endpoints: Sequence[Endpoint], timeout: float) -> None:
@@ -161,7 +161,7 @@ class KvWorkload:
         """Return a copy whose clients wait this long for a response, unless their library has a shorter limit."""
         patient = copy(self)
         patient._timeout_s = seconds
-        if self.kind is not None:
+        if self.kind is not None:  # A user's client class has its timeouts as class attributes, so derive a subclass.
             limits = {"timeout": seconds, "open_timeout": self.kind.open_timeout or self.kind.timeout}
             patient.kind = type(self.kind.__name__, (self.kind,), {"__module__": self.kind.__module__, **limits})
         if self.open_fast_http is not None:
@@ -217,7 +217,8 @@ class KvWorkload:
         keys = self._generator.keys if self._generator is not None else ()
         if self._is_sampled:
             written = [key for key in keys if self.registers.last_written(key) is not None] or keys
-            keys = tuple(written[:: 1 + len(written) // SAMPLE_KEYS])
+            stride = 1 + len(written) // SAMPLE_KEYS
+            keys = tuple(written[::stride])
         elif (self.is_leader_only or self.has_digests) and not self.needs_quiet:
             # Further reads of the older keys would also reach the leader, or show only what the digests show.
             older, last = keys[:-LAST_KEYS], keys[-LAST_KEYS:]

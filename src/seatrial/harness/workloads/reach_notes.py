@@ -9,8 +9,9 @@ from seatrial.history import OpType
 def unread_followers(evidence: Evidence) -> str | None:
     """Return a note if other nodes answered all the final reads that were sent to some node."""
     node_asked_by: dict[int, int | None] = {}  # by client
-    addressed: set[int | None] = set()
-    answered: set[int | None] = set()
+    addressed: set[int | None] = set()  # the nodes to which the successful reads were sent
+    answered: set[int | None] = set()  # the nodes that served them, possibly after a redirect
+    # The operations after the run's duration are the final reads.
     for op in evidence.history.since(evidence.duration_ns):
         if op.type is OpType.INVOKE:
             node_asked_by[op.client] = op.node

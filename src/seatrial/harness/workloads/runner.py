@@ -112,11 +112,12 @@ class _Load:
         if self.shape.is_quiet(now) or self.shape.is_eased:
             return 0.0
         stalled = sum(now - since >= STALLED_S for since in self._waiting_since.values())
-        return stalled / max(self.shape.interval(self._interval_s, now), IDLE_S)
+        interval_s = self.shape.interval(self._interval_s, now)  # between two requests of one client
+        return stalled / max(interval_s, IDLE_S)  # The lower limit prevents a division by zero.
 
     def _is_silent(self, number: int, now: float) -> bool:
         """Return whether a client must send nothing now, because the load is paused or reduced."""
-        has_equal_clients = isinstance(self.workload, KvWorkload)
+        has_equal_clients = isinstance(self.workload, KvWorkload)  # Only interchangeable clients can be left out.
         return self.shape.is_quiet(now) or (has_equal_clients and self.shape.sits_out(number, self._clients))
 
     async def run_client(self, number: int, client: Client) -> None:

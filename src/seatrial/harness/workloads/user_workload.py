@@ -150,6 +150,7 @@ class UserWorkload:
         if endpoints[0].serves == "leader" and not self.kind.any_node:
             reads = {*self.kind.reads, *(request.f for request in self._script.final())}
             return LeaderSeekingClient(self._session(endpoints, rng, leaves_on_refusal=True), endpoints, reads)
+        # If the workload needs a client on every node, the client's number selects its node. Otherwise that is random.
         return self._session(endpoints, rng, start=None if self._every_node is None else number)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:

@@ -21,7 +21,7 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import attempt
 from seatrial.history import Json, OpType
 
-SIZES: Final = (2, 2, 3, 3, 4, 6)
+CLIENT_COUNTS: Final = (2, 2, 3, 3, 4, 6)
 INSERT: Final = "insert"  # a write to a key of its own
 RESENT: Final = "resent"  # a write that its session sends twice
 Series = Sequence[str]
@@ -62,12 +62,13 @@ class Volleys:
         self._overwrites = overwrites
         self._nodes = workload.addressed_nodes(endpoints)
         self._writer = self._nodes[0]  # the node that accepted the last write
-        self._has_cas = True
-        self._has_failed = False
+        self._has_cas = True  # until a response shows that the nodes do not support compare-and-set
+        self._has_failed = False  # whether a request of the latest volley has failed
         self._latest: dict[str, Json] = {}  # the last value that a client saw or wrote, for each key of a volley
         self._key = ""
-        # Odd clients have no session, so never retry.
-        numbers = [2 * (workload.clients + index) + 1 for index in range(max(SIZES))]
+        # The numbers are above those of the ordinary clients. They are odd, because only clients with even numbers get
+        # a session and so retry their writes.
+        numbers = [2 * (workload.clients + index) + 1 for index in range(max(CLIENT_COUNTS))]
         self._clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in numbers]
         # The id under which each client appears in the history.
         self._logical = {client: record.new_client() for client in self._clients}
@@ -86,11 +87,12 @@ class Volleys:
         is_spread, delay_s = rng.chance(SPREAD_CHANCE), rng.choice(DELAYS_S)
         is_inserting = all(series[0] == INSERT for series in mix)
         self._has_failed = False
-        if mix[0][0] == "cas" and self._latest.get(key) is None:  # A compare-and-set needs a known value.
+        first_series, other_series = mix[0], mix[1:]
+        if first_series[0] == "cas" and self._latest.get(key) is None:  # A compare-and-set needs a known value.
             await self._perform_all(self._clients[0], ["write"], key, node)
-        others = [rng.choice(mix[1:]) for _ in range(rng.choice(SIZES) - 1)]
+        others = [rng.choice(other_series) for _ in range(rng.choice(CLIENT_COUNTS) - 1)]
         async with asyncio.TaskGroup() as group:
-            for client, series in zip(self._clients, (mix[0], *others), strict=False):
+            for client, series in zip(self._clients, (first_series, *others), strict=False):
                 own_node = self._choose_node() if is_spread else node
                 group.create_task(self._perform_all(client, series, key, own_node, rng.uniform(0, delay_s)))
         if self._has_failed:
@@ -100,16 +102,18 @@ class Volleys:
 
     def _suits(self, mix: Sequence[Series]) -> bool:
         """Return whether these volleys can use a mix. That depends on the first operation of its first series."""
-        if mix[0][0] == INSERT:
+        operation = mix[0][0]
+        if operation == INSERT:
             return not self._overwrites
-        if mix[0][0] == RESENT:
+        if operation == RESENT:
             return self._workload.retries_across_failovers(self._endpoints)
-        return mix[0][0] != "cas" or (self._has_cas and self._workload.registers.has_cas)
+        return operation != "cas" or (self._has_cas and self._workload.registers.has_cas)
 
     def _choose_key(self) -> str:
         """Return the key for the next volley: at random a new one, an earlier one, or the same as last time."""
         chance = NEW_KEY_CHANCE_IF_OVERWRITING if self._overwrites else NEW_KEY_CHANCE
         if self._workload.reads and (not self._latest or self._rng.chance(chance)):
+            # The write is not sent. Building it reserves an unused key.
             self._key = self._workload.registers.single_write(None).key or ""
         elif self._latest and self._rng.chance(OLD_KEY_CHANCE):
             self._key = self._rng.choice(list(self._latest))
@@ -123,7 +127,11 @@ class Volleys:
     async def _perform_all(
         self, client: Client, series: Series, key: str, node: int | None, delay_s: float = 0
     ) -> None:
-        """Perform a series of operations in order, after a delay. Those after an insert use the inserted key."""
+        """Perform a series of operations in order, after a delay. Those after an insert use the inserted key.
+
+        A RESENT write is sent twice at once, by two clients of one session. The series continues after the first
+        acknowledgement, but this method also waits for the other copy.
+        """
         await asyncio.sleep(delay_s)
         async with asyncio.TaskGroup() as copies:
             for name in series:
@@ -145,6 +153,7 @@ class Volleys:
     def _session(self) -> list[Client]:
         """Return two clients that share a new session, because they have the same random stream."""
         name = f"session {self._record.events}"
+        # The client number is 0, because only an even one gets a session.
         return [self._workload.client(self._endpoints, 0, self._rng.child(name)) for _ in range(2)]
 
     async def _perform(self, client: Client, request: Request) -> None:
@@ -152,6 +161,7 @@ class Volleys:
 
         After an unknown outcome the request may still take effect, so the client continues under a new id.
         """
+        # The id is taken out, and put back only after a definite outcome. A temporary client always gets a new one.
         logical = self._logical.pop(client) if client in self._logical else self._record.new_client()
         self.in_flight.append(request)
         try:
@@ -169,10 +179,11 @@ class Volleys:
         """Update the state that guides later requests: the support for cas, the latest values and the node to use."""
         if completion.error == NO_VERSION:
             self._has_cas = False
-        elif completion.type is not OpType.OK and completion.error != "mismatch":
+        elif completion.type is not OpType.OK and completion.error != "mismatch":  # A cas may rightly mismatch.
             self._has_failed = True
             self._writer = self._rng.choice(self._nodes)
         elif completion.type is OpType.OK and self._workload.reads:
+            # The value of a cas is the pair [old, new].
             self._latest[request.key or ""] = completion.value[1] if request.f == "cas" else completion.value
             if request.f != "read" and completion.node in self._nodes:
                 self._writer = completion.node
@@ -194,7 +205,7 @@ class _Resending:
         for outcome in asyncio.as_completed(tasks):
             if (completion := await outcome).type is OpType.OK:
                 return completion
-        return replace(completion, type=OpType.INFO)
+        return replace(completion, type=OpType.INFO)  # This keeps the error of the copy that ended last.
 
     async def reconnect(self) -> None:
         """Each copy has closed its client."""
