@@ -97,15 +97,15 @@ class Bench(ABC):
         if len(copies) == len(self.subject.home_copies):
             return False
         self.learn(home_copies=tuple(sorted(copies)))
-        self.observed.clear()
+        self.observed.clear()  # The next recording, which has the copies, makes its own observations.
         return True
 
     async def start(self, node: int, timeout: float) -> None:
         """Start a node with its private HOME and TMPDIR, unless the driver chooses them."""
         if self._is_confined:
             private = private_home.variables(self.cluster.data_directory(node))
-            names = private.keys() - self.cluster.preview_command(node).environment.keys()
-            self.cluster.next_environment[node] = {name: private[name] for name in names}
+            unset_by_driver = private.keys() - self.cluster.preview_command(node).environment.keys()
+            self.cluster.next_environment[node] = {name: private[name] for name in unset_by_driver}
         await self.cluster.start(node, timeout)
 
     async def confine(self, node: int, *, only_home: bool = False) -> None:
@@ -137,14 +137,14 @@ class Bench(ABC):
     def lay_out(self, node: int, state: State | None) -> None:
         """Replace a node's directory with the files after a crash, or remove it for a first boot."""
         directory = self.cluster.data_directory(node)
-        private = private_home.places(directory) if self._is_confined else ()
-        for old in filter(Path.exists, (directory, *private)):
+        home_and_tmpdir = private_home.places(directory) if self._is_confined else ()
+        for old in filter(Path.exists, (directory, *home_and_tmpdir)):
             shutil.rmtree(old)
         if state is not None:
             self._restore(node, state)
-        elif private:
+        elif home_and_tmpdir:
             private_home.create(directory, self.subject.home_copies)
-        if private:
+        if home_and_tmpdir:  # The entries of the user's home that have no private copy appear as links.
             private_home.link_the_rest(directory, self.subject.home_copies)
 
     def _restore(self, node: int, state: State) -> None:
@@ -236,9 +236,12 @@ class Bench(ABC):
 
 def _is_lasting_change(operation: Operation) -> bool:
     """Return whether an operation of the node itself changes a file that must survive a restart."""
-    if operation.external or operation.kind in NOT_SITES:
+    if operation.external or operation.kind in NOT_SITES:  # The latter only inspect or close a file.
         return False
-    return not (operation.target or operation.path).startswith((TEMPORARY, "/"))
+    path = operation.target or operation.path
+    # Paths are relative to the node's directory. Only those in a shared directory such as /tmp are absolute.
+    is_temporary = path.startswith((TEMPORARY, "/"))
+    return not is_temporary
 
 
 def _modification_times(directory: Path) -> dict[str, int]:

@@ -62,6 +62,7 @@ class Confirmation:
     @property
     def culprit(self) -> str | None:
         """The file whose damage alone causes the failure, if others were damaged too."""
+        # `needed` is the state after the crash, reduced to the damage that the failure needs.
         paths = list(damage.differences(self.needed)) if self.needed else []
         return paths[0] if len(paths) == 1 else None
 
@@ -100,10 +101,12 @@ class Confirmer:
         if failure.fault.mode not in MODE_GROUPS["power-failure"] or self._bench.subject.nodes > 1:
             return None
         kill = msgspec.structs.replace(failure.fault, mode="kill", lost=())
+        # A kill loses nothing, so all operations before the crash survive.
         intact = replace(failure.state, operations=failure.state.before, unsynced_remain=True)
         control = replace(experiment, trail=(*experiment.trail[:-1], kill), state=intact, pending=())
         if not await self._recurs(control):
             return None
+        # `_recurs` has left its result in `last`. The kill must affect every client operation that the original did.
         explains_all = failure.symptom.facts <= self.last.symptom(failure.symptom.kind).facts
         return (control, self.last) if explains_all else None
 
@@ -214,6 +217,7 @@ class Confirmer:
         assert outcome.state is not None
         state, fault = outcome.state, experiment.trail[-1]
         files = damage.damaged_files(state)
+        # `fault.file` is set for a corruption, which damages only that file.
         if len(files) < 2 or fault.file or self._bench.subject.nodes > 1:
             return None
         least_damaged: State | None = None
@@ -223,12 +227,13 @@ class Confirmer:
             if not groups:
                 break
             group = groups.popleft()
-            spared = repaired | set(group)
-            leaves_damage = len(spared) < len(files)
-            candidate = damage.without(state, fault, spared) if leaves_damage else None
+            to_repair = repaired | set(group)
+            leaves_damage = len(to_repair) < len(files)
+            # There is no candidate if all files would be repaired, or if this crash cannot leave them intact.
+            candidate = damage.without(state, fault, to_repair) if leaves_damage else None
             control = replace(experiment, state=candidate, pending=())
             if candidate is not None and await self._recurs(control, self._timeout):
-                least_damaged, repaired = candidate, spared
+                least_damaged, repaired = candidate, to_repair
             else:
                 groups += _halves(group)
         return least_damaged
@@ -239,7 +244,7 @@ def _without_numbers(title: str) -> str:
 
 
 def _halves(files: Sequence[int]) -> list[Sequence[int]]:
-    """Split several files into two groups, the later ones first."""
+    """Split files into two groups, the later ones first. Return [] for a single file, which cannot be split."""
     middle = len(files) // 2
     return [files[middle:], files[:middle]] if middle else []
 

@@ -67,10 +67,12 @@ def without(state: State, fault: Injection, files: Collection[int]) -> State | N
     """
     # An external operation is always durable, so the spared files' operations are marked as such for the model.
     marked = [operation._replace(external=True) if operation.file in files else operation for operation in state.before]
+    # An I/O error loses data only through the plain power failure that follows it.
     mode = Mode.POWER if fault.is_error else Mode(fault.mode)
     kept = surviving(marked, mode, lost=fault.lost)
     if kept is None:
         return None
+    # Remove the marks again. An operation that the model has altered, such as a torn write, is a new object and stays.
     original_by_id = dict(zip(map(id, marked), state.before, strict=True))
     return replace(state, operations=[original_by_id.get(id(operation), operation) for operation in kept])
 

@@ -219,7 +219,8 @@ async def _record(bench: Bench, limits: Limits, *, probes: bool) -> Sequence[Inc
             if hint := _likely_cause(bench):
                 raise WorkloadFailed(f"{str(error) or 'out of memory'}; {hint}") from error
             raise
-        if not (may_repeat and bench.copy_more_of_home()):
+        has_new_copies = may_repeat and bench.copy_more_of_home()
+        if not has_new_copies:
             return recorded
 
 
@@ -377,9 +378,11 @@ class _Explorer:
         """Record what an experiment left untested: diverted or refused actions, and damage that the check missed."""
         self._result.observed |= outcome.observed
         fault = entry.experiment.trail[-1]
+        # The mode "posix" is only theoretical, and a fault with a `file` corrupts that file on purpose.
         is_ordinary_crash = fault.mode != "posix" and not fault.file
         if outcome.state is None or outcome.symptoms or not is_ordinary_crash:
             return
+        # The experiment has passed, so the check has missed any damage to the copies of the user's files.
         for damaged in self._user_files.damaged(fault, outcome.state.operations):
             self._result.unchecked.setdefault(damaged.kind, damaged)
 

@@ -41,9 +41,10 @@ def of_observations(
 ) -> Iterator[Untested]:
     """Yield one ledger entry for each kind of observation. `faultless` are those of the run without faults.
 
-    Changing an outside file prevents VALID, unless it is a cache. Creating one does so only for a command, whose check
-    may ignore the file. A store that recovers without its new outside files does not depend on them. A file that
-    appears only after a fault is taken for a report of that fault.
+    Two actions on a file outside the exploration prevent VALID, unless the file is a cache:
+    - Changing it.
+    - Creating it in the run without faults, if the subject is a command, whose check may ignore the file. A store that
+      recovers without the file does not need it, and a file that appears only after a fault is taken for a report.
     """
     at_risk = [action for action in observed if action.kind is Seen.CHANGED]
     at_risk += [action for action in faultless if action.kind is Seen.CREATED and subject.program]
@@ -75,6 +76,7 @@ class UserFiles:
     def __init__(self, recorded: Incarnation, copied: Collection[str]) -> None:
         """Remember the content of the files `copied` from the user's home, before and after the recorded run."""
         paths = [f"{HOME}/{name}" for name in copied if not private_home.is_cache(str(private_home.user_home() / name))]
+        # The external operations are not the node's own. They build the files with which it started.
         self._before = _contents([operation for operation in recorded.operations if operation.external], paths)
         self._after = _contents(recorded.operations, paths)
 
@@ -83,11 +85,11 @@ class UserFiles:
 
         `operations` are those that survived the fault.
         """
-        after_fault = _contents(operations, self._before)
+        after_fault = _contents(operations, paths=self._before.keys())
         for path in self._before.keys() & self._after.keys():
             old, new = self._before[path], self._after[path]
             content = after_fault.get(path, b"")
-            is_intact = content.startswith(old) or content == new
+            is_intact = content.startswith(old) or content == new  # Data appended to the old content loses nothing.
             is_truncated = old.startswith(content) or new.startswith(content)
             if is_truncated and not is_intact:
                 name = "~" + path.removeprefix(HOME)

@@ -53,6 +53,7 @@ def other_places(
         else:
             in_loops.setdefault((shape.request, shape.previous, shape.following, shape.size), []).append(index)
     rare = sorted(in_loops.values(), key=len)[:SHAPES_MAX]
+    # One occurrence stands for each rare shape. All other occurrences in loops are repetitions.
     repetitions = sum(map(len, in_loops.values())) - len(rare)
     uncovered = (indexes for indexes in (*by_place.values(), *rare) if set(indexes).isdisjoint(chosen))
     # Take the middle occurrence of each place, unless that takes too long to reach.
@@ -69,15 +70,15 @@ def shapes_of(run: Incarnation) -> dict[int, Shape]:
     for index, point in points.items():
         request_number = bisect_right(starts, index)
         sequences.setdefault((point.phase, point.label, request_number), []).append(index)
-    changes = [index for index, point in points.items() if point.kind not in NOT_SITES]
+    changes = [index for index, point in points.items() if point.kind not in NOT_SITES]  # no inspections or closes
     # The empty labels stand for no change before or after. Because of the first, `changes[n]` has `labels[n + 1]`.
     labels = ["", *(points[index].label for index in changes), ""]
     shapes = {}
     for indexes in sequences.values():
-        request = request_at(run, indexes[0])[0]
+        request, _ = request_at(run, indexes[0])
         for position, index in enumerate(indexes):
-            previous = labels[bisect_left(changes, index)]
-            following = labels[bisect_right(changes, index) + 1]
+            previous = labels[bisect_left(changes, index)]  # the last change before this operation
+            following = labels[bisect_right(changes, index) + 1]  # the first change after it
             remaining = len(indexes) - 1 - position
             size = len(run.operations[index].data)
             shapes[index] = Shape(request, position, remaining, previous, following, size)

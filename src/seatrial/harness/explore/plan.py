@@ -185,6 +185,7 @@ class Plan:
     def unfailed(self) -> list[PlannedExperiment]:
         """Return one experiment for each place in the program that changes a file and has not been made to fail yet."""
         failed_places = {entry.fails_place for entry, _ in self.outcomes()}
+        # In reverse, an earlier entry overwrites a later one. The place is None unless the entry fails a change.
         first_by_place = {
             planned.fails_place: planned
             for planned in reversed(self.entries)
@@ -493,7 +494,8 @@ def _understates(twin: PlannedExperiment, mode: str) -> bool:
 
     The files are then tested under `mode` too, so that a failure does not seem rarer than it is.
     """
-    return twin.experiment.mode in ("zeros", "reorder", "posix") and RANK[mode] < RANK[twin.experiment.mode]
+    is_twin_unlikely = twin.experiment.mode in ("zeros", "reorder", "posix")  # Only some file systems allow these.
+    return is_twin_unlikely and RANK[mode] < RANK[twin.experiment.mode]  # A likelier mode has a lower rank.
 
 
 def _error_lane(fault: Injection) -> Lane:

@@ -37,6 +37,7 @@ def variables(directory: Path) -> dict[str, str]:
     """Return the environment variables that lead a node to its private directories."""
     home, temporary = places(directory)
     private = {"HOME": str(home), "TMPDIR": str(temporary)}
+    # A variable such as XDG_CONFIG_HOME that points into the user's home must point into the private one instead.
     for name in filter(os.environ.get, BASE_DIRECTORIES):
         if (path := Path(os.environ[name]).resolve()).is_relative_to(user_home()):
             private[name] = str(home / path.relative_to(user_home()))
@@ -64,7 +65,9 @@ def create(directory: Path, copied: Collection[str]) -> None:
     for name in sorted(copied):
         original = user_home() / name
         if original.is_dir():
-            (home / name).mkdir(original.stat().st_mode & 0o777 | 0o700, parents=True, exist_ok=True)
+            permissions = original.stat().st_mode & 0o777
+            owner_access = 0o700  # The copy has to be filled and removed, even if the original is read-only.
+            (home / name).mkdir(permissions | owner_access, parents=True, exist_ok=True)
         elif original.is_file():
             (home / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(original, home / name)
@@ -76,6 +79,7 @@ def link_the_rest(directory: Path, copied: Collection[str]) -> None:
     for parent in map(Path, (".", *copied)):
         if (home / parent).resolve() != home / parent:  # The node has replaced the directory with a link.
             continue
+        # Skip a copied entry that is a file, that no longer exists, or that is not accessible.
         with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
             for name in (str(parent / entry.name) for entry in (real / parent).iterdir()):
                 if name not in copied and not os.path.lexists(home / name):

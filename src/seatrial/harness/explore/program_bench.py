@@ -184,13 +184,14 @@ class ProgramBench(NodeBench):
 
 def _reports_lack_of_space(exited: NodeExited) -> bool:
     """Return whether a process ended because of a full disk, a quota or a limit on the size of files."""
-    if exited.exit_status in (-signal.SIGXFSZ, 128 + signal.SIGXFSZ):
+    if exited.exit_status in (-signal.SIGXFSZ, 128 + signal.SIGXFSZ):  # A shell reports signal N as 128 + N.
         return True
     return any(os.strerror(number) in exited.log_tail for number in (errno.ENOSPC, errno.EFBIG, errno.EDQUOT))
 
 
 def _has_input(run: Incarnation) -> bool:
     """Return whether the setup left any file. Otherwise the check has to accept an empty directory."""
+    # The files of the setup are recorded as external operations, which are not the command's own.
     return any(operation.external and operation.kind == "create" for operation in run.operations)
 
 
@@ -204,6 +205,7 @@ def _separate_from_outside(directory: Path) -> None:
     for paths in names.values():
         if paths[0].stat().st_nlink == len(paths):  # All of its hard links are inside the directory.
             continue
+        # The names inside stay hard links to each other, but now to the copy. Its temporary name is then removed.
         shutil.copy2(paths[0], copy := directory.with_name("separate"))
         for path in paths:
             path.unlink()

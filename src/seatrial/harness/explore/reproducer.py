@@ -131,8 +131,10 @@ class Script:
             base_directories=" ".join(private_home.BASE_DIRECTORIES),
         )
         ending = [] if self._commands else [TAIL]
-        # `open` lists the exit statuses of the steps after which the script goes on to explore the current program.
-        verify = VERIFY.format(open="0" if how == WITH_STRACE else "0|1")
+        # The steps exit with 1 if the failure shows. With strace, that proves a bug in the current program. Saved files
+        # prove only that it once had one, so the script then goes on to explore the current program, as it does for 0.
+        statuses_to_verify = "0" if how == WITH_STRACE else "0|1"
+        verify = VERIFY.format(open=statuses_to_verify)
         return "\n".join([head, *self._control(), *steps, *ending, "echo 'the failure did not show'", verify])
 
     def _may_show_failure(self, directory: Path) -> bool:

@@ -169,6 +169,7 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path, files
 def _save_state(subject: Subject, state: State, directory: Path) -> None:
     """Write the files after the fault. HOME and TMPDIR are omitted if they are empty or hold the user's files."""
     tree = Tree(state.operations)
+    # `PRIVATE` holds the paths of HOME and TMPDIR, so this looks for any entry below them.
     has_private = any(name.startswith(PRIVATE) and name not in PRIVATE for name in tree.paths())
     tree.lay_out(directory / "data", private=has_private and not subject.home_copies)
 

@@ -102,7 +102,9 @@ class Injection:
     async def _bit_so_far(self) -> bool | None:
         """Return whether the active fault has taken effect, or None if that is known only once it is undone."""
         effect = self._effect
-        if effect is None or any(effect.counted.values()):
+        if effect is None:  # A fault that collects no evidence is assumed to work, because it raised no error.
+            return True
+        if any(effect.counted.values()):
             return True
         return None if effect.has_taken_effect is None else await effect.has_taken_effect()
 

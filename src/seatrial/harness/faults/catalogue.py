@@ -78,17 +78,19 @@ class Catalogue:
         # The empty group stands for the cluster's main nodes.
         group = list(rng.choice([{}, *setting.service_groups])) if self._may_hit_services(choice) else []
         if group:
+            # Compose the episode as if the group were a cluster of its own, and then move it to the group's nodes.
             of_group = Catalogue(list(filter(suits_services, self.choices)), alone(setting, group))
             return moved(of_group.random_episode(choice, rng), group, rng)
         may_hit_all = is_abrupt_crash(choice) and setting.may_crash_all(choice.kind)
         used = [choice, rng.choice(self.choices)] if rng.chance(PARTNER_CHANCE) else [choice]
-        if untargeted(used, lambda other: other.is_a(PowerFailure)):  # A kill is the cheaper crash at a system call.
+        # With a power failure, also offer a requested kill, which is the cheaper way to crash at a system call.
+        if untargeted(used, lambda other: other.is_a(PowerFailure)):
             used += map(Choice, untargeted(self.choices, lambda other: other.is_a(Kill))[:1])
         composer = Composer(used, setting, rng)
         if may_hit_all and rng.chance(CRASH_OF_ALL_CHANCE):
             name = f"{by_name(choice.kind).name} of all nodes"
             return with_power_cuts(composer.episode([composer.crash_of_all(choice.kind)], name))
-        while True:
+        while True:  # The composer may use only the other faults, so retry until the episode has the requested one.
             episode = composer.any_episode()
             if any(fault.kind == choice.kind for fault in episode.faults):
                 return with_power_cuts(episode)

@@ -146,7 +146,7 @@ def untargeted(choices: Sequence[Choice], is_wanted: Callable[[Choice], bool]) -
     order_of_definition = [*FAULTS.values(), Fault]
 
     def preference(choice: Choice) -> tuple[int, ...]:
-        # False sorts before True.
+        # False sorts before True, so a negated trait is preferred and a plain one is avoided.
         halts = not choice.has(Trait.STOPS_PROCESS), not choice.has(Trait.FREEZES_PROCESS)
         extras = choice.has(Trait.GRACEFUL), choice.has(Trait.LOSES_UNSYNCED_DATA)
         return *halts, *extras, order_of_definition.index(built_in_of(choice.kind))
@@ -169,9 +169,10 @@ def without_delivery(fault: PlannedFault) -> PlannedFault:
 def _restarts(fault: PlannedFault) -> int:
     """Return how many starts of nodes, one after another, the fault is expected to take."""
     if built_in_of(fault.kind) is KillAll:
-        return 4
-    # Any other fault restarts its targets once or not at all, and True counts as 1.
-    return is_crash(fault) or (fault.has(Trait.STOPS_PROCESS) and fault.has(Trait.WORKS_WHEN_IDLE))
+        return 4  # This is an estimate: the nodes may return in turns, with another kill in between.
+    # Besides the crashes, this covers a plain restart, which stops its targets without keeping them down.
+    restarts_once = is_crash(fault) or (fault.has(Trait.STOPS_PROCESS) and fault.has(Trait.WORKS_WHEN_IDLE))
+    return 1 if restarts_once else 0
 
 
 class Composer:

@@ -234,12 +234,13 @@ class _Nemesis:
     def _missed_by_idle_clients(self) -> dict[str, PlannedFault]:
         """Return a repetition for each kind of fault that met idle clients, and never took effect under load."""
         missed: dict[str, PlannedFault] = {}
-        tested = set()
+        tested: set[str] = set()
         for past in self._past:
             turn = past.turn
             if not self._observer.were_clients_idle(turn.began_ns, past.end_ns):
-                tested.update([turn.planned.kind] if past.bit else [])
-            elif turn.over is None:  # A fault of a storm has no plan of its own.
+                if past.bit:  # It took effect.
+                    tested.add(turn.planned.kind)
+            elif turn.over is None:  # Only a storm's faults have `over`, and they have no plan that could be repeated.
                 missed[turn.planned.kind] = past.repetition()
         return {kind: planned for kind, planned in missed.items() if kind not in tested}
 
@@ -404,7 +405,7 @@ class _Nemesis:
             return
         planned = PlannedFault(at_us=self._now_ns() // 1000, duration_us=0, kind=strike.kind, target=strike.nodes)
         turn = _Turn(number, planned, strike.fault, asyncio.get_running_loop().create_future(), strike.nodes)
-        turn.over = strike.over
+        turn.over = strike.over  # This event ends the fault, so the planned duration of 0 is not used.
         turn.evidence = {"trigger": strike.cause} if strike.cause else {}
         await self._inject(turn, strike.nodes, self._rng.child(f"fault/{number}"))
 

@@ -95,7 +95,7 @@ def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Ite
         return untargeted(choices, lambda choice: choice.is_a(fault))[:1]
 
     composer = Composer(choices, setting, Rng(seed).child("obligations/combinations"))
-    for crash in untargeted(choices, is_abrupt_crash)[:1]:
+    for crash in untargeted(choices, is_abrupt_crash)[:1]:  # Only the preferred crash, if there is one.
         for error in (*like(DiskFull), *like(DiskError)):
             name = f"{by_name(crash).name} during {by_name(error).name}"
             yield _obligation(name, Rank.OTHER, composer.crash_during(error, crash), composer)
@@ -107,7 +107,7 @@ def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Ite
     if absences and setting.tells_leader and setting.may_crash_all(Kill.name):
         faults = composer.failover_with_stale_follower(absences[0])
         yield _obligation("failover with a stale follower", Rank.OTHER, faults, composer)
-    for cut, latency in zip(cuts, like(Latency), strict=False):
+    for cut, latency in zip(cuts, like(Latency), strict=False):  # At most once, with the preferred cut.
         name = f"{by_name(cut).name} under {by_name(latency).name}"
         yield _obligation(name, Rank.OTHER, composer.cuts_of_slow_links(cut, latency), composer, Load.SINGLE_WRITES)
 
@@ -145,7 +145,7 @@ def with_power_cuts(episode: Episode) -> Episode:
 def is_abrupt_crash(choice: Choice) -> bool:
     """Return whether the fault ends processes without warning, and the plan may choose its targets."""
     fault = by_name(choice.kind)
-    is_free = choice.target is None and not fault.over_budget
+    is_free = choice.target is None and not fault.over_budget  # An over-budget fault must hit a majority.
     return is_free and fault.kills_only and choice.has(Trait.STOPS_PROCESS)
 
 

@@ -359,13 +359,14 @@ def without_obligations(data: Sequence[Mapping[str, Any]]) -> Iterable[Mapping[s
 
     In that release, the obligation's name and its position in the plan implied the load.
     """
-    loads = {" at rest": Load.AT_REST, " idle nodes": Load.IDLE, " under latency": Load.SINGLE_WRITES}
+    load_by_suffix = {" at rest": Load.AT_REST, " idle nodes": Load.IDLE, " under latency": Load.SINGLE_WRITES}
     for raw in data:
         fault = dict(raw)
         if name := fault.pop("obligation", ""):
+            # The plan's last fault was the outage whose node recovers without load, unless it hit the leader or all.
             is_closing = raw is data[-1] and raw.get("target") not in (Target.LEADER, Target.ALL)
             usual = Load.QUIET_RECOVERY if is_closing else Load.STEADY
-            load = next((load for end, load in loads.items() if str(name).endswith(end)), usual)
+            load = next((load for suffix, load in load_by_suffix.items() if str(name).endswith(suffix)), usual)
             fault |= {"episode_name": name, "load": load, "required": True}
         yield fault
 

@@ -56,12 +56,16 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
 def _for_a_short_run(episodes: Sequence[Episode]) -> list[Episode]:
     """Make all episodes optional except the closing outage, because the user prefers a short run to a complete one."""
     *others, last = episodes
+    # The closing outage lets one node miss writes and then recover. An outage of the leader tests a failover instead.
     is_closing = last.required and last.faults[-1].target is not Target.LEADER
     return [*(replace(episode, required=False) for episode in others), replace(last, required=is_closing)]
 
 
 def _with_quiet_end(episodes: Sequence[Episode]) -> Sequence[Episode]:
-    """Stop the writes while the target of the last episode recovers, unless that is the leader or all nodes."""
+    """Stop the writes while the target of the last episode recovers, unless that is the leader or all nodes.
+
+    New writes could otherwise repair the target, and hide that it has not caught up by itself.
+    """
     if not episodes or episodes[-1].load is not Load.STEADY:
         return episodes
     *others, last = episodes

@@ -220,7 +220,7 @@ class Shapes:
         """
         fault = plan_one(choice, at_us, STEADY, self._rng, self._setting.tells_leader)
         may_exceed = not is_crash(choice) or self._setting.may_crash_all(choice.kind)
-        if may_exceed and not fault.over_budget:
+        if may_exceed and not fault.over_budget:  # The budget is a minority of the nodes.
             fault = beyond_budget(fault)
         return replace(fault, duration_us=duration_us)
 

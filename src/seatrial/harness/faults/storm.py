@@ -52,6 +52,7 @@ class Reaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     duration_ms: tuple[Delay, Delay]
 
     def __post_init__(self) -> None:
+        # For the clock, the delay is the period of the rule. With 0, the rule would fire without a pause.
         if self.on is CueKind.CLOCK and min(self.delay_ms) < 1:
             raise ValueError("a reaction to the clock requires a delay_ms of at least 1")
 

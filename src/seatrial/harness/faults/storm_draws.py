@@ -42,7 +42,7 @@ from seatrial.harness.faults.targets import Target, budget_of
 T = TypeVar("T")
 
 # Times are in failover times.
-FAILOVERS: Final = (10, 22)  # the length of a storm
+DURATION_FAILOVERS: Final = (10, 22)  # the length of a storm
 RECOVERY_FAILOVERS: Final = 2  # an estimate of the time after it
 PATIENCE: Final = (1.5, 5.0)
 STANDSTILL: Final = (0.08, 0.4)
@@ -51,8 +51,8 @@ LOAD_SHARE_MIN: Final = 0.1
 LOAD_FAILOVER_MS: Final = 1000.0  # A slower system gets a lower load, and so as many requests in a storm.
 KIND_CHANCE: Final = 0.85
 SPLIT_CHANCE: Final = 0.6
-FREE_KINDS: Final = (1, 2, 2, 3)
-FREE_RULES: Final = (0, 0, 1, 1, 2)
+FREE_KIND_COUNTS: Final = (1, 2, 2, 3)
+FREE_RULE_COUNTS: Final = (0, 0, 1, 1, 2)
 CUES: Final = {CueKind.LOG: 4, CueKind.ELECTION: 2, CueKind.COMMIT: 1, CueKind.RECOVERY: 1}
 ENGINE_CUES: Final = {**CUES, CueKind.LOG: 6, CueKind.MESSAGE: 4, CueKind.SYNC: 1}
 FREE_AIMS: Final = {Aim.NODE: 20, Aim.LINK: 6, Aim.LEADER: 4, Aim.OTHER: 4, Aim.OTHERS: 1, Aim.ALL: 1}
@@ -72,13 +72,14 @@ def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: flo
     rare log lines, a network that may be slow throughout, and a few entirely random rules.
     """
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
-    duration_ms = min(failover_ms * rng.uniform(*FAILOVERS), longest_us / 1000)
+    duration_ms = min(failover_ms * rng.uniform(*DURATION_FAILOVERS), longest_us / 1000)
     beat = _weighted([(candidate, candidate.weight) for candidate in BEATS], rng)
     draws = _Draws(_subset(kinds, rng), setting.nodes, failover_ms, rng)
     cues = ENGINE_CUES if setting.has_engine else CUES
     reactions = [rule for pattern in (*beat.patterns, *AT_RARE_LINES) if (rule := draws.rule(pattern))]
     reactions += draws.slow_network(beat.slow_network, duration_ms)
-    reactions += [draws.free_rule(cues) for _ in range(rng.choice(FREE_RULES))]
+    reactions += [draws.free_rule(cues) for _ in range(rng.choice(FREE_RULE_COUNTS))]
+    # A slow system has a longer storm, so its load is reduced to keep the number of requests about the same.
     load_share = max(LOAD_SHARE_MIN, min(1, LOAD_FAILOVER_MS / failover_ms))
     storm = Storm(
         reactions=tuple(reactions),
@@ -117,7 +118,8 @@ class _Draws:
         self._kinds = kinds
         self._failover_ms = failover_ms
         self._rng = rng
-        self._free_kinds = [self._one_of(kinds) for _ in range(rng.choice(FREE_KINDS))]
+        # The few kinds of fault that the entirely random rules of this storm share.
+        self._free_kinds = [self._one_of(kinds) for _ in range(rng.choice(FREE_KIND_COUNTS))]
         # In some storms of a large cluster, a leader that is cut off keeps a few followers.
         keeps_followers = budget_of(nodes) > 1 and rng.chance(SPLIT_CHANCE)
         self._splits = self._kinds_that(splits_the_cluster) if keeps_followers else []
@@ -125,12 +127,13 @@ class _Draws:
     def rule(self, pattern: Pattern) -> Reaction | None:
         """Return a rule of this pattern, unless this storm omits it or no requested fault suits it."""
         rng = self._rng
+        # Each of the pattern's predicates selects a list of the requested kinds. Empty lists are dropped.
         candidates = [kinds for suits in pattern.faults if (kinds := self._kinds_that(suits))]
         if not (candidates and rng.chance(pattern.share)):
             return None
         kind = self._one_of(rng.choice(candidates))
         aim = rng.choice(pattern.aims)
-        if aim is Aim.LEADER and self._splits:
+        if aim is Aim.LEADER and self._splits:  # This storm cuts the leader off together with some followers.
             kind, aim = self._one_of(self._splits), Aim.MINORITY
         return Reaction(
             on=pattern.cue,
@@ -165,7 +168,7 @@ class _Draws:
             kind=kind,
             aim=_weighted(list(FREE_AIMS.items()), rng),
             settings=self._settings(kind),
-            pick=rng.integer(1, 9999),
+            pick=rng.integer(1, 9999),  # A seed that selects one sort of cue, such as one log line. 0 would mean all.
             chance=rng.choice((1.0, 0.7, 0.4)),
             delay_ms=self._in_ms(rng.choice((AT_ONCE, SOON, SOON, ANY_TIME))),
             duration_ms=self._in_ms(rng.choice(durations)),

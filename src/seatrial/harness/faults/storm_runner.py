@@ -29,12 +29,13 @@ from seatrial.harness.faults.targets import budget_of
 from seatrial.inputs.fault_traits import Trait
 
 # These times are in failover times.
-SILENCE: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.
-UNDOING: Final = 0.01  # The time that one outage gets to end, before the next is ended for the sake of a majority.
-CALM_MAX: Final = 3.0  # A storm that has paused continues after this long, even without an acknowledged write.
-# A rule may start this many faults at once, and regains one in each `REFILL`. Otherwise its own faults could feed it.
+SILENCE_FAILOVERS: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.
+UNDO_FAILOVERS: Final = 0.01  # The time that one outage gets to end, before the next is ended to regain a majority.
+CALM_FAILOVERS_MAX: Final = 3.0  # A paused storm continues after this long, even without an acknowledged write.
+# A rule may start this many faults at once, and regains one in each `REFILL_FAILOVERS`.
+# Otherwise its own faults could feed it.
 BURST: Final = 3
-REFILL: Final = 0.7
+REFILL_FAILOVERS: Final = 0.7
 _SUSPENDING: Final = frozenset({Trait.STOPS_PROCESS, Trait.FREEZES_PROCESS})
 
 
@@ -62,8 +63,8 @@ class _Rule:
     def matches(self, cue: Cue) -> bool:
         """Return whether the rule reacts to a cue.
 
-        A rule with a `pick` reacts to only one sort of cue. Each sort gets a random rank when it is first seen, and the
-        lowest rank so far is picked.
+        A rule with a `pick` reacts to only one sort of cue, such as one log line. The sorts (`cue.what`) are not known
+        in advance, so each gets a random rank, seeded by `pick`, when it is first seen. The lowest so far is picked.
         """
         if cue.kind is not self.reaction.on:
             return False
@@ -72,7 +73,8 @@ class _Rule:
         if cue.what not in self.ranks:
             self.ranks[cue.what] = Rng(self.reaction.pick).child(cue.what).random()
             self.picked = min(self.picked, (self.ranks[cue.what], cue.what))
-        return cue.what == self.picked[1]
+        _, picked_sort = self.picked
+        return cue.what == picked_sort
 
 
 class StormRunner:
@@ -99,7 +101,7 @@ class StormRunner:
     async def run(self, until_end: Callable[[], Awaitable[object]]) -> None:
         """React to cues until `until_end` returns, and then undo all faults."""
         try:
-            async with self._cluster.watching_nodes(SILENCE * self._failover_s):
+            async with self._cluster.watching_nodes(SILENCE_FAILOVERS * self._failover_s):
                 with self._cluster.cues.listening(self._on_cue):
                     self._on_cue(Cue(CueKind.START))
                     for rule in self._rules:
@@ -144,7 +146,7 @@ class StormRunner:
         if cue.kind is CueKind.COMMIT:
             self._counted["commits"] += 1
             since_s, self._committed_at = now - self._committed_at, now
-            if since_s < SILENCE * self._failover_s:
+            if since_s < SILENCE_FAILOVERS * self._failover_s:
                 return
         for rule in self._rules:
             if rule.matches(cue) and rule.rng.chance(rule.reaction.chance):
@@ -153,20 +155,23 @@ class StormRunner:
     def _is_calm(self) -> bool:
         """Return whether the storm pauses, because no write has been acknowledged for too long."""
         failovers = (self._loop.time() - self._committed_at) / self._failover_s
-        # Until the next commit, `patience` failover times of faults alternate with a pause of `CALM_MAX`.
-        return failovers % (self._storm.patience + CALM_MAX) >= self._storm.patience
+        # Until the next commit, `patience` failover times of faults alternate with a pause of `CALM_FAILOVERS_MAX`.
+        return failovers % (self._storm.patience + CALM_FAILOVERS_MAX) >= self._storm.patience
 
     def _strike(self, rule: _Rule, cue: Cue) -> None:
         """Inject a rule's fault and schedule its end, unless the storm is calm or the rule has struck too often."""
-        now, refill_s = self._loop.time(), REFILL * self._failover_s
+        now, refill_s = self._loop.time(), REFILL_FAILOVERS * self._failover_s
         # This is a token bucket: each strike uses one of `BURST` tokens, and all are back at `exhausted_until`.
+        # If that is more than `BURST - 1` refills away, no whole token is left.
         is_rate_limited = rule.exhausted_until > now + (BURST - 1) * refill_s
         if self._is_over or self._is_calm() or is_rate_limited:
             return
         reaction = rule.reaction
         nodes, settings = self._aim(reaction, cue, rule.rng)
         fault = build_fault(reaction.kind, settings)
-        if not self._can_inject(fault, nodes) or (self._objection and not self._is_harmless(fault, nodes, cue)):
+        if not self._can_inject(fault, nodes):
+            return
+        if self._objection and not self._is_harmless(fault, nodes, cue):  # This storm must spare the majority.
             return
         rule.exhausted_until = max(rule.exhausted_until, now) + refill_s
         cause = f"node {cue.node} {cue.what}" if cue.node else ""
@@ -174,6 +179,7 @@ class StormRunner:
         self._active.append(strike)
         self._loop.call_later(log_uniform(reaction.duration_ms, rule.rng) / 1000, strike.over.set)
         self._tasks.append(asyncio.ensure_future(self._execute(strike)))
+        # `standstill` limits the time, in failover times, for which outages may leave the cluster without a majority.
         if fault.takes_out and self._storm.standstill is not None:
             self._loop.call_later(self._storm.standstill * self._failover_s, self._restore_majority)
 
@@ -182,7 +188,7 @@ class StormRunner:
         outages = [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
         if outages and self._cluster.connected_majority() is None:
             outages[0].over.set()
-            self._loop.call_later(UNDOING * self._failover_s, self._restore_majority)
+            self._loop.call_later(UNDO_FAILOVERS * self._failover_s, self._restore_majority)
 
     def _aim(self, reaction: Reaction, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
         """Return the targets of a reaction's fault, and its settings."""
@@ -192,6 +198,7 @@ class StormRunner:
         others = tuple(other for other in everyone if other != node) or everyone
         settings = dict(reaction.settings)
         has_peers = "peers" in by_name(reaction.kind).__struct_fields__
+        # Narrow a network fault to one link. A storm that must spare the majority uses only whole-node outages.
         if reaction.aim is Aim.LINK and has_peers and not self._objection:
             settings["peers"] = [cue.peer or rng.choice(others)]
         targets = {
@@ -204,6 +211,7 @@ class StormRunner:
             Aim.ONE: (rng.choice(everyone),),
             Aim.ALL: everyone,
         }
+        # The node of the cue, or the last known leader, may not be among the cluster's current nodes.
         return tuple(target for target in targets[reaction.aim] if target in everyone), settings
 
     def _can_inject(self, fault: Fault, nodes: tuple[int, ...]) -> bool:
@@ -220,8 +228,9 @@ class StormRunner:
 
     def _is_harmless(self, fault: Fault, nodes: Sequence[int], cue: Cue) -> bool:
         """Return whether this is a plain outage of a minority, in a cluster that has recovered from the last one."""
+        # A write must have been acknowledged more than one failover time after the last fault ended.
         has_recovered = not self._active and self._committed_at > self._healed_at + self._failover_s
-        is_plain = cue.kind is CueKind.CLOCK and Trait.OUTAGE in fault.traits
+        is_plain = cue.kind is CueKind.CLOCK and Trait.OUTAGE in fault.traits  # not timed to hit an event
         return has_recovered and is_plain and len(nodes) <= budget_of(len(self._cluster.nodes))
 
     async def _execute(self, strike: Strike) -> None:
@@ -236,14 +245,16 @@ class StormRunner:
         finally:
             self._active.remove(strike)
             self._healed_at = self._loop.time()
-        for node in strike.nodes if strike.fault.takes_out else ():
+        if not strike.fault.takes_out:
+            return
+        for node in strike.nodes:
             self._on_cue(Cue(CueKind.RECOVERY, node, f"was back after a {strike.fault.name}"))
 
 
 def _minority_with(node: int, everyone: Sequence[int], rng: Rng) -> tuple[int, ...]:
     """Return a random minority of the largest possible size that includes this node."""
     others = [other for other in everyone if other != node]
-    companions = max(0, budget_of(len(everyone)) - 1)
+    companions = max(0, budget_of(len(everyone)) - 1)  # The budget is the size of the largest minority.
     return tuple(sorted((node, *rng.sample(others, companions))))
 
 
@@ -251,4 +262,5 @@ def _suspends(strike: Strike) -> bool:
     """Return whether the fault keeps its targets stopped or frozen. A node that is restarting may be stopped again."""
     if Trait.FREEZES_PROCESS in strike.fault.traits:
         return True
-    return Trait.STOPS_PROCESS in strike.fault.traits and not strike.over.is_set()
+    is_restarting = strike.over.is_set()  # The fault is being undone.
+    return Trait.STOPS_PROCESS in strike.fault.traits and not is_restarting

@@ -157,9 +157,10 @@ def _records(file: Path) -> Iterator[_Record | str]:
 
 
 def _is_cut(error: Exception) -> bool:
-    """Return whether the text is the beginning of a JSON object, so that only its end is missing."""
+    """Return whether a parse error shows the beginning of a JSON object, of which only the end is missing."""
     if not isinstance(error, json.JSONDecodeError) or not error.doc.lstrip().startswith("{"):
         return False
+    # The text ends within a string, or at most one partial token (such as `tru`) and padding follow the error.
     return error.msg.startswith("Unterminated string") or CUT_TOKEN.fullmatch(error.doc, error.pos) is not None
 
 

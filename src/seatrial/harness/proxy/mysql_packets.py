@@ -38,8 +38,10 @@ def integer(data: bytes, start: int) -> tuple[int, int]:
 
 def capabilities_of_server(greeting: bytes) -> int:
     """Return the capabilities in the payload of the server's first packet."""
-    start = greeting.find(b"\0") + 14  # after the version, the connection's id and the start of the challenge
-    return int.from_bytes(greeting[start : start + 2] + greeting[start + 5 : start + 7], "little")
+    after_version = greeting.find(b"\0") + 1  # The server's version ends with a zero byte.
+    low = after_version + 4 + 8 + 1  # Skip the connection's id, the start of the challenge, and a filler.
+    high = low + 2 + 1 + 2  # Skip the low half of the capabilities, the character set, and the status flags.
+    return int.from_bytes(greeting[low : low + 2] + greeting[high : high + 2], "little")
 
 
 @dataclass(frozen=True, slots=True)

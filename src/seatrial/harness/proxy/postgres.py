@@ -224,11 +224,13 @@ class PostgresSession(DatabaseSession):
         The query is sent to the server in a Parse message, which allows only one statement. The server's error shows
         whether the query was rejected for that reason or for its syntax.
         """
-        if self._status == IDLE and self._transaction.name:  # An error would abort the pipeline before the query.
-            return True
-        needs_savepoint = self._status == IN_BLOCK  # The server answers with an error in either case.
+        # Earlier statements of a pipeline may have opened an implicit transaction, which the error would abort.
+        if self._status == IDLE and self._transaction.name:
+            return True  # The query cannot be tested, so its syntax is assumed to be valid.
+        needs_savepoint = self._status == IN_BLOCK  # The expected error must not abort the client's transaction.
         if needs_savepoint:
             yield from self._ask(b"SAVEPOINT seatrial")
+        # The fields are an empty statement name, the query, and no parameter types. The Sync waits for the response.
         parsed = self._request(_message(b"P", b"\0" + sql + bytes(2)), Route.HIDDEN)
         yield from self._call(_SYNC, Route.HIDDEN)
         if needs_savepoint:
@@ -460,6 +462,7 @@ def _runs_in_block(statement: Statement, *, is_single: bool) -> bool:
 
 def _requires_explicit_block(statement: Statement) -> bool:
     """Return whether the server rejects a statement in the implicit transaction of a query."""
+    # `chains` means that the statement ends with AND CHAIN.
     return statement.kind is Kind.SAVEPOINT or (statement.kind in (Kind.COMMIT, Kind.ROLLBACK) and statement.chains)
 
 

@@ -10,24 +10,27 @@ import re
 from typing import Final
 
 _APPENDED: Final = re.compile(rb"postgres((?:&\w+=[^&]*)+)")
-_OF_THE_CLIENT: Final = re.compile(
+_CLIENT_ONLY_PARAMETER: Final = re.compile(
     rb"ssl\w*|gss\w+|keepalives\w*|pool_\w+|connect_timeout|tcp_user_timeout|target_session_attrs|channel_binding"
     rb"|password|fallback_application_name"
 )
 
 
 def with_appended_parameters(startup: bytes) -> bytes:
-    """Return a startup message with the parameters in its database's name moved to their own fields."""
+    """Return a startup message with the parameters in its database's name moved to their own fields.
+
+    For example, the name "postgres&application_name=x" becomes "postgres" and the parameter `application_name`.
+    """
     # After the length and the protocol version, names and values alternate, and a further zero byte ends the list.
-    words = startup[8:].split(b"\0")[:-2]
+    words = startup[8:].split(b"\0")[:-2]  # The two final zero bytes leave two empty words.
     parameters = dict(zip(words[::2], words[1::2], strict=False))
     appended = _APPENDED.fullmatch(parameters.get(b"database", b""))
     if not appended:
         return startup
     parameters[b"database"] = b"postgres"
-    for pair in appended[1].split(b"&")[1:]:
+    for pair in appended[1].split(b"&")[1:]:  # The text begins with "&", so its first part is empty.
         name, _, value = pair.partition(b"=")
-        if not _OF_THE_CLIENT.fullmatch(name):
+        if not _CLIENT_ONLY_PARAMETER.fullmatch(name):
             parameters[b"database" if name == b"dbname" else name] = value
     body = startup[4:8] + b"".join(b"%s\0%s\0" % pair for pair in parameters.items()) + b"\0"
-    return (len(body) + 4).to_bytes(4, "big") + body
+    return (len(body) + 4).to_bytes(4, "big") + body  # The length includes its own four bytes.

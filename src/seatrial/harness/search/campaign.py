@@ -154,14 +154,16 @@ class Campaign:
         example = Example.of(trial, verdict)
         self._count(trial, verdict, examination)
         self.documented.update(examination.documented)
-        for finding in reversed(self.findings):  # The log lines that set it apart may have proved routine.
+        # This trial may have shown that the log lines which set two findings apart also occur in passing runs.
+        for finding in reversed(self.findings):  # In reverse, because a merge removes the finding from the list.
             self._merge(finding)
-        known = len(self.findings)
+        known_count = len(self.findings)
         for failure in examination.failures:
             self._add_failure(failure, example).seeds.append(trial.seed)
         for symptom in examination.exceptions:
             self._group(self.exceptions, symptom, example)
-        size_has_worked = is_usual_size or self.checked[trial.nodes]
+        # `checked` counts the trials that reached the checkers, by their number of nodes.
+        size_has_worked = is_usual_size or self.checked[trial.nodes] > 0
         if not size_has_worked:
             self.unusable[trial.nodes] = examination.doubt
         elif examination.doubt and self._may_limit_values(trial, examination):
@@ -169,7 +171,7 @@ class Campaign:
         elif examination.doubt:
             self._group(self.doubts, Symptom(template_of(examination.doubt), "unknown", examination.doubt), example)
         self._prune(example.directory)
-        return self.findings[known:]
+        return self.findings[known_count:]
 
     def _may_limit_values(self, trial: Trial, examination: Examination) -> bool:
         return trial.value_size is not None and examination.refuses_writes and not self.takes_large_values
@@ -188,7 +190,10 @@ class Campaign:
             if not self.cause_of(finding).contradicts(Cause.of(failure, self.routine)):
                 finding.runs += 1
                 is_shrunk |= finding.take(failure, example)
-            elif not (other := self._add_failure(failure, example)).seeds:  # Only a new finding has no seeds.
+                continue
+            other = self._add_failure(failure, example)
+            is_new = not other.seeds  # `_add_failure` creates a finding without seeds.
+            if is_new:
                 other.seeds.append(trial.seed)
                 self.settle(other, is_minimal=False)
         self._prune(example.directory)
@@ -206,7 +211,8 @@ class Campaign:
         if other is None or finding.needs_shrinking:
             return
         other.seeds = sorted({*other.seeds, *finding.seeds})
-        other.tunables &= finding.tunables
+        other.tunables &= finding.tunables  # Keep the option values that all trials of both had.
+        # Findings from storms can be merged although their log lines differ. The example then stays as it is.
         is_same = not self.cause_of(other).contradicts(self.cause_of(finding))
         if is_same and other.take(finding.failure, finding.example):
             other.is_minimal = finding.is_minimal
@@ -236,6 +242,7 @@ class Campaign:
         similar = None
         for stored in self.stored:
             unusual = tuple(template for template in stored.cause.log if template not in self.routine)
+            # A stored log line is no evidence if this search has seen it in a passing run.
             known = structs.replace(stored.cause, log=unusual)
             if known.explains(cause):
                 return stored

@@ -67,11 +67,14 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.error or other.error or self.harm is not other.harm:
             return (self.error, self.harm) == (other.error, other.harm)
         if self.has_telling_lines:  # It has unusual log lines, and few enough of them to identify a bug.
+            # The other failure must have the first of these lines. If it has many lines, that may be a coincidence,
+            # so it must then also have all of these faults.
             return self.log[0] in other.log and (other.has_telling_lines or set(self.faults) <= set(other.faults))
         if other.has_telling_lines:
             return False
-        if self.in_storm and other.in_storm:
+        if self.in_storm and other.in_storm:  # A storm also has many faults that do not matter.
             return set(self.faults) <= set(other.faults)
+        # The calls at which threads were held count only if shrinking has shown that both failures need them.
         is_held_alike = self.held == other.held or not (self.is_minimal and other.is_minimal)
         return self.faults == other.faults and is_held_alike
 
@@ -88,10 +91,11 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             return True
         if self.contradicts(other):
             return False
-        if self.in_storm and other.in_storm:
+        if self.in_storm and other.in_storm:  # Most faults of a storm are irrelevant, so they are not compared.
             return True
         if self.is_minimal and other.is_minimal:
             return (self.faults, self.held) == (other.faults, other.held)
+        # A failure that is not minimal may include faults that it does not need.
         return set(self.faults) <= set(other.faults) or set(other.faults) <= set(self.faults)
 
 
@@ -108,9 +112,11 @@ def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) ->
     events = _most_telling(suspected, failure, STORY_LINES)
     steps = [step for event in events for step in _steps(event)]
     free_lines = STORY_LINES - len(ending)
-    logged = _unusual_lines(failure, routine)[: max(1, min(STORY_LOG_LINES, free_lines - len(steps)))]
+    log_lines_max = max(1, min(STORY_LOG_LINES, free_lines - len(steps)))  # One is shown even if a fault must go.
+    logged = _unusual_lines(failure, routine)[:log_lines_max]
     free_lines -= len(logged)
-    omitted = len(suspected_faults(failure, is_minimal=True)) - len(events)
+    faults_of_all_rounds = suspected_faults(failure, is_minimal=True)
+    omitted = len(faults_of_all_rounds) - len(events)
     while len(steps) + bool(omitted) > free_lines:  # The count of omitted faults takes one line.
         omitted += 1
         events = _most_telling(suspected, failure, len(events) - 1)
@@ -131,6 +137,7 @@ def _most_telling(events: Sequence[FaultEvent], failure: Failure, count: int) ->
         indexes.sort(key=lambda index: abs(events[index].time_ns - min(written_ns)))
     # The indexes are now ordered by nearness to the write, or else the latest first. The next sort is stable.
     nearest_of_kind = {events[index].fault: index for index in reversed(indexes)}
+    # In that dictionary, the nearest fault of each kind was written last. In the key, False sorts first.
     indexes.sort(key=lambda index: (not events[index].held_call, index not in nearest_of_kind.values()))
     return [events[index] for index in sorted(indexes[:count])]
 

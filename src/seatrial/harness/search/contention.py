@@ -36,8 +36,10 @@ def contention_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng) -> 
     rounds = []
     for number in range(count if preempting else 0):
         faults = [_preemption(rng.choice(preempting), setting, rng)]
+        # Only every second round ends with a crash, because a restart would end a deadlock before it is seen.
         if crashes and number % 2:
-            faults.append(_crash(rng.choice(crashes), faults[0].duration_us - ARMED_US, setting, rng))
+            just_before_end_us = faults[0].duration_us - ARMED_US
+            faults.append(_crash(rng.choice(crashes), just_before_end_us, setting, rng))
         # Many stores compact only when most of their log is garbage, so the rounds that add keys come last.
         load = Load.OVERWRITING_VOLLEYS if number < count // 2 else Load.VOLLEYS
         rounds.append(Episode(name=NAME, faults=faults, load=load))
@@ -48,6 +50,7 @@ def _preemption(choice: Choice, setting: Setting, rng: Rng) -> PlannedFault:
     """Plan the fault that interrupts the nodes' threads for the length of one round."""
     fault = replace(plan_one(choice, 0, STEADY, rng, setting.tells_leader), duration_us=rng.integer(*DURATION_US))
     if not setting.has_engine:
+        # Without the engine, throttling the CPU interrupts the threads. It may slow down a majority of the nodes.
         return beyond_budget(replace(fault, settings=THROTTLE))
     # A fault that names its nodes is not repeated if it has no effect, as on a program with a single thread.
     return replace(fault, target=choice.target or tuple(range(1, setting.nodes + 1)))

@@ -36,6 +36,7 @@ def covering(factors: Sequence[Factor], rng: Rng, opening: Sequence[Mapping[int,
             is_single = first == second  # A factor paired with itself stands for the value alone.
             share = shares[first][values[first]] * (1 if is_single else shares[second][values[second]])
             lag = share * trials - seen[first, values[first], second, values[second]]
+            # A single value counts about as much as all its pairs together.
             total += lag * len(factors) if is_single else lag
         return total
 

@@ -53,12 +53,14 @@ def absence(extreme: Extreme, catalogue: Catalogue, rate: float, rng: Rng) -> li
     else:
         requests = log_uniform(BACKLOG_REQUESTS if extreme is Extreme.BACKLOG else LARGE_REQUESTS, rng)
         load = requests / (rate * absent_ms / 1000)
+    # Only the kind and the settings of this fault are used. A cut must drop its traffic, not deliver it later.
     outage = without_delivery(PlannedFault(at_us=0, duration_us=0, kind=rng.choice(kinds), target=()))
     duration_range_ms = (round(absent_ms), round(absent_ms))
     absent_from_start = Reaction(
         on=CueKind.START, kind=outage.kind, aim=Aim.OTHER, settings=dict(outage.settings), duration_ms=duration_range_ms
     )
     on_return = [reaction for reaction in storm.reactions if reaction.on is CueKind.RECOVERY]
+    # With `standstill=None`, the storm never ends an outage early. 1000 is the highest load that `Storm` accepts.
     storm = structs.replace(
         storm, reactions=(absent_from_start, *on_return), standstill=None, load=round(min(load, 1000), 2)
     )

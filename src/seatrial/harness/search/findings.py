@@ -145,7 +145,7 @@ def is_worth_keeping(examination: Examination) -> bool:
 
 def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     """Read a finished run, and return its failures, its doubts and the situations that it reached."""
-    if "checkers" not in verdict:
+    if "checkers" not in verdict:  # The run ended before it could be checked.
         return Examination(doubt=verdict["reason"])
     trial = Trial.load(run.trial)
     plan = FaultPlan.from_data(trial.plan)
@@ -168,9 +168,12 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     coverage = Coverage.of_run(run.root)
     by_round = _injections_by_round(plan, events)
     # The rounds before the first failure have passed. A doubt or a documented anomaly is blamed on the last round.
-    passed_rounds = min(
-        (len(failure.rounds) - 1 for failure in failures), default=len(by_round) - bool(doubt or documented)
-    )
+    if failures:
+        passed_rounds = min(len(failure.rounds) - 1 for failure in failures)
+    elif doubt or documented:
+        passed_rounds = len(by_round) - 1
+    else:
+        passed_rounds = len(by_round)
     return Examination(
         failures=failures,
         documented=documented,
@@ -226,6 +229,7 @@ def _outage(run: RunDirectory, history: History) -> list[Symptom]:
         return []
     standstills = load_records(run.standstills, Standstill) if run.standstills.exists() else []
     evidence = Evidence(history=history, standstills=standstills, duration_ns=observed.faults_ns)
+    # `harness_kept_up` yields a complaint if the harness stalled. That, or a host problem, may explain the outage.
     if observed.host_warning or any(harness_kept_up(observed.claims, evidence)):
         return []
     return [Symptom(NO_RECOVERY, NO_RECOVERY, observed.claims.outage)]
@@ -263,12 +267,14 @@ def failures_of(symptoms: Sequence[Symptom], plan: FaultPlan, events: Sequence[F
     )
     outages = [symptom for symptom in symptoms if symptom.harm is Harm.OUTAGE]
     crash_groups = [[crash] for crash in crashes]
+    # The outages join the last group. Without any crash or damage, they form the only one.
     groups = [group for group in (*crash_groups, damage) if group] or [[]]
     groups[-1] += outages
     by_round: dict[int, Failure] = {}
     for group in filter(None, groups):
         injections = _injections_until(plan, events, group[0])
         rounds = [_round_of(of_round, plan) for of_round in injections]
+        # The number of rounds so far identifies the round. Groups that fall into the same round become one failure.
         earlier = by_round[len(rounds)].symptoms if len(rounds) in by_round else ()
         by_round[len(rounds)] = Failure(symptoms=[*earlier, *group], rounds=rounds, events=injections)
     return list(by_round.values())
@@ -290,15 +296,17 @@ def _injections_by_round(
     rounds: dict[int | None, list[FaultEvent]] = {}
     episode = None
     for event in (event for event in events if event.type == "inject"):
-        if event.id < len(plan.faults):  # The faults of a storm are not in the plan, and belong to its round.
+        is_planned = event.id < len(plan.faults)  # A planned fault's id is its index. Other faults get higher ids.
+        if is_planned:  # Any other fault, such as one of a storm, joins the round of the latest planned fault.
             episode = plan.faults[event.id].episode
-        if event.id < len(plan.faults) or storms_until_ns is None or event.time_ns <= storms_until_ns:
+        if is_planned or storms_until_ns is None or event.time_ns <= storms_until_ns:
             rounds.setdefault(episode, []).append(event)
     return list(rounds.values())
 
 
 def _first_times(events: Sequence[FaultEvent], lines: Mapping[str, LogLine], coverage: Coverage) -> dict[str, int]:
     """Return the time at which each held site, kind of log line and block of code was first reached."""
+    # In reverse, so that the earliest event of each site is written last.
     times = {f"site {event.held_site}": event.time_ns for event in reversed(events) if event.held_site}
     times |= {f"log {template}": line.time_ns for template, line in lines.items()}
     return times | {f"{block.program} {block.offset}": time_ns for block, time_ns in coverage.first_visits().items()}
@@ -318,6 +326,7 @@ def _visits(
         visits.append(Visit(episode if number < passed and not episode.required else None, []))
     starts_ns = [injections[0].time_ns for injections in by_round]
     for name, time_ns in times.items():
+        # The number of rounds that have started is the index, because `visits[0]` precedes the first round.
         visits[bisect_right(starts_ns, time_ns)].reached.append(name)
     return visits
 

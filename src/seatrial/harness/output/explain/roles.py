@@ -31,6 +31,7 @@ class Roles:
 
         Return None if the roles differ or one is unknown. A mix of current and deposed leaders counts as the leader.
         """
+        # None stands for an operation without a known role. The role UP only means that the system reports no roles.
         roles = {role for operation in operations for role in self._roles_during(operation) or [None]}
         if roles == {LEADER, DEPOSED}:
             return LEADER
@@ -50,11 +51,12 @@ class Roles:
         during, following = samples[first:last], samples[last : last + 1]
         leading = [sample for sample in during if sample.role == LEADER]
         if leading and self._has_successor(leading[-1], end_ns):
+            # The node was deposed, unless its next status shows a new election that may precede the response.
             may_lead_again = any(self._is_later_leader(sample, leading[-1]) for sample in following)
             return None if may_lead_again else DEPOSED
-        if not during or during[-1].time_ns < end_ns - STATUS_AGE_NS_MAX:
+        if not during or during[-1].time_ns < end_ns - STATUS_AGE_NS_MAX:  # No status is recent enough.
             return None
-        # A status is older than the response. If the next one differs, either may have been the node's role.
+        # The node became the leader between two statuses, which may have been before or after the response.
         if during[-1].role != LEADER and any(sample.role == LEADER for sample in following):
             return None
         return during[-1].role
@@ -73,6 +75,7 @@ class Roles:
             return False
         if other.term is not None and leader.term is not None:
             return other.term > leader.term
+        # Without terms, the node that began to lead later counts as the later leader.
         return self._leading_since_ns(other) > self._leading_since_ns(leader)
 
     def _leading_since_ns(self, leader: StatusSample) -> int:

@@ -223,7 +223,11 @@ def _commands(records: RunRecords) -> list[tuple[str, str]]:
 
 
 def _focus(records: RunRecords, faults: Sequence[FaultRow]) -> tuple[int, int] | None:
-    """Return the interval that the timeline shows at first, or None for the whole run."""
+    """Return the interval that the timeline shows at first, or None for the whole run.
+
+    It covers the first anomaly, and the start and the first fault of each of its explanations. An interval that would
+    fill much of the run is not worth a zoom.
+    """
     first = next((anomaly for _, anomaly in records.summary.anomalies), None)
     if first is None or first.time_ns is None:
         return None

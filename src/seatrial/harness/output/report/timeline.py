@@ -77,7 +77,8 @@ class FaultRow:
 def _family(fault: FaultEvent) -> str:
     """Return the class that determines a fault's colour."""
     by_trait = (family for trait, family in _FAMILY_OF_TRAIT.items() if trait in (fault.traits or ()))
-    return next(by_trait, FAMILY.get(fault.fault.split("-")[0], "other"))
+    first_word = fault.fault.split("-")[0]  # The fault's name decides if none of its traits does.
+    return next(by_trait, FAMILY.get(first_word, "other"))
 
 
 def group_names(statuses: Sequence[StatusSample]) -> tuple[str, ...]:

@@ -81,9 +81,10 @@ def sources_of(cited: Iterable[Operation], operations: Iterable[Operation]) -> d
 
     A read is omitted unless exactly one operation wrote that value to its key.
     """
+    # Each value here is a pair of a key and its content, or None for an operation that is not a successful read.
     reads = {read.invoked.index: _value_read(read) for read in cited}
     writes: dict[tuple[str | None, str] | None, list[Operation]] = {value: [] for value in reads.values() if value}
-    for operation in operations if writes else ():
+    for operation in operations if writes else ():  # The history is not scanned if there is nothing to find.
         if (written := _value_written(operation)) in writes:
             writes[written].append(operation)
     return {index: writes[value][0] for index, value in reads.items() if len(writes.get(value, ())) == 1}
@@ -101,7 +102,7 @@ def _value_written(operation: Operation) -> tuple[str | None, str] | None:
     """Return the key and the value that a write or a compare-and-set would store, or None."""
     request = operation.invoked
     if request.f == "cas" and isinstance(request.value, list) and request.value:
-        return request.key, repr(request.value[-1])
+        return request.key, repr(request.value[-1])  # The value is [expected, new].
     return (request.key, repr(request.value)) if request.f == "write" else None
 
 

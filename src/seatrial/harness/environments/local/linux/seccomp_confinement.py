@@ -26,12 +26,12 @@ from seatrial.harness.environments.local.linux.seccomp_calls import Change, Inte
 from seatrial.harness.environments.local.persistence import HOME, is_modelled
 
 SHARED_MEMORY: Final = "/dev/shm/"
-NOT_FILES: Final = ("/dev/", "/proc/", "/sys/")
+KERNEL_DIRECTORIES: Final = ("/dev/", "/proc/", "/sys/")
 # Runtimes keep these for themselves, and work without them.
 RUNTIME_CACHE: Final = re.compile(r"/(__pycache__|hsperfdata_[^/]*)(/|$)")
 COPY_BYTES_MAX: Final = 64 << 20
-PATHS_MAX: Final = 12  # For each kind of observation. All of them must fit into one message to the harness.
-PATH_CHARACTERS: Final = 250
+OBSERVATIONS_PER_KIND_MAX: Final = 12  # All observations must fit into one message to the harness.
+NAME_LENGTH_MAX: Final = 250
 
 
 class Seen(StrEnum):
@@ -68,8 +68,9 @@ def is_view(path: str, user_home: str) -> bool:
         return False
     target, real_home = os.readlink(path), user_home.rstrip("/")
     # Such a link has the same path within the private home as its target has within the user's home.
-    private_name = HOME.removeprefix("..") + target.removeprefix(real_home)
-    return target.startswith(real_home) and path.endswith(private_name)
+    private_home_suffix = HOME.removeprefix("..")  # HOME is "../home", relative to the node's data directory.
+    expected_suffix = private_home_suffix + target.removeprefix(real_home)
+    return target.startswith(real_home) and path.endswith(expected_suffix)
 
 
 class Confinement:
@@ -83,7 +84,8 @@ class Confinement:
         self.user_home = user_home
         self.observed: list[Observation] = []
         self.on_unexamined = Ruling() if only_home else Ruling(errno.EROFS)  # For a call whose path cannot be read.
-        self._own = own + "/"
+        self._own = own + "/"  # The exploration's directory, which holds the node's data and its private home.
+        # The node's private home, which stands in for `user_home`.
         self._home = os.path.normpath(os.path.join(directory, HOME)) + "/"
         self._copies_directory = os.path.join(os.path.dirname(directory), "copies")
         self._only_home = only_home
@@ -92,35 +94,40 @@ class Confinement:
 
     def observe(self, kind: Seen, name: str) -> None:
         """Record an action of the node, unless it is known or there are already many of its kind."""
-        observation = Observation(kind, name[:PATH_CHARACTERS])
-        if observation not in self.observed and sum(earlier.kind == kind for earlier in self.observed) < PATHS_MAX:
+        observation = Observation(kind, name[:NAME_LENGTH_MAX])
+        if observation in self.observed:
+            return
+        if sum(earlier.kind == kind for earlier in self.observed) < OBSERVATIONS_PER_KIND_MAX:
             self.observed.append(observation)
 
     def is_temporary(self, path: str) -> bool:
-        """Return whether the node was allowed to create this file in a shared directory such as /tmp."""
+        """Return whether the node was allowed to create this file in a shared directory, other than /dev/shm."""
         return path in self._created and not path.startswith(SHARED_MEMORY)
 
     def release(self) -> None:
         """Remove the copies, and the names that the node created in shared directories."""
         shutil.rmtree(self._copies_directory, ignore_errors=True)
-        for path in reversed(self._created):
+        for path in reversed(self._created):  # A directory's entries are removed before the directory.
             with contextlib.suppress(OSError):  # The node has removed it, or another program uses the directory.
                 (os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink)(path)
 
     def rule(self, changes: Sequence[Change]) -> Ruling:
         """Decide whether a call that makes these changes is executed, diverted to a copy or refused. Raises OSError."""
         rulings = [self._rule(change) for change in changes if self._is_foreign(change)]
+        # `Ruling()` allows a change, so the first change that is not allowed decides for the whole call.
         return next((ruling for ruling in rulings if ruling != Ruling()), Ruling())
 
     def _is_foreign(self, change: Change) -> bool:
         """Return whether a change would reach a file that is protected from the node, and so needs a ruling."""
         path = change.path
         if (path + "/").startswith(self._own):
+            # The exploration's files are free to change, except the private home's links to the user's files.
             return path.startswith(self._home) and is_view(path, self.user_home)
-        if path.startswith(NOT_FILES) and not path.startswith(SHARED_MEMORY):
+        if path.startswith(KERNEL_DIRECTORIES) and not path.startswith(SHARED_MEMORY):
             return False
         if self._only_home:
             # Only the user's configuration is protected: the dotfiles, and all paths through the private home.
+            # `named` is the path as the program gave it, before its symbolic links are resolved.
             return change.named.startswith(self._home) or path.startswith(self.user_home + "/.")
         return path not in self._created
 
@@ -133,7 +140,9 @@ class Confinement:
             status = os.lstat(change.path)
         except (FileNotFoundError, NotADirectoryError):
             return self._rule_on_new(change)
-        if not is_modelled(status) or change.intent is Intent.CREATE:
+        if not is_modelled(status):  # A device, pipe or socket has no stored content to protect.
+            return Ruling()
+        if change.intent is Intent.CREATE:  # The name exists, so the kernel will fail the call.
             return Ruling()
         if change.intent is Intent.LINK:  # Writes to the new name would reach the user's file.
             return Ruling(errno.EXDEV)
@@ -142,8 +151,8 @@ class Confinement:
         is_exclusive = change.flags & os.O_CREAT and change.flags & os.O_EXCL
         is_read_only = not change.flags & (os.O_ACCMODE | os.O_TRUNC)
         if is_exclusive or is_read_only or not stat.S_ISREG(status.st_mode):
-            return Ruling()
-        if not os.access(change.path, os.W_OK):
+            return Ruling()  # Such an open fails or changes nothing.
+        if not os.access(change.path, os.W_OK):  # A writable copy would hide the error that the kernel reports.
             return Ruling(errno.EACCES)
         # An empty file, such as a lock, has no content to lose, so a write to it counts as an append.
         return self._divert(Seen.CHANGED if status.st_size else Seen.APPENDED, change, status.st_size)
@@ -153,8 +162,8 @@ class Confinement:
         parent = os.path.dirname(change.path)
         creates = change.intent in (Intent.CREATE, Intent.REPLACE) or change.flags & os.O_CREAT
         if not creates or not os.path.isdir(parent):
-            return Ruling()
-        if RUNTIME_CACHE.search(change.path):
+            return Ruling()  # The kernel will fail the call, because the path or its parent is missing.
+        if RUNTIME_CACHE.search(change.path):  # Runtimes work without a cache such as __pycache__, even in /tmp.
             return Ruling(errno.EROFS)
         if parent in self._created or _is_shared(parent):
             self._created[change.path] = None
@@ -164,7 +173,7 @@ class Confinement:
         if not os.access(parent, os.W_OK):
             return Ruling(errno.EACCES)
         if change.intent is Intent.OPEN:
-            return self._divert(Seen.CREATED, change, 0)
+            return self._divert(Seen.CREATED, change, size=0)
         return self._refuse(Seen.CREATED, change)
 
     def _refuse(self, kind: Seen, change: Change) -> Ruling:
@@ -175,12 +184,14 @@ class Confinement:
 
     def _divert(self, kind: Seen, change: Change, size: int) -> Ruling:
         """Open a private copy in place of the user's file of `size` bytes. A file that is too large is refused."""
-        write_flags = change.flags & (os.O_APPEND | os.O_TRUNC | os.O_ACCMODE)
-        appends = write_flags == os.O_APPEND | os.O_WRONLY
-        needs_content = size and not appends and not change.flags & os.O_TRUNC
+        is_write_only = (change.flags & os.O_ACCMODE) == os.O_WRONLY
+        truncates = bool(change.flags & os.O_TRUNC)
+        only_appends = is_write_only and bool(change.flags & os.O_APPEND) and not truncates
+        # The copy may start empty if the node can never read the old content through this descriptor.
+        needs_content = size != 0 and not only_appends and not truncates
         if needs_content and size > COPY_BYTES_MAX:
             return self._refuse(kind, change)
-        self.observe(Seen.APPENDED if appends else kind, self._users_path(change))
+        self.observe(Seen.APPENDED if only_appends else kind, self._users_path(change))
         if change.path not in self._copies:
             os.makedirs(self._copies_directory, exist_ok=True)
             self._copies[change.path] = os.path.join(self._copies_directory, str(len(self._copies)))
@@ -190,7 +201,7 @@ class Confinement:
 
     def _users_path(self, change: Change) -> str:
         """Return the path that the node would have used outside an exploration."""
-        for path in (change.named, change.path):
+        for path in (change.named, change.path):  # As the program gave it, and with its links resolved.
             if path.startswith(self._home):
                 return os.path.join(self.user_home, path.removeprefix(self._home))
         return change.path
@@ -198,5 +209,5 @@ class Confinement:
 
 def _is_shared(directory: str) -> bool:
     """Return whether all users keep temporary files in this directory."""
-    mode = stat.S_ISVTX | stat.S_IWOTH
-    return os.stat(directory).st_mode & mode == mode
+    sticky_and_world_writable = stat.S_ISVTX | stat.S_IWOTH  # as /tmp is
+    return (os.stat(directory).st_mode & sticky_and_world_writable) == sticky_and_world_writable

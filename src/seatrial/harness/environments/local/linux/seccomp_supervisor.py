@@ -484,15 +484,17 @@ class Supervisor:
 
 def _is_kept_out(node: SupervisedNode, confinement: Confinement, notification: Notification) -> bool:
     """Divert or reject a call that would change a file outside the exploration. Return False for any other call."""
-    call, ruling = notification.call, confinement.on_unexamined
+    call = notification.call
+    # `examining` records and swallows any exception. This fallback ruling, which never has a copy, then applies.
+    ruling = confinement.on_unexamined
     with node.examining(f"a call of {call.name}"):
         changes = call.changes(node.directory)
         ruling = confinement.rule(changes)
-    if ruling.copy is not None:
+    if ruling.copy is not None:  # Only an open is diverted, and the node receives the copy's descriptor.
         notification.respond_with(ruling.copy, changes[0].flags)
     elif ruling.error:
         notification.respond(error=ruling.error)
-    return ruling != Ruling()
+    return ruling != Ruling()  # The default ruling leaves the call to the kernel.
 
 
 def _write_half(node: SupervisedNode, notification: Notification, request: RequestedOperation) -> bool:

@@ -58,15 +58,16 @@ OPERATION_BYTES: Final = 300
 
 
 def relative(path: str, directory: str) -> str:
-    """Return a path relative to the node's directory, if it is in that or in a PRIVATE directory beside it.
+    """Return a path relative to the node's directory, if it is in that or in the node's HOME or TMPDIR.
 
-    Any other path is returned unchanged.
+    Those two (`PRIVATE`) are "../home" and "../tmp". Any other path is returned unchanged.
     """
     if (path + "/").startswith(directory + "/"):
         return path[len(directory) + 1 :] or "."
-    beside = "../" + path.removeprefix(directory.rpartition("/")[0] + "/")
-    sibling = "/".join(beside.split("/")[:2])  # such as ../home
-    return beside if sibling in PRIVATE else path
+    parent = directory.rpartition("/")[0]
+    via_parent = "../" + path.removeprefix(parent + "/")  # A path outside the parent gives "..//", and so no match.
+    sibling = "/".join(via_parent.split("/")[:2])  # such as ../home
+    return via_parent if sibling in PRIVATE else path
 
 
 class Tracker(ABC):
@@ -540,7 +541,7 @@ class LoggingTracker(Tracker):
             return paths
         if directory == self.directory:
             private = {name: os.path.normpath(os.path.join(directory, name)) for name in PRIVATE}
-            return paths | {name: path for name, path in private.items() if inode_at(path)}
+            return paths | {name: path for name, path in private.items() if inode_at(path)}  # those that exist
         if relative(directory, self.directory).startswith(HOME):
             return {name: path for name, path in paths.items() if not is_view(path, self._confinement.user_home)}
         return paths
