@@ -401,7 +401,7 @@ class _Nemesis:
     async def _strike(self, strike: Strike) -> None:
         """Inject one fault of a storm. Raises ClusterError if it could not start."""
         number = next(self.spare_numbers)
-        if self._cluster.omits_fault(number):
+        if self._cluster.omits_fault(number):  # A replay is testing whether a failure needs this fault.
             return
         planned = PlannedFault(at_us=self._now_ns() // 1000, duration_us=0, kind=strike.kind, target=strike.nodes)
         turn = _Turn(number, planned, strike.fault, asyncio.get_running_loop().create_future(), strike.nodes)

@@ -57,6 +57,7 @@ class Schedule:
         return self._space.without(self._campaign.avoided_tunables(rng), trial, rng)
 
     def learn(self, trial: Trial, examination: Examination) -> None:
+        """Remember what the rounds of a finished trial have reached, so that later trials can vary the best."""
         is_drawn = trial.seed not in self._varied_seeds
         self._memory.learn(trial, examination, self._space.base.faults, is_drawn=is_drawn)
 

@@ -85,13 +85,13 @@ def find_blocks(program: Program) -> dict[int, int]:
 
 
 def _near_sync(found: Decoded, synchronizing: set[int]) -> Iterator[int]:
-    """Yield the addresses just before and after each atomic instruction, and each call that locks or waits."""
+    """Yield the addresses just before and after each atomic instruction and each call that locks or waits."""
     yield from found.around_atomics
     for call in found.calls:
         if call.target not in synchronizing:
             continue
         yield call.address
-        if call.next_address in found.blocks:
+        if call.next_address in found.blocks:  # Otherwise it is not certain to be code, so it gets no breakpoint.
             yield call.next_address
 
 

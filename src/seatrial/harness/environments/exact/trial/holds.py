@@ -78,7 +78,7 @@ def explanations_of(
     _, first_anomaly = summary.anomalies[0]
     name = first_anomaly.name
     violations = windows_of([anomaly for _, anomaly in summary.anomalies if anomaly.name == name], run.load_history())
-    if not violations and crash:
+    if not violations and crash:  # A crash cites no operations, so its own instant stands for the violation.
         violations = [[Window(crash.time_ns, crash.time_ns, crash.node)]]
     places = describe_blocks({hold.block for hold in coverage.holds}, coverage.programs, find_file)
     pattern = find_pattern(violations, coverage.holds, places)
