@@ -84,6 +84,7 @@ def test_grouping(name):
         "thread 'main' panicked at a.rs:1:3:\nbad page\nstack backtrace:\n   1: core::panicking::panic_fmt\n",
         "thread 'main' panicked at a.rs:1:3:\nbad page\nnote: run with `RUST_BACKTRACE=1`\n",
         "panic: bad page\n\ngoroutine 1 [running]:\npanic({0x1, 0x2})\n\t/go/src/runtime/panic.go:785 +0x132\n",
+        "panic: bad page\n\ngoroutine 1 [running]:\nlog.(*Logger).Panicf(0x1)\n\tlog/log.go:319 +0x89\n",
         "java.io.IOException: bad page\n\tat org.example.ErrorHandler.run(ErrorHandler.java:4)\n",
     ],
 )
