@@ -14,8 +14,7 @@ from seatrial.harness.workloads.kv_register import LAST_KEYS, KvWorkload
     [
         ({}, 0),
         ({"is_leader_only": True}, 300 - LAST_KEYS),
-        ({"has_digests": True}, 300 - LAST_KEYS),
-        ({"has_digests": True, "consistency": "sequential"}, 0),
+        ({"is_leader_only": True, "consistency": "sequential"}, 0),
     ],
 )
 def test_older_keys_are_read_once_only_if_the_other_nodes_could_show_nothing_new(facts, read_once):

@@ -172,8 +172,10 @@ async def _start_in_order(cluster: ProcessCluster) -> None:
 async def _joins(cluster: ProcessCluster, node: int, start: asyncio.Future[None]) -> bool:
     """Return whether a starting node becomes ready, and knows a leader if the system reports one, within `JOIN_S`."""
     now = asyncio.get_running_loop().time
+    # A node that is ready only with its peers must still have time for that before its start fails.
+    patience_s = min(JOIN_S, (cluster.driver.start_timeout or cluster.spec.start_timeout) / 4)
     deadline = now() + JOIN_S
-    await asyncio.wait([start], timeout=JOIN_S)
+    await asyncio.wait([start], timeout=patience_s)
     while start.done() and now() < deadline:
         start.result()
         if not cluster.driver.tells_leader:

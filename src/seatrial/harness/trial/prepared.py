@@ -52,8 +52,8 @@ class Prepared:
             _set_load(workloads, trial, plan)
             if plan.is_from_catalogue and not trial.runs_in.is_simulated:
                 enable_probes(workloads, trial)
-            if plan.episodes() and _has_digests(driver):
-                _rely_on_digests(workloads, trial)
+            if trial.load_shape == "bursts" and plan.episodes() and _has_digests(driver):
+                _sample_reads(workloads)
             options = options_of(trial, plan)
             if options != trial.options:
                 driver = systems.by_name(trial.system, trial.version, options)
@@ -125,12 +125,11 @@ def _has_digests(driver: Driver) -> bool:
     return driver.gives_digests or (isinstance(driver, TomlDriver) and driver.status_has_digest)
 
 
-def _rely_on_digests(workloads: tuple[Workload, ...], trial: Trial) -> None:
+def _sample_reads(workloads: tuple[Workload, ...]) -> None:
     """Read less, because the digests are compared and the last writes are read back after each round."""
     for workload in workloads:
         if isinstance(workload, KvWorkload):
-            workload.has_digests = not trial.runs_in.is_simulated  # A seed of the simulator must keep its history.
-            workload.samples = trial.load_shape == "bursts"
+            workload.samples = True
 
 
 def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:

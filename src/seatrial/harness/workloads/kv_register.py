@@ -61,7 +61,6 @@ class KvWorkload:
         tours: Whether the last of several clients reads from each node in turn. It then keeps reading from a node
             that is cut off.
         samples: Whether linearizable registers are read back from one node each, and at the end only some of them.
-        has_digests: Whether the run compares the replicas by their digests.
         single_writes: The most writes that get a key of their own.
         retry_pause_s: The wait before a write is sent again in its session.
         has_spares: Whether further clients send the requests that the others miss while they wait for responses.
@@ -83,7 +82,6 @@ class KvWorkload:
     creates_schema: bool = True
     tours: bool = True
     samples: bool = False
-    has_digests: bool = False
     single_writes: int = 0
     retry_pause_s: float = 0.0
     has_spares: bool = False
@@ -219,8 +217,8 @@ class KvWorkload:
             written = [key for key in keys if self.registers.last_written(key) is not None] or keys
             stride = 1 + len(written) // SAMPLE_KEYS
             keys = tuple(written[::stride])
-        elif (self.is_leader_only or self.has_digests) and not self.needs_quiet:
-            # Further reads of the older keys would also reach the leader, or show only what the digests show.
+        elif self.is_leader_only and not self.needs_quiet:
+            # Further reads of the older keys would also reach the leader.
             older, last = keys[:-LAST_KEYS], keys[-LAST_KEYS:]
             return [*self._one_read_of_each(older, endpoints), *self.reads_of(last, endpoints)]
         return self.reads_back(keys, endpoints)
