@@ -12,7 +12,9 @@ import msgspec
 
 COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
 # A stack frame of Rust, Go, Java or JavaScript, and the line break between the place and the message of Rust's panic.
-NOISE: Final = re.compile(r"(?m)^(?: +\d+: |[ \t]+at |.*\n\t(?:/|\S+\.go:\d)).*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))")
+NOISE: Final = re.compile(
+    r"(?m)^(?: +\d+: |[ \t]+at |.*\n\t(?:/|\S+\.go:\d)).*\n|(?<=\d:)\n(?=.+\n(?:stack backtrace|note: run))"
+)
 # Many programs log such a line after every fatal error, so it distinguishes none of them.
 FAREWELL: Final = re.compile(r"(?im)^.*(?:\] | - )exiting (?:\w+ )?with (?:exit )?(?:code|status):? -?\d+\.?\n")
 # The last line of a stack trace of Java, Node.js or Rust.
