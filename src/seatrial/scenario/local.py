@@ -107,7 +107,7 @@ class LocalOps:
         if self._cluster.driver.name != "own":
             raise NotSupported(
                 f"the file layout of {self._cluster.driver.name} is unknown; only the built-in server (system "
-                "own) supports damaging files"
+                "builtin) supports damaging files"
             )
         files = [str(path) for path in sorted(directory.rglob("*")) if is_log_file(str(path))]
         if not files:

@@ -31,9 +31,9 @@ from seatrial.sim.sandbox import install
 install()
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.environments.simulated.trial import Order, in_replayable_process
+from seatrial.harness.environments.simulated.trial import SimulationOrder, in_replayable_process
 run = RunDirectory(Path(sys.argv[3]))
-verdict = in_replayable_process(Order(trial=Trial.load(Path(sys.argv[2])), root=str(run.root), quiet=True))
+verdict = in_replayable_process(SimulationOrder(trial=Trial.load(Path(sys.argv[2])), root=str(run.root), quiet=True))
 print(json.dumps(verdict))
 """
 

@@ -23,6 +23,7 @@ from seatrial.server.kafka.protocol.codec import message
 LATE_IMPORTS: Final = (
     "aiokafka.admin",
     "anyio._backends._asyncio",
+    "seatrial.api",  # Users' workloads and faults import it.
     "seatrial.server.http.api",
     "seatrial.server.groups.coordinator",
     "seatrial.server.groups.expiry",
