@@ -50,7 +50,9 @@ MODULES = {
 }
 PROGRAMS = {"examples/registers|exec:node": "node", "--system redis": "redis-sentinel", "^go ": "go"}
 ATTEMPTS = 3  # a starved machine can make a short run UNKNOWN; any other verdict is final
-BUGGY = re.compile(r"unsafe=|registers-quick|3\.5\.1")  # earlier releases state no verdict for these systems
+# Earlier releases state no verdict for these systems. The default etcd is 3.5.1, which exits when its disk is full, and
+# may then skip an entry (etcd issue 13766).
+BUGGY = re.compile(r"unsafe=|registers-quick|3\.5\.1|--system etcd --faults disk-full")
 
 
 def commands_of(page: Page) -> list[list[str]]:

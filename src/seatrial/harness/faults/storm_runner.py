@@ -187,7 +187,10 @@ class StormRunner:
         """End one outage after another until a majority is connected, because nothing happens without one."""
         outages = [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
         if outages and self._cluster.connected_majority() is None:
-            outages[0].over.set()
+            # A restart is not awaited, because the node may become ready only once there is a majority.
+            ending = [strike for strike in self._active if strike.over.is_set()]
+            if all(Trait.STOPS_PROCESS in strike.fault.traits or not strike.fault.takes_out for strike in ending):
+                outages[0].over.set()
             self._loop.call_later(UNDO_FAILOVERS * self._failover_s, self._restore_majority)
 
     def _aim(self, reaction: Reaction, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
