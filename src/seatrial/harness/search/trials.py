@@ -125,8 +125,9 @@ class Space:
             base = replace(base, workloads=_single_workloads(base, driver))
         Prepared.of(base)
         space = cls(base=base, driver=driver, fixed=fixed, why_not_exact=obstacle)
-        if base.nodes == 1 and (followers := [one for one in space.choices if one.target in FOLLOWERS]):
-            raise BadTrial(f"{followers[0].kind}:{followers[0].target} needs at least 2 nodes; the cluster has 1")
+        on_followers = [choice for choice in space.choices if choice.target in FOLLOWERS]
+        if base.nodes == 1 and on_followers:
+            raise BadTrial(f"{on_followers[0].kind}:{on_followers[0].target} needs at least 2 nodes; the cluster has 1")
         return space
 
     @property

@@ -68,7 +68,8 @@ def _varied_faults(faults: Sequence[PlannedFault], fresh: Sequence[Episode], rng
         dropped = rng.choice(faults)
         variants.append([fault for fault in faults if fault is not dropped])
     # A sequel contributes only its faults, so it must not depend on a particular load.
-    if sequels := [other.faults for other in fresh if other.load is Load.ANY and not has_storm([other])]:
+    sequels = [other.faults for other in fresh if other.load is Load.ANY and not has_storm([other])]
+    if sequels:
         sequel = rng.choice(sequels)  # It follows at once, before the cluster has recovered.
         shift_us = end_us(faults) - min(fault.at_us for fault in sequel)
         extended = [*faults, *(replace(fault, at_us=fault.at_us + shift_us) for fault in sequel)]
