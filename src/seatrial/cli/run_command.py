@@ -39,13 +39,15 @@ def run_command(
     verbose: bool = False,
     junit_file: Path | None = None,
     lcov: Path | None = None,
+    maps_coverage: bool = True,
     then: Callable[[RunDirectory, Mapping[str, Json]], None] | None = None,
     page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
 ) -> int:
     """Run the trial, print the verdict, and return the exit status.
 
     `page` returns a context manager that serves a live view of the run and yields its URL. If the verdict is INVALID,
-    `then` is called with the run directory and the verdict. Raises BadTrial for invalid input.
+    `then` is called with the run directory and the verdict. With `maps_coverage`, the verdict names the functions that
+    never ran, which takes seconds. Raises BadTrial for invalid input.
     """
     require_place_for_junit(junit_file)
     require_coverage(lcov, trial.environment)
@@ -81,7 +83,8 @@ def run_command(
     if problem:
         write_lcov(run.root, lcov)
         return _without_verdict(trial, run, problem, json=json)
-    verdict = _with_coverage(verdict, trial, run, lcov)
+    if maps_coverage:
+        verdict = _with_coverage(verdict, trial, run, lcov)
     if json:
         print(json_library.dumps(verdict))
     else:

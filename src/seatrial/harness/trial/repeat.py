@@ -219,7 +219,8 @@ def _cpu_s() -> float:
 
 def _verdict_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
     seconds = job.trial.duration_s + OVERTIME_S
-    argv = [sys.executable, "-m", "seatrial", "run", "--json", *options, f"--seed={job.seed}", f"--out={run.root}"]
+    argv = [sys.executable, "-m", "seatrial", "run", "--json", "--one-of-many", *options]
+    argv += [f"--seed={job.seed}", f"--out={run.root}"]
     with subprocess.Popen(
         [*argv, *(["--verbose"] if job.shows_progress else []), "--", stored],
         stdin=subprocess.DEVNULL,
