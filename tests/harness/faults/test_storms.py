@@ -82,6 +82,14 @@ def test_in_a_large_cluster_a_leader_may_be_cut_off_with_a_follower(nodes, kinds
     assert {rule.kind for rule in reactions if rule.aim is Aim.MINORITY} == kinds
 
 
+def test_some_storms_have_slow_disks_throughout():
+    def is_slow_throughout(planned):
+        slow = [rule for rule in planned.build().reactions if rule.kind == "slow-disk" and rule.on is CueKind.START]
+        return any(rule.aim is Aim.ALL and rule.duration_ms[0] == round(planned.duration_us / 1000) for rule in slow)
+
+    assert 60 < sum(map(is_slow_throughout, storms("power-failure,slow-disk"))) < 140
+
+
 def test_only_the_least_frequent_log_lines_are_rare():
     cues, heard = Cues(), []
     with cues.listening(heard.append):
@@ -164,6 +172,31 @@ def test_the_oldest_outage_ends_for_a_majority_and_a_storm_without_commits_has_n
 
     events = run_storm([Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=LONG)], script, standstill=0.01)
     assert (events[-1].fault, events[-1].bit) == ("storm", False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("standstill", "links_cut"), [(100, 0), (None, 4)])
+def test_an_outage_ends_if_a_connected_majority_makes_no_progress(standstill, links_cut):
+    async def script(cluster, until):
+        elect(cluster, 1)
+        await until("inject", 1)
+        await (until("heal", 1) if standstill else asyncio.sleep(1))
+        assert len(cluster.links.cuts.links()) == links_cut
+
+    reactions = [Reaction(on=CueKind.ELECTION, kind="isolate", duration_ms=(90_000, 90_000))]
+    run_storm(reactions, script, failover_ms=1000, patience=1.5, standstill=standstill)
+
+
+@pytest.mark.slow
+def test_a_rule_for_followers_spares_the_leader():
+    async def script(cluster, until):
+        elect(cluster, 1)
+        for node in (1, 2):
+            cluster.cues.emit(Cue(CueKind.RECOVERY, node))
+        await until("inject", 1)
+
+    events = run_storm([Reaction(on=CueKind.RECOVERY, kind="isolate", aim=Aim.FOLLOWER, duration_ms=LONG)], script)
+    assert [event.targets for event in events if event.type == "inject"] == [(), (2,)]
 
 
 @pytest.mark.slow

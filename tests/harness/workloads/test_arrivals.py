@@ -7,13 +7,15 @@ from itertools import pairwise
 import pytest
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.workloads import arrivals
 from seatrial.harness.workloads.base import Completion
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
-from seatrial.history import OpType
+from seatrial.history import FaultEvent, OpType
 from seatrial.sim import simulate
 
 NODES = [Node(id=node, directory=None, ports={"http": Address("node", node)}, http="http://node") for node in (1, 2, 3)]
@@ -54,12 +56,20 @@ class Store(KvWorkload):
         pass
 
 
-def run(*, has_spares=True, stall_s=2.0):
+def run(*, has_spares=True, stall_s=2.0, rate=300.0, in_storm=False, cue=None):
+    """Run the workload for five seconds. The cue is emitted every tenth of a second."""
+
     async def main(network):
-        store, stop, recorder = Store(has_spares=has_spares), asyncio.Event(), Recorder(LoopClock())
+        store, stop, recorder = Store(has_spares=has_spares, rate=rate), asyncio.Event(), Recorder(LoopClock())
         store.stall_s = stall_s
-        asyncio.get_running_loop().call_later(5, stop.set)
-        await run_workload(store, NODES, record=recorder, rng=Rng(1), stop=stop)
+        shape, loop = LoadShape(), asyncio.get_running_loop()
+        if in_storm:
+            shape.storm_loads = {0: 1}
+            shape.on_fault(FaultEvent(time_ns=0, type="inject", id=0, fault="storm", description="storm", targets=()))
+        for tenth in range(1, 50) if cue else ():
+            loop.call_later(tenth / 10, shape.cues.emit, cue)
+        loop.call_later(5, stop.set)
+        await run_workload(store, NODES, record=recorder, rng=Rng(1), stop=stop, shape=shape)
         return store, list(recorder.history)
 
     return simulate(main, seed=1).value
@@ -91,3 +101,20 @@ def test_a_spare_write_has_a_key_of_its_own():
     writes = [op for op in history if op.type is OpType.INVOKE and op.f != "read"]
     uses = Counter(op.key for op in writes)
     assert {uses[op.key] for op in writes if op.node is not None} == {1}
+
+
+def spare_requests(**settings):
+    _, history = run(**settings)
+    return Counter(op.node for op in history if op.type is OpType.INVOKE and op.node is not None)
+
+
+def test_only_in_a_storm_does_a_new_leader_get_requests_at_once():
+    election = Cue(CueKind.ELECTION, 2)
+    assert set(spare_requests(stall_s=0, cue=election, in_storm=True)) == {2}
+    assert not spare_requests(stall_s=0, cue=election)
+
+
+def test_a_storm_sends_fewer_spare_requests_while_nothing_commits():
+    usual = spare_requests(rate=20).total()
+    assert spare_requests(rate=20, in_storm=True, cue=Cue(CueKind.COMMIT, 2)).total() == usual
+    assert 0 < spare_requests(rate=20, in_storm=True).total() < usual / 2

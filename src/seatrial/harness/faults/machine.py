@@ -19,10 +19,22 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.file_corruption import Damage
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, CallKind
-from seatrial.harness.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names, start_again
+from seatrial.harness.faults.base import (
+    CENTURY_MS,
+    GIVE_UP_S,
+    Delay,
+    Effect,
+    Fault,
+    Period,
+    log_uniform,
+    node_names,
+    start_again,
+)
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.durations import format_ms
 from seatrial.inputs.fault_traits import Trait
+
+STORM_SYNC_DELAY = (0.005, 0.06)  # in failover times
 
 
 class DiskFull(Fault):
@@ -49,6 +61,10 @@ class SlowDisk(Fault):
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
         return {"delay_ms": rng.integer(5, 100)}
+
+    @classmethod
+    def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
+        return {"delay_ms": max(1, round(failover_ms * log_uniform(STORM_SYNC_DELAY, rng)))}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"each sync of {node_names(nodes)} takes {self.delay_ms:g} ms more")
@@ -270,7 +286,7 @@ def _require_clock_reads(effect: Effect, reads: int) -> None:
 class PowerFailure(Fault):
     """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
-    storm_weight: ClassVar[int] = 4
+    storm_weight: ClassVar[int] = 8
     traits: ClassVar[Collection[Trait]] = (Trait.OUTAGE, Trait.STOPS_PROCESS, Trait.LOSES_UNSYNCED_DATA)
     needs: ClassVar[str] = "power"
     kills_only: ClassVar[bool] = True

@@ -24,6 +24,7 @@ class Aim(StrEnum):
     """The nodes that a reaction hits. For a cue without a node, the leader takes that node's place."""
 
     NODE = "node"  # the node of the cue
+    FOLLOWER = "follower"  # that node, unless it is the leader
     LINK = "link"  # that node, and in a network fault only its link to the cue's peer or to a random node
     OTHER = "other"  # one of the other nodes
     OTHERS = "others"
@@ -62,7 +63,8 @@ class Storm(Fault):
 
     `failover_ms` is the time scale of the system. After `patience` such times without an acknowledged write, the storm
     pauses until there is one. If no majority has been connected for `standstill` such times, the oldest outages end.
-    `load` scales the clients' request rate.
+    Unless `standstill` is None, they also end after half the patience without an election or a write. `load` scales the
+    clients' request rate.
     """
 
     reactions: Annotated[tuple[Reaction, ...], msgspec.Meta(max_length=REACTIONS_MAX)] = ()

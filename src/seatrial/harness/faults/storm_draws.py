@@ -23,7 +23,6 @@ from seatrial.harness.faults.storm import Aim, Reaction, Storm
 from seatrial.harness.faults.storm_patterns import (
     ANY_TIME,
     AT_ONCE,
-    AT_RARE_LINES,
     BEATS,
     BRIEF,
     LONG,
@@ -33,7 +32,7 @@ from seatrial.harness.faults.storm_patterns import (
     Pattern,
     Range,
     Suits,
-    only_slows_links,
+    only_slows_down,
     splits_the_cluster,
     stops_the_process,
 )
@@ -42,8 +41,7 @@ from seatrial.harness.faults.targets import Target, budget_of
 T = TypeVar("T")
 
 # Times are in failover times.
-DURATION_FAILOVERS: Final = (10, 22)  # the length of a storm
-RECOVERY_FAILOVERS: Final = 2  # an estimate of the time after it
+RECOVERY_FAILOVERS: Final = 2  # an estimate of the time after a storm
 PATIENCE: Final = (1.5, 5.0)
 STANDSTILL: Final = (0.08, 0.4)
 FAILOVER_MS_MIN: Final = 50.0
@@ -69,17 +67,17 @@ def storm_kinds(choices: Sequence[Choice], setting: Setting) -> list[str]:
 def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: float = math.inf) -> Episode:
     """Return an episode with one random storm, which uses some of these kinds of fault.
 
-    Its rules come from four sources: the patterns of one beat (the event at which most faults start), the patterns for
-    rare log lines, a network that may be slow throughout, and a few entirely random rules.
+    Its rules come from three sources: the patterns of one beat (the event at which most faults start), links and
+    disks that may be slow throughout, and a few entirely random rules.
     """
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
-    duration_ms = min(failover_ms * rng.uniform(*DURATION_FAILOVERS), longest_us / 1000)
     beat = _weighted([(candidate, candidate.weight) for candidate in BEATS], rng)
+    duration_ms = min(failover_ms * rng.uniform(*beat.duration), longest_us / 1000)
     draws = _Draws(_subset(kinds, rng), setting.nodes, failover_ms, rng)
     cues = ENGINE_CUES if setting.has_engine else CUES
-    rules = [draws.rule(pattern) for pattern in (*beat.patterns, *AT_RARE_LINES)]
+    rules = [draws.rule(pattern) for pattern in beat.patterns]
     reactions = [rule for rule in rules if rule is not None]
-    reactions += draws.slow_network(beat.slow_network, duration_ms)
+    reactions += draws.slowdowns(beat.slowdown, duration_ms)
     reactions += [draws.free_rule(cues) for _ in range(rng.choice(FREE_RULE_COUNTS))]
     # A slow system has a longer storm, so its load is reduced to keep the number of requests about the same.
     load_share = max(LOAD_SHARE_MIN, min(1, LOAD_FAILOVER_MS / failover_ms))
@@ -137,19 +135,22 @@ class _Draws:
         aim = rng.choice(pattern.aims)
         if aim is Aim.LEADER and self._splits:  # This storm cuts the leader off together with some followers.
             kind, aim = self._one_of(self._splits), Aim.MINORITY
+        settings = self._settings(kind)
+        if pattern.drops_traffic and "mode" in settings:
+            settings["mode"] = "reset"
         return Reaction(
             on=pattern.cue,
             kind=kind,
             aim=aim,
-            settings=self._settings(kind),
+            settings=settings,
             chance=rng.choice(pattern.chances),
             delay_ms=self._in_ms(rng.choice(pattern.delays)),
             duration_ms=self._in_ms(rng.choice(pattern.durations)),
         )
 
-    def slow_network(self, chance: float, duration_ms: float) -> list[Reaction]:
+    def slowdowns(self, chance: float, duration_ms: float) -> list[Reaction]:
         """Return faults that last for the whole storm, and widen the windows of all races."""
-        kinds = [kind for kind in self._kinds_that(only_slows_links) if self._rng.chance(chance)]
+        kinds = [kind for kind in self._kinds_that(only_slows_down) if self._rng.chance(chance)]
         whole = (round(duration_ms), round(duration_ms))
         return [
             Reaction(on=CueKind.START, kind=kind, aim=Aim.ALL, settings=self._settings(kind), duration_ms=whole)

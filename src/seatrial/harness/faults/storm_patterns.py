@@ -53,8 +53,12 @@ def _cuts_one_direction(fault: type[Fault]) -> bool:
     return Trait.CUTS_LINKS in fault.traits and Trait.OUTAGE not in fault.traits
 
 
+def _breaks_connections(fault: type[Fault]) -> bool:
+    return Trait.CUTS_LINKS in fault.traits and Trait.OUTAGE in fault.traits
+
+
 def _only_burdens_a_node(fault: type[Fault]) -> bool:
-    return fault.needs != "links" and not fault.takes_out
+    return not fault.takes_out and not only_slows_down(fault)
 
 
 def splits_the_cluster(fault: type[Fault]) -> bool:
@@ -62,8 +66,8 @@ def splits_the_cluster(fault: type[Fault]) -> bool:
     return fault.needs == "links" and Target.MINORITY in fault.targets
 
 
-def only_slows_links(fault: type[Fault]) -> bool:
-    return fault.needs == "links" and not fault.takes_out
+def only_slows_down(fault: type[Fault]) -> bool:
+    return fault.needs in ("links", "disks") and not fault.takes_out
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +81,7 @@ class Pattern:
     chances: Sequence[float] = (1.0,)
     delays: Sequence[Range]
     durations: Sequence[Range]
+    drops_traffic: bool = False  # whether a cut always loses its messages, and never delivers them afterwards
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,8 +89,9 @@ class Beat:
     """The distribution of a storm. Its first pattern is on the clock, and disturbs a cluster that has settled."""
 
     weight: int
+    duration: Range = (10, 22)
     load: Range
-    slow_network: float  # the chance of each requested fault that only slows the links down
+    slowdown: float  # the chance of each requested fault that only slows the links or the disks down
     patterns: Sequence[Pattern]
 
 
@@ -165,8 +171,34 @@ _LEADER_LOSES_A_DIRECTION: Final = Pattern(
     delays=[SOON],
     durations=[LONG],
 )
-# Any storm may also disturb a node that does something unusual.
-AT_RARE_LINES: Final = (
+# A follower that has just returned fails again, while it catches up.
+_RELAPSE: Final = Pattern(
+    share=0.7,
+    cue=CueKind.RECOVERY,
+    faults=(stops_the_process, _breaks_connections),
+    aims=[Aim.FOLLOWER],
+    chances=(0.4, 0.7),
+    delays=(AFTER_A_FEW_MESSAGES, ANY_TIME),
+    durations=(BRIEF, SHORT),
+    drops_traffic=True,
+)
+
+
+def _messages_are_lost(cue: CueKind, aims: Sequence[Aim], delays: Sequence[Range]) -> Pattern:
+    """Return the pattern in which connections break too briefly to cause an election."""
+    return Pattern(
+        share=0.7,
+        cue=cue,
+        faults=[_breaks_connections],
+        aims=aims,
+        delays=delays,
+        durations=[BRIEF],
+        drops_traffic=True,
+    )
+
+
+# A node that does something unusual is disturbed, or the leader is.
+_AT_RARE_LINES: Final = (
     Pattern(
         share=0.5,
         cue=CueKind.RARE_LOG,
@@ -183,35 +215,51 @@ BEATS: Final = (
     Beat(  # Each leader lasts until it has acknowledged a write.
         weight=4,
         load=(0.5, 1.2),
-        slow_network=0.4,
+        slowdown=0.4,
         patterns=[
             _on_the_clock(LEADER_OUTAGES, (Aim.LEADER, Aim.LEADER, Aim.LINK), [UNTIL_NEEDED]),
             _leader_fails(CueKind.COMMIT, 1, (0.6, 1.0, 1.0)),
             _leader_fails(CueKind.ELECTION, 0.7, (0.3, 0.6)),
             *_around_the_leader(CueKind.COMMIT),
             _LEADER_LOSES_A_DIRECTION,
+            *_AT_RARE_LINES,
         ],
     ),
     Beat(  # Most leaders fail before that.
         weight=4,
         load=(0.25, 0.7),
-        slow_network=0.7,
+        slowdown=0.7,
         patterns=[
             _on_the_clock(OFTEN_ONE_DIRECTION, (Aim.LEADER, Aim.LEADER, Aim.ONE), [UNTIL_NEEDED]),
             _leader_fails(CueKind.ELECTION, 1, (0.8, 1.0, 1.0)),
             _leader_fails(CueKind.COMMIT, 0.8, (0.3, 0.7)),
             *_around_the_leader(CueKind.ELECTION),
             _LEADER_LOSES_A_DIRECTION,
+            *_AT_RARE_LINES,
         ],
     ),
     Beat(  # Leaders last, while followers fall behind and catch up.
         weight=2,
         load=(0.6, 1.6),
-        slow_network=0.7,
+        slowdown=0.7,
         patterns=[
             _on_the_clock(LEADER_OUTAGES, (Aim.OTHER, Aim.ONE, Aim.LEADER), (LONG, UNTIL_NEEDED)),
             _leader_fails(CueKind.RECOVERY, 0.5, (0.3, 0.6)),
             *_around_the_leader(CueKind.COMMIT),
+            _RELAPSE,
+            *_AT_RARE_LINES,
+        ],
+    ),
+    Beat(  # The leader is spared, because an election would discard any wrong idea that it has of a follower.
+        weight=2,
+        duration=(4, 9),
+        load=(1.2, 3.0),
+        slowdown=0.7,
+        patterns=[
+            _on_the_clock((stops_the_process, stops_the_process, _is_outage), [Aim.OTHER], (SHORT, LONG, LONG, LONG)),
+            _RELAPSE,
+            _messages_are_lost(CueKind.CLOCK, (Aim.LINK, Aim.ONE), PERIODS),
+            _messages_are_lost(CueKind.LOG, [Aim.NODE], (AT_ONCE, SOON)),
         ],
     ),
 )

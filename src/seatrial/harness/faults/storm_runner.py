@@ -32,6 +32,9 @@ from seatrial.inputs.fault_traits import Trait
 SILENCE_FAILOVERS: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.
 UNDO_FAILOVERS: Final = 0.01  # The time that one outage gets to end, before the next is ended to regain a majority.
 CALM_FAILOVERS_MAX: Final = 3.0  # A paused storm continues after this long, even without an acknowledged write.
+# Without an election or a commit for this share of its patience, a storm is stalled. It then ends one outage at a time.
+STALL_SHARE: Final = 0.5
+STALL_CHECK_FAILOVERS: Final = 0.2
 # A rule may start this many faults at once, and regains one in each `REFILL_FAILOVERS`.
 # Otherwise its own faults could feed it.
 BURST: Final = 3
@@ -93,6 +96,7 @@ class StormRunner:
         self._objection = next(filter(None, objections), "")
         self._loop = asyncio.get_running_loop()
         self._committed_at = self._loop.time()
+        self._progressed_at = self._loop.time()  # the time of the last election or commit
         self._healed_at = -math.inf
         self._is_over = False
         self._last_error = ""
@@ -108,6 +112,7 @@ class StormRunner:
                     for rule in self._rules:
                         if rule.reaction.on is CueKind.CLOCK:
                             self._loop.call_soon(self._tick, rule)
+                    self._relieve_stall()
                     await until_end()
         finally:
             self._is_over = True
@@ -144,6 +149,8 @@ class StormRunner:
         """
         now = self._loop.time()
         self._counted["elections"] += cue.kind is CueKind.ELECTION
+        if cue.kind in (CueKind.ELECTION, CueKind.COMMIT):
+            self._progressed_at = now
         if cue.kind is CueKind.COMMIT:
             self._counted["commits"] += 1
             since_s, self._committed_at = now - self._committed_at, now
@@ -158,6 +165,27 @@ class StormRunner:
         failovers = (self._loop.time() - self._committed_at) / self._failover_s
         # Until the next commit, `patience` failover times of faults alternate with a pause of `CALM_FAILOVERS_MAX`.
         return failovers % (self._storm.patience + CALM_FAILOVERS_MAX) >= self._storm.patience
+
+    def _is_stalled(self) -> bool:
+        """Return whether the cluster neither elects nor commits, although a majority may be connected.
+
+        For example, a leader that cannot receive still keeps its followers from electing another.
+        """
+        may_end_outages = self._storm.standstill is not None
+        failovers = (self._loop.time() - self._progressed_at) / self._failover_s
+        return may_end_outages and failovers >= STALL_SHARE * self._storm.patience
+
+    def _relieve_stall(self) -> None:
+        """End the oldest outage if the storm is stalled, and schedule the next check."""
+        if self._is_over:
+            return
+        if self._is_stalled() and (outages := self._outages()):
+            outages[0].over.set()
+        self._loop.call_later(STALL_CHECK_FAILOVERS * self._failover_s, self._relieve_stall)
+
+    def _outages(self) -> list[Strike]:
+        """Return the active outages that have not been told to end, the oldest first."""
+        return [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
 
     def _strike(self, rule: _Rule, cue: Cue) -> None:
         """Inject a rule's fault and schedule its end, unless the storm is calm or the rule has struck too often."""
@@ -186,7 +214,7 @@ class StormRunner:
 
     def _restore_majority(self) -> None:
         """End one outage after another until a majority is connected, because nothing happens without one."""
-        outages = [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
+        outages = self._outages()
         if outages and self._cluster.connected_majority() is None:
             # A restart is not awaited, because the node may become ready only once there is a majority.
             ending = [strike for strike in self._active if strike.over.is_set()]
@@ -209,6 +237,7 @@ class StormRunner:
             settings["peers"] = [cue.peer or rng.choice(others)]
         targets = {
             Aim.NODE: (node,),
+            Aim.FOLLOWER: () if node == leader else (node,),
             Aim.LINK: (node,),
             Aim.OTHER: (rng.choice(others),),
             Aim.OTHERS: others,

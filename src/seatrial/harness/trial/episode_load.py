@@ -26,6 +26,7 @@ def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) ->
     shape = _shape_of(trial, plan, failover_s, rng)
     faults = enumerate(planned.build() for planned in plan.faults)
     shape.storm_loads = {number: fault.load for number, fault in faults if isinstance(fault, Storm)}
+    shape.failover_s = failover_s
     return shape
 
 

@@ -156,6 +156,7 @@ async def carry_out(
         rng = Rng(trial.seed)
         stop = asyncio.Event()
         collected.shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
+        collected.shape.cues = cluster.cues
         run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
         load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
         stack.push_async_callback(cancel_and_wait, load)

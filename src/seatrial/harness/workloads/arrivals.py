@@ -3,7 +3,11 @@
 A client sends one request at a time, so all of them soon wait for the one node that does not respond. Spare clients
 then send the requests that the others miss, to each node in turn.
 
-Invariant: a node gets at most `RATE_PER_NODE` such requests per second, and has at most `PENDING_MAX` in flight.
+In a storm, a leader may last only for milliseconds, and most of the time there is none. So each new leader gets a few
+requests at once, and fewer are sent while no write succeeds.
+
+Invariant: apart from those for a new leader, a node gets at most `RATE_PER_NODE` such requests per second. It has at
+most `PENDING_MAX` in flight.
 """
 
 from __future__ import annotations
@@ -15,8 +19,10 @@ from itertools import cycle
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.load import LoadShape
 from seatrial.history import OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
@@ -24,6 +30,10 @@ RATE_PER_NODE: Final = 10.0
 STALLED_S: Final = 0.1  # A client that has waited this long for a response is missing its next requests.
 PENDING_MAX: Final = 32  # enough for `RATE_PER_NODE` until the built-in clients time out
 USERS_PENDING_MAX: Final = 4  # A user's client may need a thread or a process.
+NEW_LEADER_REQUESTS: Final = (0, 6)
+# After this many failover times without an election or a commit, a storm sends only a share of the missed requests.
+STANDSTILL_FAILOVERS: Final = 0.3
+STANDSTILL_SHARE: Final = 0.3
 
 
 @dataclass(slots=True)
@@ -42,12 +52,16 @@ class Arrivals:
         self,
         workload: KvWorkload,
         endpoints: Sequence[Endpoint],
+        shape: LoadShape,
         rng: Rng,
         perform: Callable[[Client, Request], Awaitable[Completion]],
     ) -> None:
         self._workload = workload
         self._endpoints = endpoints
+        self._shape = shape
         self._rng = rng
+        self._now = asyncio.get_running_loop().time
+        self._progressed_at = self._now()  # the time of the last election or commit
         self._perform = perform
         self._pending_max = PENDING_MAX if workload.kind is None else USERS_PENDING_MAX
         self._lanes = [_Lane(node) for node in workload.addressed_nodes(endpoints)]
@@ -59,22 +73,41 @@ class Arrivals:
 
         `missed_rate` returns the requests per second that the ordinary clients are currently missing.
         """
-        tick_s = 1 / (RATE_PER_NODE * len(self._lanes))
-        lanes = cycle(self._lanes)
-        missed = 0.0  # the missed requests that have not been made up for, as a fraction of one
         try:
-            while not stop.is_set():
-                rate = missed_rate()
-                missed += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
-                if missed >= 1:
-                    missed -= 1
-                    self._send_to(next(lanes))
-                self._collect()
-                await asyncio.sleep(tick_s if rate else STALLED_S)
+            with self._shape.cues.listening(self._on_cue):
+                await self._send_missed(missed_rate, stop)
             await asyncio.gather(*self._sending)
         finally:
             await cancel_and_wait(list(self._sending))
             await asyncio.gather(*(client.close() for client in self._opened))
+
+    async def _send_missed(self, missed_rate: Callable[[], float], stop: asyncio.Event) -> None:
+        tick_s = 1 / (RATE_PER_NODE * len(self._lanes))
+        lanes = cycle(self._lanes)
+        missed = 0.0  # the missed requests that have not been made up for, as a fraction of one
+        while not stop.is_set():
+            rate = missed_rate() * (STANDSTILL_SHARE if self._is_storm_at_standstill() else 1)
+            missed += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
+            if missed >= 1:
+                missed -= 1
+                self._send_to(next(lanes))
+            self._collect()
+            await asyncio.sleep(tick_s if rate else STALLED_S)
+
+    def _is_storm_at_standstill(self) -> bool:
+        failovers = (self._now() - self._progressed_at) / self._shape.failover_s
+        return self._shape.is_in_storm and failovers > STANDSTILL_FAILOVERS
+
+    def _on_cue(self, cue: Cue) -> None:
+        """Note the cluster's progress. In a storm, send a few requests to a node that has just been elected."""
+        if cue.kind in (CueKind.ELECTION, CueKind.COMMIT):
+            self._progressed_at = self._now()
+        if cue.kind is not CueKind.ELECTION or not self._shape.is_in_storm:
+            return
+        for lane in self._lanes:
+            if lane.node == cue.node:
+                for _ in range(self._rng.integer(*NEW_LEADER_REQUESTS)):
+                    self._send_to(lane)
 
     def _collect(self) -> None:
         """Forget the finished requests, and raise the exception of a client that has failed."""

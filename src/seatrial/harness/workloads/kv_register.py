@@ -210,8 +210,8 @@ class KvWorkload:
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         """Return the reads that end a run: by default, of every key from every node.
 
-        A sampled run reads only some keys, each from one node. If only the leader serves clients, or digests compare
-        the replicas, just the last keys of linearizable registers are read from every node.
+        A sampled run reads only some keys, each from one node. If only the leader serves clients, just the last keys
+        of linearizable registers are read from every node.
         """
         keys = self._generator.keys if self._generator is not None else ()
         if self._is_sampled:

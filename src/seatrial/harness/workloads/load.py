@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.cues import Cues
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.history import FaultEvent, Json
 from seatrial.inputs.fault_traits import Trait
@@ -71,6 +72,12 @@ class LoadShape:
         self._need_load: set[int] = set()  # the ids of the active faults that rule out a quiet period
         self.storm_loads: Mapping[int, float] = {}  # by the id of each storm: the factor of the request rate in it
         self._storm: int | None = None
+        self.cues = Cues()  # the events of the cluster, which the spare clients follow in a storm
+        self.failover_s = 1.0
+
+    @property
+    def is_in_storm(self) -> bool:
+        return self._storm is not None
 
     def on_fault(self, event: FaultEvent) -> None:
         """React to the injection or healing of a fault. During a storm, the load is steady."""

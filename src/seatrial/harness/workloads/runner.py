@@ -72,7 +72,7 @@ async def run_workload(
     clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in range(workload.clients)]
     tasks = [asyncio.ensure_future(load.run_client(number, client)) for number, client in enumerate(clients)]
     if isinstance(workload, KvWorkload) and workload.has_spares and not workload.needs_quiet:
-        arrivals = Arrivals(workload, endpoints, rng.child("spares"), load.perform)
+        arrivals = Arrivals(workload, endpoints, shape, rng.child("spares"), load.perform)
         tasks.append(asyncio.ensure_future(arrivals.run(load.missed_rate, stop)))
     try:
         await _all_ended(tasks, stop, shape)
