@@ -28,8 +28,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from seatrial.harness.drivers import registry
-from seatrial.harness.faults.storm import Storm
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.campaign import had_storms
 from seatrial.harness.search.findings import THREAD_DIED, failures_of, logged_exceptions, symptoms_of
 from seatrial.harness.search.schedule import is_below_storm_share
 from seatrial.harness.search.trials import Space
@@ -167,7 +167,7 @@ def extend(results: Path, bug: Bug, method: str, seed: int, cpu_s: float, *, unt
     for job, verdict in run_jobs(jobs(), Repeats(budget_s=math.inf), root):
         record = {"series": series, "seed": job.seed, "cpu_s": verdict.get("cpu_s", 0), "validity": verdict["validity"]}
         record |= {"faults": sum(verdict.get("faults", {}).get("bit", {}).values())}
-        record |= {"has_storms": Storm.name in verdict.get("faults", {}).get("injected", {})}
+        record |= {"has_storms": had_storms(verdict)}
         record |= {"symptoms": verdict.get("examination", []), "failure": verdict.get("reason", "")}
         records.append(record)
         print(json.dumps(record), flush=True)

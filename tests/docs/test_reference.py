@@ -155,6 +155,7 @@ def click_options(command: click.Command) -> dict[str, str]:
     return {
         ", ".join(param.opts) if isinstance(param, click.Option) else param.name.upper(): param.help or ""
         for param in command.params
+        if param.help or not isinstance(param, click.Option)
     }
 
 
@@ -217,7 +218,8 @@ def systems_page() -> Iterator[str]:
     yield "# Systems and the system file"
     yield "## Systems"
     yield "`--system` accepts these values."
-    yield descriptions("System", {entry.name: entry.summary for entry in systems.systems()})
+    shown = {"own": "builtin"}
+    yield descriptions("System", {shown.get(one.name, one.name): one.summary for one in systems.systems()})
     yield "## Environments"
     yield "`--env` selects [the environment](../start/choose.md#environments)."
     yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})

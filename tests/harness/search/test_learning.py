@@ -8,13 +8,12 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
-from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination, Visit, examine
 from seatrial.harness.search.memory import Memory, load_memory
-from seatrial.harness.search.rounds import plan_of
+from seatrial.harness.search.rounds import plan_of, rounds_of
 from seatrial.harness.search.schedule import BREADTH_FIRST, VARIED_ROUNDS, VARIED_SEEDS, VARIED_STORMS, Schedule
 from seatrial.harness.search.trials import Setup, Space
 from seatrial.harness.search.variations import vary
@@ -30,9 +29,8 @@ def space():
     return Space.of(ETCD)
 
 
-def rounds_of(trial):
-    plan = FaultPlan.from_data(trial.plan)
-    return [Episode.of([plan.faults[number] for number in numbers]) for numbers in plan.episodes()]
+def rounds_in(trial):
+    return rounds_of(FaultPlan.from_data(trial.plan))
 
 
 def searched(space, memory, trials):
@@ -40,7 +38,7 @@ def searched(space, memory, trials):
     schedule, issued = Schedule(space, Campaign(kinds=space.kinds), memory), []
     for _ in range(trials):
         issued.append(trial := schedule.next_trial())
-        first, second, *_ = rounds_of(trial)
+        first, second, *_ = rounds_in(trial)
         rare = Visit(replace(second, name="rare"), ["log rare"] * (trial.seed == 2))
         schedule.learn(trial, Examination(visits=[Visit(first, ["log common"]), rare]))
     return issued
@@ -56,7 +54,7 @@ def test_a_rare_round_is_varied_under_its_settings_but_only_after_breadth(space)
     for trial in varied:
         Prepared.of(trial)
         assert Setup.of(trial) == Setup.of(trials[2])
-        assert [episode.name for episode in rounds_of(trial)] in (["rare"] * VARIED_STORMS, ["rare"] * VARIED_ROUNDS)
+        assert [episode.name for episode in rounds_in(trial)] in (["rare"] * VARIED_STORMS, ["rare"] * VARIED_ROUNDS)
 
 
 @pytest.mark.slow
@@ -94,7 +92,7 @@ def test_every_round_that_a_worker_returns_can_be_resumed(space, tmp_path):
     memory = Memory(system="etcd")
     for seed in range(8):
         trial = space.trial(seed)
-        visits = [Visit(episode, [f"log {seed} {number}"]) for number, episode in enumerate(rounds_of(trial))]
+        visits = [Visit(episode, [f"log {seed} {number}"]) for number, episode in enumerate(rounds_in(trial))]
         memory.learn(trial, pickle.loads(pickle.dumps(Examination(visits=visits))), space.base.faults, is_drawn=True)
     memory.save(tmp_path / "learned.json")
     resumed = load_memory(tmp_path / "learned.json", space)
@@ -134,7 +132,7 @@ def test_a_round_outlives_its_build_but_not_its_rarity(space):
 
     def run(build, *, is_drawn=True):
         coverage = Coverage(programs=[ProgramCoverage(hash=build, path="store", blocks=1)])
-        examination = Examination(visits=[Visit(rounds_of(trial)[0], [f"{build} 7"])], coverage=coverage)
+        examination = Examination(visits=[Visit(rounds_in(trial)[0], [f"{build} 7"])], coverage=coverage)
         memory.learn(trial, examination, (), is_drawn=is_drawn)
         return sorted(name for kept in memory.rounds for name in kept.rare)
 
@@ -145,7 +143,7 @@ def test_a_round_outlives_its_build_but_not_its_rarity(space):
 
 @pytest.mark.slow
 def test_variations_of_variations_are_valid_rounds_and_mostly_differ(space):
-    rounds = [episode for seed in range(4) for episode in rounds_of(space.trial(seed, like=Setup.of(space.base)))]
+    rounds = [episode for seed in range(4) for episode in rounds_in(space.trial(seed, like=Setup.of(space.base)))]
     varied = rounds
     for generation in range(4):
         varied = [vary(one, rounds, Rng(generation).child(str(place))) for place, one in enumerate(varied)]

@@ -84,9 +84,11 @@ class Placeholders:
                 continue
             separator = self._lists.get(spread[1], self._style).separator
             arguments += filter(None, fill(f"{{{spread[1]}}}", words).split(separator or None))
-        script = next((at for at, word in enumerate(arguments) if not word.startswith("-")), None)
+        first_operand = next((at for at, word in enumerate(arguments) if not word.startswith("-")), None)
         for at, word in enumerate(arguments):
-            if (word.startswith(("./", "../")) or (at == script and "." in word)) and _is_file(self._here / word):
+            may_be_script = at == first_operand and "." in word
+            may_be_file = may_be_script or word.startswith(("./", "../"))
+            if may_be_file and _is_file(self._here / word):
                 arguments[at] = str(self._here / word)
         return (program, *arguments)
 

@@ -109,6 +109,10 @@ def tunables_of(trial: Trial) -> set[Tunable]:
     return set((trial.tunables or {}).items())
 
 
+def had_storms(verdict: Mapping[str, Any]) -> bool:
+    return Storm.name in verdict.get("faults", {}).get("injected", {})
+
+
 def examination_of(verdict: Mapping[str, Any]) -> Examination:
     """Return the examination that the worker has added to a verdict. A run that did not end has only a reason."""
     return verdict.get("examination") or Examination(doubt=verdict.get("reason", "it was not examined"))
@@ -315,7 +319,7 @@ class Campaign:
         self.rounds += examination.rounds
         self.tunables.update(tunables_of(trial))
         self.cpu_s += verdict.get("cpu_s", 0.0)
-        if Storm.name in verdict.get("faults", {}).get("injected", {}):
+        if had_storms(verdict):
             self.storms_cpu_s += verdict.get("cpu_s", 0.0)
         before = self._reached().total()
         self.situations.update(examination.situations)

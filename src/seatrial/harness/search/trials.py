@@ -203,17 +203,20 @@ class Space:
             trial = replace(trial, fault_duration_s=(SHORTEST_S, longest_s))
         choices = self._choices_for(nodes)
         choices = [choice for choice in choices if by_name(choice.kind).name not in avoided] or choices
-        plan = plan_of(self._rounds(trial, settings, choices, rng))
+        plan = plan_of(self._rounds(number, trial, settings, choices, rng))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
         return with_plan(replace(trial, faults=()), plan)
 
-    def _rounds(self, trial: Trial, settings: Settings, choices: Sequence[Choice], rng: Rng) -> list[Episode]:
-        """Return a trial's rounds: contention between threads, any extreme round, and then storms or short rounds."""
+    def _rounds(
+        self, number: int, trial: Trial, settings: Settings, requested: Sequence[Choice], rng: Rng
+    ) -> list[Episode]:
+        """Return the rounds of the trial with this number, counted from 0.
+
+        They are contention between threads, any extreme round, and then storms or short rounds.
+        """
         setting = setting_of(trial, self.driver)
-        number = (trial.seed - self.base.seed) % SEQUENCE
-        contended = contention_rounds(choices, setting, rng.child("contention"))
-        choices = [choice for choice in choices if not choice.is_a(Preempt)]  # It is only for the contention rounds.
+        choices = [choice for choice in requested if not choice.is_a(Preempt)]  # It is only for the contention rounds.
         catalogue = Catalogue(choices, setting)
         has_storms = settings.is_stormy and bool(catalogue.storm_kinds)
         if has_storms:
@@ -225,11 +228,12 @@ class Space:
         has_large_values = trial.value_size != self.base.value_size
         if extreme and (has_large_values or settings.extreme is Extreme.BACKLOG):
             usual = usual[:LARGE_ROUNDS]
-        if has_large_values:  # A hang under contention would be mistaken for the system's limit on their size.
-            return [*extreme, *usual]
         # Under the engine, contention costs more than a storm. The first trial has it, for the shortest searches.
-        if has_storms and trial.runs_in.has_engine and number > 0:
+        saves_for_storms = has_storms and trial.runs_in.has_engine and number > 0
+        # A hang under contention would be mistaken for the system's limit on the size of values.
+        if has_large_values or saves_for_storms:
             return [*extreme, *usual]
+        contended = contention_rounds(requested, setting, rng.child("contention"))
         plain = []
         if has_storms and number == 0 and "faults" in self.fixed:
             # A search is VALID only if each fault that the user has named took effect, however few trials it has.

@@ -260,11 +260,13 @@ def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str
         heals = [event for event in faults if event.fault == kind and event.type == "heal"]
         if not heals:
             continue
-        unused = [None if heal.bit else (heal.evidence or {}).get("unused") for heal in heals]
-        if all(NO_TRAFFIC in (heal.evidence or {}) for heal in heals):
+        evidences = [heal.evidence or {} for heal in heals]
+        has_taken_effect = any(heal.bit for heal in heals)
+        was_always_unused = not has_taken_effect and all(evidence.get("unused") for evidence in evidences)
+        if all(NO_TRAFFIC in evidence for evidence in evidences):
             excused[kind] = "the nodes sent each other no messages"
-        elif all(unused) and len(claims.kinds) >= MANY_KINDS:
-            excused[kind] = str(unused[-1])
+        elif was_always_unused and len(claims.kinds) >= MANY_KINDS:
+            excused[kind] = str(evidences[-1]["unused"])
     return excused
 
 

@@ -135,7 +135,8 @@ def window_of(
     if not named:
         return None
     offenders = {o.invoked.index for o in _offenders(anomaly, named)}
-    found |= {write.invoked.index: write for read in offenders if (write := (sources or {}).get(read))}
+    writes_read = filter(None, map((sources or {}).get, offenders))
+    found |= {write.invoked.index: write for write in writes_read}
     named = [found[index] for index in sorted(found)]
     drawn = [o for place, o in enumerate(named) if place < OPERATIONS_MAX or o.invoked.index in offenders]
     names = {entry.get("op"): str(entry["transaction"]) for entry in _core(anomaly) if "transaction" in entry}
