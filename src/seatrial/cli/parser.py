@@ -225,7 +225,7 @@ def run(
         bool, Option("--no-bundle", help="With --env exact, neither pack a failure's programs nor replay packed ones.")
     ] = False,
     # This option is internal. A search passes it to its trials, because it maps their merged coverage to the source.
-    one_of_many: Annotated[bool, Option("--one-of-many", hidden=True)] = False,
+    one_of_many: Annotated[bool, Option("--one-of-many", help="", hidden=True)] = False,
     allow_code: AllowBundle = False,
     verbose: Verbose = False,
     json: Json = False,
