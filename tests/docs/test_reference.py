@@ -218,8 +218,7 @@ def systems_page() -> Iterator[str]:
     yield "# Systems and the system file"
     yield "## Systems"
     yield "`--system` accepts these values."
-    shown = {"own": "builtin"}
-    yield descriptions("System", {shown.get(one.name, one.name): one.summary for one in systems.systems()})
+    yield descriptions("System", {entry.name: entry.summary for entry in systems.systems()})
     yield "## Environments"
     yield "`--env` selects [the environment](../start/choose.md#environments)."
     yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})

@@ -9,6 +9,7 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.node import Address, Node
+from seatrial.harness.trial.episode_load import follow_cue
 from seatrial.harness.workloads import arrivals
 from seatrial.harness.workloads.base import Completion
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -67,7 +68,7 @@ def run(*, has_spares=True, stall_s=2.0, rate=300.0, in_storm=False, cue=None):
             shape.storm_loads = {0: 1}
             shape.on_fault(FaultEvent(time_ns=0, type="inject", id=0, fault="storm", description="storm", targets=()))
         for tenth in range(1, 50) if cue else ():
-            loop.call_later(tenth / 10, shape.cues.emit, cue)
+            loop.call_later(tenth / 10, follow_cue, shape, cue)
         loop.call_later(5, stop.set)
         await run_workload(store, NODES, record=recorder, rng=Rng(1), stop=stop, shape=shape)
         return store, list(recorder.history)

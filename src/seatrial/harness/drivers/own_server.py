@@ -64,7 +64,7 @@ FLAGS = (
 
 
 class OwnDriver(Driver):
-    """The built-in Kafka-compatible server (the default). Its names are builtin and own."""
+    """The built-in Kafka-compatible server (the default). Its other name is builtin."""
 
     name = "own"
     serves = "all"

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import Target
@@ -28,6 +29,14 @@ def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) ->
     shape.storm_loads = {number: fault.load for number, fault in faults if isinstance(fault, Storm)}
     shape.failover_s = failover_s
     return shape
+
+
+def follow_cue(shape: LoadShape, cue: Cue) -> None:
+    """Tell the load about the cluster's commits and elections."""
+    if cue.kind is CueKind.COMMIT:
+        shape.on_commit()
+    elif cue.kind is CueKind.ELECTION and cue.node is not None:
+        shape.on_election(cue.node)
 
 
 def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:

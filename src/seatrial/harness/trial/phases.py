@@ -28,7 +28,7 @@ from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirect
 from seatrial.harness.trial import final_phase
 from seatrial.harness.trial.audit import auditable
 from seatrial.harness.trial.collected import Collected as Collected
-from seatrial.harness.trial.episode_load import load_shape_of
+from seatrial.harness.trial.episode_load import follow_cue, load_shape_of
 from seatrial.harness.trial.loop_watchdog import take_users_method
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.quiet_check import QuietCheck, convergence_timeout
@@ -156,7 +156,6 @@ async def carry_out(
         rng = Rng(trial.seed)
         stop = asyncio.Event()
         collected.shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
-        collected.shape.cues = cluster.cues
         run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
         load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
         stack.push_async_callback(cancel_and_wait, load)
@@ -223,18 +222,19 @@ async def _nemesis(prepared: Prepared, quiet: QuietCheck, sinks: Sinks) -> None:
     contending = quiet.contention.run(prepared.plan, quiet.workloads, quiet.endpoints, quiet.rng.child("volleys"))
     volleys = asyncio.ensure_future(contending)
     try:
-        await run_plan(
-            prepared.plan,
-            cluster,
-            partial(_record_fault, quiet, sinks),
-            now_ns=collected.recorder.now_ns,
-            rng=Rng(trial.seed).child("faults"),
-            stop=collected.enough,
-            observer=quiet,
-            patience=trial.duration_s + LATE_S_MAX,
-            overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
-            spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
-        )
+        with cluster.cues.listening(partial(follow_cue, collected.shape)):
+            await run_plan(
+                prepared.plan,
+                cluster,
+                partial(_record_fault, quiet, sinks),
+                now_ns=collected.recorder.now_ns,
+                rng=Rng(trial.seed).child("faults"),
+                stop=collected.enough,
+                observer=quiet,
+                patience=trial.duration_s + LATE_S_MAX,
+                overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
+                spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
+            )
     finally:
         await cancel_and_wait([volleys])
     if not collected.unfinished:

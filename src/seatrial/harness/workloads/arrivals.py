@@ -19,7 +19,6 @@ from itertools import cycle
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import LoadShape
@@ -31,9 +30,6 @@ STALLED_S: Final = 0.1  # A client that has waited this long for a response is m
 PENDING_MAX: Final = 32  # enough for `RATE_PER_NODE` until the built-in clients time out
 USERS_PENDING_MAX: Final = 4  # A user's client may need a thread or a process.
 NEW_LEADER_REQUESTS: Final = (0, 6)
-# After this many failover times without an election or a commit, a storm sends only a share of the missed requests.
-STANDSTILL_FAILOVERS: Final = 0.3
-STANDSTILL_SHARE: Final = 0.3
 
 
 @dataclass(slots=True)
@@ -61,7 +57,6 @@ class Arrivals:
         self._shape = shape
         self._rng = rng
         self._now = asyncio.get_running_loop().time
-        self._progressed_at = self._now()  # the time of the last election or commit
         self._perform = perform
         self._pending_max = PENDING_MAX if workload.kind is None else USERS_PENDING_MAX
         self._lanes = [_Lane(node) for node in workload.addressed_nodes(endpoints)]
@@ -73,11 +68,12 @@ class Arrivals:
 
         `missed_rate` returns the requests per second that the ordinary clients are currently missing.
         """
+        self._shape.new_leader_listeners.append(self._send_to_new_leader)
         try:
-            with self._shape.cues.listening(self._on_cue):
-                await self._send_missed(missed_rate, stop)
+            await self._send_missed(missed_rate, stop)
             await asyncio.gather(*self._sending)
         finally:
+            self._shape.new_leader_listeners.remove(self._send_to_new_leader)
             await cancel_and_wait(list(self._sending))
             await asyncio.gather(*(client.close() for client in self._opened))
 
@@ -86,7 +82,7 @@ class Arrivals:
         lanes = cycle(self._lanes)
         missed = 0.0  # the missed requests that have not been made up for, as a fraction of one
         while not stop.is_set():
-            rate = missed_rate() * (STANDSTILL_SHARE if self._is_storm_at_standstill() else 1)
+            rate = missed_rate() * self._shape.spare_share(self._now())
             missed += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
             if missed >= 1:
                 missed -= 1
@@ -94,18 +90,9 @@ class Arrivals:
             self._collect()
             await asyncio.sleep(tick_s if rate else STALLED_S)
 
-    def _is_storm_at_standstill(self) -> bool:
-        failovers = (self._now() - self._progressed_at) / self._shape.failover_s
-        return self._shape.is_in_storm and failovers > STANDSTILL_FAILOVERS
-
-    def _on_cue(self, cue: Cue) -> None:
-        """Note the cluster's progress. In a storm, send a few requests to a node that has just been elected."""
-        if cue.kind in (CueKind.ELECTION, CueKind.COMMIT):
-            self._progressed_at = self._now()
-        if cue.kind is not CueKind.ELECTION or not self._shape.is_in_storm:
-            return
+    def _send_to_new_leader(self, leader: int) -> None:
         for lane in self._lanes:
-            if lane.node == cue.node:
+            if lane.node == leader:
                 for _ in range(self._rng.integer(*NEW_LEADER_REQUESTS)):
                     self._send_to(lane)
 

@@ -10,13 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.cues import Cues
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.history import FaultEvent, Json
 from seatrial.inputs.fault_traits import Trait
@@ -33,6 +32,8 @@ QUIET_S_MAX: Final = 20.0
 REST_S_MAX: Final = 10.0
 WAIT_S_MIN: Final = 0.01
 TURNS_S: Final = 8.0  # While the load is eased, each client has one turn in this time.
+STALL_FAILOVERS: Final = 0.3  # without an election or a commit
+STALLED_SHARE: Final = 0.3
 _WRITES: Final = frozenset({"write", "append", "enqueue"})
 
 
@@ -72,12 +73,23 @@ class LoadShape:
         self._need_load: set[int] = set()  # the ids of the active faults that rule out a quiet period
         self.storm_loads: Mapping[int, float] = {}  # by the id of each storm: the factor of the request rate in it
         self._storm: int | None = None
-        self.cues = Cues()  # the events of the cluster, which the spare clients follow in a storm
         self.failover_s = 1.0
+        self.new_leader_listeners: list[Callable[[int], None]] = []  # They are called only in a storm.
+        self._progressed_at = -math.inf  # the time of the last election or commit
 
-    @property
-    def is_in_storm(self) -> bool:
-        return self._storm is not None
+    def on_commit(self) -> None:
+        self._progressed_at = asyncio.get_running_loop().time()
+
+    def on_election(self, leader: int) -> None:
+        self._progressed_at = asyncio.get_running_loop().time()
+        if self._storm is not None:
+            for listener in self.new_leader_listeners:
+                listener(leader)
+
+    def spare_share(self, now: float) -> float:
+        """Return the share of the missed requests that spare clients send. It is small while a storm is stalled."""
+        is_stalled = now - self._progressed_at > STALL_FAILOVERS * self.failover_s
+        return STALLED_SHARE if self._storm is not None and is_stalled else 1
 
     def on_fault(self, event: FaultEvent) -> None:
         """React to the injection or healing of a fault. During a storm, the load is steady."""
