@@ -109,10 +109,8 @@ def spare_requests(**settings):
     return Counter(op.node for op in history if op.type is OpType.INVOKE and op.node is not None)
 
 
-def test_only_in_a_storm_does_a_new_leader_get_requests_at_once():
-    election = Cue(CueKind.ELECTION, 2)
-    assert set(spare_requests(stall_s=0, cue=election, in_storm=True)) == {2}
-    assert not spare_requests(stall_s=0, cue=election)
+def test_an_election_causes_no_requests_which_would_give_each_new_leader_entries_of_its_own_term():
+    assert not spare_requests(stall_s=0, cue=Cue(CueKind.ELECTION, 2), in_storm=True)
 
 
 def test_a_storm_sends_fewer_spare_requests_while_nothing_commits():

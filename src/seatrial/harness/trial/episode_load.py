@@ -33,10 +33,8 @@ def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) ->
 
 def follow_cue(shape: LoadShape, cue: Cue) -> None:
     """Tell the load about the cluster's commits and elections."""
-    if cue.kind is CueKind.COMMIT:
-        shape.on_commit()
-    elif cue.kind is CueKind.ELECTION and cue.node is not None:
-        shape.on_election(cue.node)
+    if cue.kind in (CueKind.COMMIT, CueKind.ELECTION):
+        shape.on_progress()
 
 
 def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:

@@ -3,11 +3,7 @@
 A client sends one request at a time, so all of them soon wait for the one node that does not respond. Spare clients
 then send the requests that the others miss, to each node in turn.
 
-In a storm, a leader may last only for milliseconds, and most of the time there is none. So each new leader gets a few
-requests at once, and fewer are sent while no write succeeds.
-
-Invariant: apart from those for a new leader, a node gets at most `RATE_PER_NODE` such requests per second. It has at
-most `PENDING_MAX` in flight.
+Invariant: a node gets at most `RATE_PER_NODE` such requests per second, and has at most `PENDING_MAX` in flight.
 """
 
 from __future__ import annotations
@@ -21,7 +17,6 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
-from seatrial.harness.workloads.load import LoadShape
 from seatrial.history import OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
@@ -29,7 +24,6 @@ RATE_PER_NODE: Final = 10.0
 STALLED_S: Final = 0.1  # A client that has waited this long for a response is missing its next requests.
 PENDING_MAX: Final = 32  # enough for `RATE_PER_NODE` until the built-in clients time out
 USERS_PENDING_MAX: Final = 4  # A user's client may need a thread or a process.
-NEW_LEADER_REQUESTS: Final = (0, 6)
 
 
 @dataclass(slots=True)
@@ -48,15 +42,12 @@ class Arrivals:
         self,
         workload: KvWorkload,
         endpoints: Sequence[Endpoint],
-        shape: LoadShape,
         rng: Rng,
         perform: Callable[[Client, Request], Awaitable[Completion]],
     ) -> None:
         self._workload = workload
         self._endpoints = endpoints
-        self._shape = shape
         self._rng = rng
-        self._now = asyncio.get_running_loop().time
         self._perform = perform
         self._pending_max = PENDING_MAX if workload.kind is None else USERS_PENDING_MAX
         self._lanes = [_Lane(node) for node in workload.addressed_nodes(endpoints)]
@@ -68,33 +59,22 @@ class Arrivals:
 
         `missed_rate` returns the requests per second that the ordinary clients are currently missing.
         """
-        self._shape.new_leader_listeners.append(self._send_to_new_leader)
-        try:
-            await self._send_missed(missed_rate, stop)
-            await asyncio.gather(*self._sending)
-        finally:
-            self._shape.new_leader_listeners.remove(self._send_to_new_leader)
-            await cancel_and_wait(list(self._sending))
-            await asyncio.gather(*(client.close() for client in self._opened))
-
-    async def _send_missed(self, missed_rate: Callable[[], float], stop: asyncio.Event) -> None:
         tick_s = 1 / (RATE_PER_NODE * len(self._lanes))
         lanes = cycle(self._lanes)
         missed = 0.0  # the missed requests that have not been made up for, as a fraction of one
-        while not stop.is_set():
-            rate = missed_rate() * self._shape.spare_share(self._now())
-            missed += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
-            if missed >= 1:
-                missed -= 1
-                self._send_to(next(lanes))
-            self._collect()
-            await asyncio.sleep(tick_s if rate else STALLED_S)
-
-    def _send_to_new_leader(self, leader: int) -> None:
-        for lane in self._lanes:
-            if lane.node == leader:
-                for _ in range(self._rng.integer(*NEW_LEADER_REQUESTS)):
-                    self._send_to(lane)
+        try:
+            while not stop.is_set():
+                rate = missed_rate()
+                missed += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
+                if missed >= 1:
+                    missed -= 1
+                    self._send_to(next(lanes))
+                self._collect()
+                await asyncio.sleep(tick_s if rate else STALLED_S)
+            await asyncio.gather(*self._sending)
+        finally:
+            await cancel_and_wait(list(self._sending))
+            await asyncio.gather(*(client.close() for client in self._opened))
 
     def _collect(self) -> None:
         """Forget the finished requests, and raise the exception of a client that has failed."""

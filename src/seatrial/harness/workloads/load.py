@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -74,17 +74,10 @@ class LoadShape:
         self.storm_loads: Mapping[int, float] = {}  # by the id of each storm: the factor of the request rate in it
         self._storm: int | None = None
         self.failover_s = 1.0
-        self.new_leader_listeners: list[Callable[[int], None]] = []  # They are called only in a storm.
         self._progressed_at = -math.inf  # the time of the last election or commit
 
-    def on_commit(self) -> None:
+    def on_progress(self) -> None:
         self._progressed_at = asyncio.get_running_loop().time()
-
-    def on_election(self, leader: int) -> None:
-        self._progressed_at = asyncio.get_running_loop().time()
-        if self._storm is not None:
-            for listener in self.new_leader_listeners:
-                listener(leader)
 
     def spare_share(self, now: float) -> float:
         """Return the share of the missed requests that spare clients send. It is small while a storm is stalled."""

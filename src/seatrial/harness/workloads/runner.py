@@ -72,7 +72,7 @@ async def run_workload(
     clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in range(workload.clients)]
     tasks = [asyncio.ensure_future(load.run_client(number, client)) for number, client in enumerate(clients)]
     if isinstance(workload, KvWorkload) and workload.has_spares and not workload.needs_quiet:
-        arrivals = Arrivals(workload, endpoints, shape, rng.child("spares"), load.perform)
+        arrivals = Arrivals(workload, endpoints, rng.child("spares"), load.perform)
         tasks.append(asyncio.ensure_future(arrivals.run(load.missed_rate, stop)))
     try:
         await _all_ended(tasks, stop, shape)
@@ -107,13 +107,14 @@ class _Load:
         return await attempt(padded, request, self.record, self.record.new_client() if logical is None else logical)
 
     def missed_rate(self) -> float:
-        """Return the requests per second that the clients would send if they were not waiting for responses."""
+        """Return the requests per second that spare clients should send, because the others wait for responses."""
         now = self._now()
         if self.shape.is_quiet(now) or self.shape.is_eased:
             return 0.0
         stalled = sum(now - since >= STALLED_S for since in self._waiting_since.values())
         interval_s = self.shape.interval(self._interval_s, now)  # between two requests of one client
-        return stalled / max(interval_s, IDLE_S)  # The lower limit prevents a division by zero.
+        missed = stalled / max(interval_s, IDLE_S)  # The lower limit prevents a division by zero.
+        return missed * self.shape.spare_share(now)
 
     def _is_silent(self, number: int, now: float) -> bool:
         """Return whether a client must send nothing now, because the load is paused or reduced."""
