@@ -63,6 +63,44 @@ def test_a_replica_that_may_still_catch_up_is_unknown(case):
     assert verdict.validity is Validity.UNKNOWN and "node 2 ended with the applied index" in verdict.reason
 
 
+def test_only_a_stall_of_the_harness_during_the_wait_excuses_a_replica():
+    around = [Standstill(time_ns=-60 * SECOND, end_ns=SECOND), Standstill(time_ns=39 * SECOND, end_ns=99 * SECOND)]
+    verdict = check(lambda second: 99, lambda second: 5, standstills=around)
+    assert verdict.validity is Validity.INVALID and "no progress for 38 s" in verdict.anomalies[0].message
+
+
+def restarted_together(applied_before, commit_index, rolls_back=False):
+    statuses = [
+        StatusSample(
+            time_ns=second * SECOND,
+            node=node,
+            group="g",
+            role=role,
+            incarnation=1 + bool(second),
+            last_applied=1 if second else applied_before,
+            commit_index=commit_index(second),
+        )
+        for second in range(41)
+        for node, role in ((1, "leader"), (2, "follower"))
+    ]
+    return CatchUp(rolls_back=rolls_back).check(Evidence(history=History(), statuses=statuses, duration_ns=SECOND))
+
+
+def test_replicas_that_all_fail_to_apply_their_committed_entries_again_are_stuck():
+    verdict = restarted_together(90, lambda second: 99)
+    assert [(anomaly.name, anomaly.node) for anomaly in verdict.anomalies] == [("replica-stuck", 1)]
+    assert "although 90 had been applied before" in verdict.anomalies[0].message
+
+
+@pytest.mark.parametrize(
+    "case",
+    [(1, lambda second: 99), (90, lambda second: 99 if second > 38 else 1), (90, lambda second: 99, True)],
+    ids=["entries that do not count as applied", "commit at the next request", "rollback"],
+)
+def test_replicas_may_all_end_below_the_commit_index(case):
+    assert restarted_together(*case).validity is Validity.VALID
+
+
 def test_a_replica_may_trail_a_leader_that_keeps_writing():
     assert check(lambda second: second + 1, lambda second: second).validity is Validity.VALID
 

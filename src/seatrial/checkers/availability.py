@@ -27,7 +27,7 @@ from seatrial.checkers.access import Access, access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
-from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
+from seatrial.history import FaultEvent, History, Json, Op, OpType
 
 REGISTERS: Final = "registers"
 # Operations of the built-in workloads that can succeed without a majority, such as a poll that fetches nothing.
@@ -135,7 +135,7 @@ class Availability:
             "recoveries": recoveries,
             "only_measured": self.gap_max_s is None,  # Without a limit, no gap can fail the check.
         }
-        limit, stood_still_s = self.gap_max_s, partial(_stood_still_s, standstills=evidence.standstills)
+        limit, stood_still_s = self.gap_max_s, partial(_stood_still_s, evidence=evidence)
         anomalies: dict[str, Anomaly] = {}  # One for each service. An outage of everything takes precedence.
         doubt = ""
         for (name, access), longest in sorted(gaps.items(), key=lambda item: (item[0][0], item[0][1] or "")):
@@ -231,10 +231,8 @@ def _longest(gaps: Iterable[Gap]) -> Gap | None:
     return max(gaps, key=lambda gap: gap.seconds, default=None)
 
 
-def _stood_still_s(gap: Gap, standstills: Sequence[Standstill]) -> float:
-    first = bisect_left(standstills, gap.start_ns, key=lambda still: still.end_ns)
-    within = standstills[first : bisect_left(standstills, gap.end_ns, key=lambda still: still.time_ns)]
-    return sum(min(still.end_ns, gap.end_ns) - max(still.time_ns, gap.start_ns) for still in within) / _NANOSECONDS
+def _stood_still_s(gap: Gap, evidence: Evidence) -> float:
+    return evidence.stalled_ns(gap.start_ns, gap.end_ns) / _NANOSECONDS
 
 
 def _all_gaps(service: _Service, faults: Iterable[FaultEvent], end_ns: int) -> Iterator[Gap]:

@@ -7,6 +7,7 @@ UNKNOWN. A checker that had nothing to examine is "not checked", which never cou
 from __future__ import annotations
 
 import traceback
+from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -106,6 +107,12 @@ class Evidence:
     duration_ns: int = 0  # length of the phase with faults, from time 0
     standstills: Sequence[Standstill] = ()  # in the order of time
     assertions: Sequence[Assertion] = ()  # those in the system's own code
+
+    def stalled_ns(self, begin_ns: int, end_ns: int) -> int:
+        """Return for how much of this interval the harness was stalled."""
+        first = bisect_left(self.standstills, begin_ns, key=lambda still: still.end_ns)
+        beyond = bisect_left(self.standstills, end_ns, key=lambda still: still.time_ns)
+        return sum(min(still.end_ns, end_ns) - max(still.time_ns, begin_ns) for still in self.standstills[first:beyond])
 
 
 class Checker(Protocol):

@@ -4,7 +4,7 @@ A replica's position is its applied index or, if the system reports none, the di
 show that a slow replica never catches up, so a replica that still advances is UNKNOWN.
 
 Invariant: a replica is reported only if it responded, in one incarnation, with the same position for `STUCK_S` seconds
-after the faults, while another replica was ahead of it. Time in which the harness was stalled does not count.
+after the faults, while a replica was or had been ahead of it. Time in which the harness was stalled does not count.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
@@ -49,6 +49,8 @@ class CatchUp:
         for group, by_node in groups.items():
             if (reference := self._reference(list(by_node.values()), has_leaders=group in led)) is None:
                 continue
+            if not self.rolls_back and (relapse := _relapse(reference, evidence)):
+                stuck.append(relapse)
             committed = committed_by_leader([samples[-1] for samples in by_node.values()])
             for samples in by_node.values():
                 if samples is reference:
@@ -58,7 +60,7 @@ class CatchUp:
                     continue
                 if anomaly := _lag(samples, reference, evidence):
                     (stuck if anomaly.name == "replica-stuck" else behind).append(anomaly)
-        if not compared:
+        if not (compared or stuck):
             return Verdict.skipped(self.name, "no leader and follower reported their state after the faults")
         found = Findings(self.name, stuck, by_key=True)
         return found.verdict({"replicas": compared}, doubt="; ".join(anomaly.message for anomaly in behind))
@@ -83,6 +85,41 @@ def _has_reached(replica: StatusSample, reference: StatusSample) -> bool:
     return replica.last_applied >= reference.last_applied
 
 
+def _observed_s(begin_ns: int, end_ns: int, evidence: Evidence) -> float:
+    """Return the seconds of this interval in which the harness was running."""
+    return (end_ns - begin_ns - evidence.stalled_ns(begin_ns, end_ns)) / _NANOSECONDS
+
+
+def _motionless(replica: Sequence[StatusSample]) -> list[StatusSample]:
+    """Return a replica's samples since its position or its incarnation last changed."""
+    final = (_position(replica[-1]), replica[-1].incarnation)
+    newest_first = takewhile(lambda sample: (_position(sample), sample.incarnation) == final, reversed(replica))
+    return list(newest_first)[::-1]
+
+
+def _relapse(replica: Sequence[StatusSample], evidence: Evidence) -> Anomaly | None:
+    """Return an anomaly if the replica does not apply committed entries that its group had applied before.
+
+    A commit index alone proves nothing, because some systems do not count every kind of entry as applied.
+    """
+    last = replica[-1]
+    applied = last.last_applied
+    once_applied = max(sample.last_applied or 0 for sample in evidence.statuses if sample.group == last.group)
+    if applied is None or applied >= once_applied:
+        return None
+    with_backlog = [sample for sample in _motionless(replica) if (sample.commit_index or 0) >= once_applied]
+    seconds = _observed_s(with_backlog[0].time_ns, last.time_ns, evidence) if with_backlog else 0
+    if seconds < STUCK_S:
+        return None
+    message = (
+        f"no node ended beyond the applied index {applied}, although {once_applied} had been applied before; node "
+        f"{last.node} knew it to be committed, and had made no progress for {seconds:.0f} s after the last fault"
+    )
+    return Anomaly(
+        name="replica-stuck", message=message, key=last.group, node=last.node, time_ns=with_backlog[0].time_ns
+    )
+
+
 def _lag(replica: Sequence[StatusSample], reference: Sequence[StatusSample], evidence: Evidence) -> Anomaly | None:
     """Return an anomaly if the replica was behind the reference at the end of the run, or else None.
 
@@ -94,15 +131,9 @@ def _lag(replica: Sequence[StatusSample], reference: Sequence[StatusSample], evi
     recent = [sample for sample in reference if sample.time_ns >= recent_ns]
     if any(_has_reached(last, sample) for sample in recent):
         return None
-    since_ns = last.time_ns
-    for sample in reversed(replica):
-        if (_position(sample), sample.incarnation) != (_position(last), last.incarnation):
-            break
-        since_ns = sample.time_ns
     overtaken = (later.time_ns for sample, later in pairwise(reference) if _has_reached(last, sample))
-    since_ns = max([since_ns, *overtaken])
-    stalled_ns = sum(still.end_ns - still.time_ns for still in evidence.standstills if still.end_ns > since_ns)
-    seconds = (last.time_ns - since_ns - stalled_ns) / _NANOSECONDS
+    since_ns = max([_motionless(replica)[0].time_ns, *overtaken])
+    seconds = _observed_s(since_ns, last.time_ns, evidence)
     what = "digest" if last.last_applied is None else "applied index"
     ahead = reference[-1]
     other = f"the leader, node {ahead.node}," if ahead.role == "leader" else f"node {ahead.node}"
