@@ -300,7 +300,9 @@ def faults_page() -> Iterator[str]:
     yield "## Settings"
     yield (
         'If a fault that cuts links has `mode = "hold"`, the blocked bytes are delivered when the fault ends, as TCP '
-        'does after a partition. With `mode = "reset"`, the fault resets the connections instead.'
+        'does after a partition. With `mode = "reset"`, the fault resets the connections instead. Under '
+        "`--env exact`, each connection waits up to `resume_ms` before its first held message, and less before each of "
+        "the next few. A node then acts on old messages before it gets the newer ones."
     )
     notes = {name: " ".join(after_first_paragraph(faults.by_name(name)).split()) for name in faults.names()}
     yield "\n".join(f"- **`{name}`**: {note}" for name, note in notes.items() if note)

@@ -24,7 +24,7 @@ from operator import add
 from typing import Final, NamedTuple
 
 from seatrial.checkers.access import Access, access_of
-from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.history import FaultEvent, History, Json, Op, OpType
@@ -232,7 +232,7 @@ def _longest(gaps: Iterable[Gap]) -> Gap | None:
 
 
 def _stood_still_s(gap: Gap, evidence: Evidence) -> float:
-    return evidence.stalled_ns(gap.start_ns, gap.end_ns) / _NANOSECONDS
+    return stalled_ns(evidence, gap.start_ns, gap.end_ns) / _NANOSECONDS
 
 
 def _all_gaps(service: _Service, faults: Iterable[FaultEvent], end_ns: int) -> Iterator[Gap]:

@@ -108,11 +108,12 @@ class Evidence:
     standstills: Sequence[Standstill] = ()  # in the order of time
     assertions: Sequence[Assertion] = ()  # those in the system's own code
 
-    def stalled_ns(self, begin_ns: int, end_ns: int) -> int:
-        """Return for how much of this interval the harness was stalled."""
-        first = bisect_left(self.standstills, begin_ns, key=lambda still: still.end_ns)
-        beyond = bisect_left(self.standstills, end_ns, key=lambda still: still.time_ns)
-        return sum(min(still.end_ns, end_ns) - max(still.time_ns, begin_ns) for still in self.standstills[first:beyond])
+
+def stalled_ns(evidence: Evidence, begin_ns: int, end_ns: int) -> int:
+    """Return for how much of this interval the harness was stalled."""
+    first = bisect_left(evidence.standstills, begin_ns, key=lambda still: still.end_ns)
+    beyond = bisect_left(evidence.standstills, end_ns, key=lambda still: still.time_ns)
+    return sum(min(still.end_ns, end_ns) - max(still.time_ns, begin_ns) for still in evidence.standstills[first:beyond])
 
 
 class Checker(Protocol):

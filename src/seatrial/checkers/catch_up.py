@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from typing import Final
 
-from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.history import StatusSample
 from seatrial.inputs.idle_leader import committed_by_leader, has_applied
@@ -87,7 +87,7 @@ def _has_reached(replica: StatusSample, reference: StatusSample) -> bool:
 
 def _observed_s(begin_ns: int, end_ns: int, evidence: Evidence) -> float:
     """Return the seconds of this interval in which the harness was running."""
-    return (end_ns - begin_ns - evidence.stalled_ns(begin_ns, end_ns)) / _NANOSECONDS
+    return (end_ns - begin_ns - stalled_ns(evidence, begin_ns, end_ns)) / _NANOSECONDS
 
 
 def _motionless(replica: Sequence[StatusSample]) -> list[StatusSample]:

@@ -261,7 +261,7 @@ OPERATIONS: Final[Mapping[str, str]] = {
 _OVER_THE_RUN: Final[Mapping[str, str]] = {
     RaftInvariants().name: "Raft's safety properties in the nodes' status: leaders, terms, commit and applied indexes",
     ReplicaEquality().name: "equal states at equal applied indexes, and all replicas caught up at the end",
-    CatchUp().name: "after the faults, no replica stays behind the others without making progress",
+    CatchUp().name: "after the faults, no replica stays behind the others, or its own past, without progress",
     Availability().name: "longest time without an acknowledgement under a connected majority; recovery after faults",
 }
 

@@ -38,6 +38,7 @@ NO_TRAFFIC = "no_traffic"
 SEVERING = frozenset({"hold", "timeout", "reset_peer"})
 CLIENTS = 0
 SHARE = "percent"  # an attribute that limits a fault to this percentage of the traffic, if the network can do that
+RESUME = "resume"  # an attribute that spreads the delivery of held traffic over time, if the network can do that
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,6 +270,7 @@ class Links:
     ) -> None:
         attributes = dict(attributes)
         toxicity = attributes.pop(SHARE, 100) / 100
+        attributes.pop(RESUME, None)
 
         async def add(link: Link, place: ToxicPosition, name: str) -> None:
             # Record the toxic before adding it, because a cancelled request may still take effect.

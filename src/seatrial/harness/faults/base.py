@@ -402,6 +402,11 @@ def log_uniform(limits: tuple[float, float], rng: Rng) -> float:
     return low * math.pow(high / low, rng.random())
 
 
+def storm_delay_ms(failovers: tuple[float, float], failover_ms: float, rng: Rng) -> int:
+    """Return a delay of at least 1 ms, drawn log-uniformly from a range of multiples of the failover time."""
+    return max(1, round(failover_ms * log_uniform(failovers, rng)))
+
+
 def node_names(targets: Sequence[int]) -> str:
     """Format node numbers, as in "node 1", "nodes 1 and 3" or "nodes 1, 2 and 3"."""
     names = [str(node) for node in targets]

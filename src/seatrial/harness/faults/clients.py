@@ -28,9 +28,7 @@ class CutClients(Cut):
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        return f"cut clients off from {node_names(targets)} ({self.mode})", cluster.cut_links(
-            _links(targets), self.mode
-        )
+        return f"cut clients off from {node_names(targets)} ({self.mode})", self._cut(cluster, _links(targets))
 
 
 class SlowClients(Latency):

@@ -26,9 +26,9 @@ from seatrial.harness.faults.base import (
     Effect,
     Fault,
     Period,
-    log_uniform,
     node_names,
     start_again,
+    storm_delay_ms,
 )
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.durations import format_ms
@@ -64,7 +64,7 @@ class SlowDisk(Fault):
 
     @classmethod
     def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
-        return {"delay_ms": max(1, round(failover_ms * log_uniform(STORM_SYNC_DELAY, rng)))}
+        return {"delay_ms": storm_delay_ms(STORM_SYNC_DELAY, failover_ms, rng)}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"each sync of {node_names(nodes)} takes {self.delay_ms:g} ms more")

@@ -18,8 +18,8 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster, CutMode, LinkContext
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.links import LinkFault
-from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, log_uniform, node_names
+from seatrial.harness.cluster.links import RESUME, LinkFault
+from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, log_uniform, node_names, storm_delay_ms
 from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.fault_traits import Trait
@@ -27,6 +27,7 @@ from seatrial.inputs.fault_traits import Trait
 SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
 # The ranges of a storm's settings. The times are in failover times.
 STORM_LATENCY = (0.003, 0.08)
+STORM_RESUME = (0.005, 0.15)
 STORM_REORDER_DELAY = (0.2, 1.2)
 STORM_REORDER_PERCENT = (3, 50)
 
@@ -55,10 +56,18 @@ class NetworkFault(Fault):
         effect.bit = fault.bit
 
 
-class Cut(NetworkFault):
+class _Resuming(NetworkFault, kw_only=True):
+    """Holds the setting that is keyword-only, so that it follows the positional settings of each kind of cut."""
+
+    resume_ms: _WholeMs = 0
+
+
+class Cut(_Resuming):
     """The base class of faults that cut links between nodes.
 
     With the `mode` "hold", traffic is buffered and delivered when the cut ends. With "reset", connections are reset.
+    Under --env exact, each connection takes up to `resume_ms` to deliver its first held message, and less for each of
+    the next few. A node then acts on old messages before it gets the newer ones.
     """
 
     mode: CutMode = "hold"
@@ -69,7 +78,13 @@ class Cut(NetworkFault):
 
     @classmethod
     def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
-        return {**cls.draw(rng), "mode": rng.choice(("reset", "hold"))}
+        mode = rng.choice(("reset", "hold"))
+        return {**cls.draw(rng), "mode": mode, "resume_ms": storm_delay_ms(STORM_RESUME, failover_ms, rng)}
+
+    def _cut(self, cluster: Cluster, links: Sequence[Link]) -> LinkContext:
+        if self.mode == "hold" and self.resume_ms:
+            return cluster.links.applied("hold", {RESUME: self.resume_ms}, links)
+        return cluster.cut_links(links, mode=self.mode)
 
 
 class Partition(Cut):
@@ -91,9 +106,10 @@ class Partition(Cut):
         if peers := (cluster.driver.named_nodes[self.peer],) if self.peer else self.peers:
             links = with_peers(permutations(dict.fromkeys((*targets, *peers)), 2), targets, peers)
             description = f"partition {node_names(targets)} from {self.peer or node_names(peers)} ({self.mode})"
-            return description, cluster.cut_links(links, mode=self.mode)
+            return description, self._cut(cluster, links)
         rest = node_names(cluster.others(*targets))
-        return f"partition {node_names(targets)} from {rest} ({self.mode})", cluster.partition(targets, mode=self.mode)
+        description = f"partition {node_names(targets)} from {rest} ({self.mode})"
+        return description, self._cut(cluster, cluster.links_between(targets))
 
 
 class Isolate(Cut):
@@ -104,7 +120,7 @@ class Isolate(Cut):
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         links = cluster.links_between(*([node] for node in targets))
-        return f"isolate {node_names(targets)} ({self.mode})", cluster.cut_links(links, mode=self.mode)
+        return f"isolate {node_names(targets)} ({self.mode})", self._cut(cluster, links)
 
 
 class OneWayCut(Cut):
@@ -126,14 +142,15 @@ class OneWayCut(Cut):
     @classmethod
     def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
         # A reset affects both directions, so it would only repeat `isolate`.
-        return {"direction": rng.choice(("out", "in", "in")), "mode": "hold"}
+        direction = rng.choice(("out", "in", "in"))
+        return {**super().draw_for_storm(rng, failover_ms), "direction": direction, "mode": "hold"}
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         end = 0 if self.direction == "out" else 1
         links = [link for link in cluster.links_between(*([node] for node in targets)) if link[end] in targets]
         what = "the traffic from" if self.direction == "out" else "the traffic to"
         description = f"cut {what} {_ends(targets, self.peers)} ({self.mode})"
-        return description, cluster.cut_links(with_peers(links, targets, self.peers), mode=self.mode)
+        return description, self._cut(cluster, with_peers(links, targets, self.peers))
 
 
 class Latency(NetworkFault):
@@ -153,7 +170,7 @@ class Latency(NetworkFault):
 
     @classmethod
     def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
-        latency_ms = max(1, round(failover_ms * log_uniform(STORM_LATENCY, rng)))
+        latency_ms = storm_delay_ms(STORM_LATENCY, failover_ms, rng)
         return {"latency_ms": latency_ms, "jitter_ms": latency_ms}
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
@@ -184,7 +201,7 @@ class Reorder(NetworkFault):
 
     @classmethod
     def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
-        delay_ms = max(1, round(failover_ms * log_uniform(STORM_REORDER_DELAY, rng)))
+        delay_ms = storm_delay_ms(STORM_REORDER_DELAY, failover_ms, rng)
         return {"percent": round(log_uniform(STORM_REORDER_PERCENT, rng)), "delay_ms": delay_ms}
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
@@ -320,7 +337,7 @@ class Bridge(Cut):
         far = node_names(cluster.others(bridge, *targets))
         links = [link for link in cluster.links_between(targets) if bridge not in link]
         description = f"split {node_names(targets)} from {far}; node {bridge} reaches both ({self.mode})"
-        return description, cluster.cut_links(links, mode=self.mode)
+        return description, self._cut(cluster, links)
 
 
 class MajoritiesRing(Cut):
@@ -334,7 +351,7 @@ class MajoritiesRing(Cut):
         ring = list(cluster.nodes if len(cluster.nodes) >= self.nodes_min else cluster.all_nodes)
         rng.shuffle(ring)
         description = f"ring of majorities {' - '.join(map(str, ring))} ({self.mode})"
-        return description, cluster.cut_links(links_across_ring(ring), mode=self.mode)
+        return description, self._cut(cluster, links_across_ring(ring))
 
 
 def links_touching(cluster: Cluster, targets: Sequence[int]) -> tuple[Link, ...]:

@@ -29,8 +29,10 @@ ANY_TIME: Final = (0.002, 0.4)
 BRIEF: Final = (0.0015, 0.06)
 SHORT: Final = (0.03, 0.3)
 LONG: Final = (0.3, 1.5)
+VERY_LONG: Final = (1.2, 3.0)
 UNTIL_NEEDED: Final = (3.0, 3.0)  # Such an outage usually ends because a later one has cost the majority.
-PERIODS: Final = ((0.4, 1.0), (0.7, 1.8), (1.5, 4.0))
+LONGEST_PERIOD: Final = (1.5, 4.0)
+PERIODS: Final = ((0.4, 1.0), (0.7, 1.8), LONGEST_PERIOD)
 
 
 def _is_outage(fault: type[Fault]) -> bool:
@@ -171,6 +173,16 @@ _LEADER_LOSES_A_DIRECTION: Final = Pattern(
     delays=[SOON],
     durations=[LONG],
 )
+# A node that sends an unusual message gets the responses late, when they may be outdated.
+_RESPONSES_ARE_LATE: Final = Pattern(
+    share=1,
+    cue=CueKind.MESSAGE,
+    faults=(_cuts_one_direction, _cuts_one_direction, _breaks_connections),
+    aims=[Aim.NODE],
+    chances=(0.1, 0.2),
+    delays=(AT_ONCE, AT_ONCE, AT_ONCE, SOON),
+    durations=[VERY_LONG],
+)
 # A follower that has just returned fails again, while it catches up.
 _RELAPSE: Final = Pattern(
     share=0.7,
@@ -248,6 +260,23 @@ BEATS: Final = (
             *_around_the_leader(CueKind.COMMIT),
             _RELAPSE,
             *_AT_RARE_LINES,
+        ],
+    ),
+    Beat(  # Outages are few, so that each runs its course, and what it holds back arrives several elections late.
+        weight=3,
+        load=(0.25, 0.7),
+        slowdown=0.3,
+        patterns=[
+            Pattern(
+                share=1,
+                cue=CueKind.CLOCK,
+                faults=LEADER_OUTAGES,
+                aims=[Aim.LEADER],
+                delays=[LONGEST_PERIOD],
+                durations=[LONG],
+            ),
+            _RESPONSES_ARE_LATE,
+            _LEADER_LOSES_A_DIRECTION,
         ],
     ),
     Beat(  # The leader is spared, because an election would discard any wrong idea that it has of a follower.

@@ -10,6 +10,8 @@ import pytest
 NODE = Path(__file__).with_name("programs") / "numbered_messages.py"
 TEST = """
 import asyncio, json, pytest
+from seatrial.env import Rng
+from seatrial.harness.faults.network import OneWayCut
 
 async def ask(cluster, node, word):
     reader, writer = await asyncio.open_connection(*cluster.addresses(node).address())
@@ -43,6 +45,18 @@ async def test_messages(cluster):
     assert udp != sorted(udp)
     assert len(set(udp)) == 200 - fault.evidence["packets_dropped"] < 200
     assert len(udp) - len(set(udp)) == fault.evidence["packets_duplicated"] > 0
+
+@pytest.mark.cluster(system="{system}", nodes=2)
+@pytest.mark.parametrize("resume_ms", [0, 500])
+async def test_held_messages(cluster, resume_ms):
+    _, cut = OneWayCut(resume_ms=resume_ms).begin(cluster, Rng(1), (1,))
+    async with cut:
+        await ask(cluster, 1, b"send")
+    await asyncio.sleep(2)
+    received = json.loads(await ask(cluster, 2, b"show"))
+    for first in (0, 1):
+        assert [number for number in received["tcp"] if number % 2 == first] == list(range(first, 200, 2))
+    assert (received["times"][-1] - received["times"][0] > 0.2) == bool(resume_ms)
 """
 
 

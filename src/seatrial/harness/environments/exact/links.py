@@ -13,7 +13,7 @@ from itertools import permutations
 from typing import Final
 
 from seatrial.harness.cluster.connectivity import Cuts, Link
-from seatrial.harness.cluster.links import CLIENTS, SEVERING, SHARE, LinkFault, Links, count
+from seatrial.harness.cluster.links import CLIENTS, RESUME, SEVERING, SHARE, LinkFault, Links, count
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.environments.exact.control import LinkCounter, LinkSetting, Request, control
 
@@ -126,7 +126,9 @@ def _settings(kind: str, attributes: Mapping[str, int | float]) -> dict[LinkSett
         return {LinkSetting.LATENCY: int(latency_ms * 1e6), LinkSetting.JITTER: int(jitter_ms * 1e6)}
     if kind == "bandwidth":
         return {LinkSetting.RATE: max(1, int(attributes["rate"] * 1000))}
-    return {LinkSetting.RESETS if kind == "reset_peer" else LinkSetting.HELD: 1}
+    if kind == "reset_peer":
+        return {LinkSetting.RESETS: 1}
+    return {LinkSetting.HELD: 1, LinkSetting.RESUME: int(attributes.get(RESUME, 0) * 1e6)}
 
 
 def _counters(kind: str, link: Link) -> Counter[str]:

@@ -15,7 +15,7 @@ datagrams.bind((host, port))
 selector = selectors.DefaultSelector()
 selector.register(listener, selectors.EVENT_READ)
 selector.register(datagrams, selectors.EVENT_READ)
-received = {"tcp": [], "udp": []}
+received = {"tcp": [], "udp": [], "times": []}
 
 
 def send():
@@ -35,11 +35,12 @@ while True:
             received["udp"].append(int(datagrams.recv(4)))
         elif (data := key.fileobj.recv(4)).strip().isdigit():
             received["tcp"].append(int(data))
+            received["times"].append(time.monotonic())
         else:
             if data == b"send":
                 send()
             if data == b"show":
                 key.fileobj.sendall(json.dumps(received).encode())
-                received = {"tcp": [], "udp": []}
+                received = {"tcp": [], "udp": [], "times": []}
             selector.unregister(key.fileobj)
             key.fileobj.close()

@@ -43,6 +43,7 @@ typedef enum {
     LINK_RATE,
     LINK_STRAGGLERS, /* The share of the messages that are late, in millionths. */
     LINK_STRAGGLE,   /* Their longest delay. */
+    LINK_RESUME,     /* The longest time from the end of a hold to the first delivery on a connection. */
     LINK_SETTINGS
 } LinkSetting;
 typedef enum {

@@ -10,6 +10,7 @@
 #define WINDOW_BYTES (4l << 20) /* The engine stops reading from a sender that is this far ahead. */
 #define SEGMENT_BYTES (1 << 16)
 #define FULL_RETRY_NS MILLISECOND
+#define PAUSES_MAX 8 /* The rest of a backlog arrives at once. */
 
 typedef enum { DATA, FINISH, RESET } Kind;
 
@@ -19,6 +20,7 @@ typedef struct Segment {
     u64 due, message;
     size_t size, delivered;
     u64 sent_at;
+    u64 pause; /* How long it waits at the head of the queue, once a cut link is restored. */
     bool was_held, was_stalled; /* By a cut link; by a receiver that does not read. */
     char data[];
 } Segment;
@@ -322,17 +324,33 @@ static bool deliver(Segment *segment, End *to) {
     return !segment->was_stalled;
 }
 
-static void deliver_from(End *end) {
+/* As in TCP's slow start, the pauses between the held segments get shorter. */
+static void hold_segments(End *end) {
     Link *link = end->link;
-    if (link->settings[LINK_HELD]) {
-        if (end->last->was_held) return;
-        for (Segment *segment = end->first; segment; segment = segment->next) {
-            if (!segment->was_held) link->counters[BYTES_HELD] += segment->size;
-            segment->was_held = true;
-        }
+    u64 position = 0, resume = link->settings[LINK_RESUME];
+    if (end->last->was_held) return;
+    for (Segment *segment = end->first; segment; segment = segment->next) {
+        position++;
+        if (segment->was_held) continue;
+        segment->was_held = true;
+        link->counters[BYTES_HELD] += segment->size;
+        if (resume && position <= PAUSES_MAX) segment->pause = draw(NETWORK, resume) / position;
+    }
+}
+
+/* Begin the pause of the segment at the head of a queue, if it has one, and return whether the segment is due. */
+static bool is_due(Segment *segment) {
+    if (segment->pause) segment->due = MAX(segment->due, NOW + segment->pause);
+    segment->pause = 0;
+    return segment->due <= NOW;
+}
+
+static void deliver_from(End *end) {
+    if (end->link->settings[LINK_HELD]) {
+        hold_segments(end);
         return;
     }
-    while (end->first && end->first->due <= NOW) {
+    while (end->first && is_due(end->first)) {
         if (!deliver(end->first, end->other)) break;
         dequeue(end);
     }
