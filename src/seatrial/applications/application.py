@@ -149,7 +149,10 @@ class Applications:
         return explored
 
     def exported_proxies(self) -> list[DatabaseProxy]:
-        """Return this database's proxies in the form in which another cluster can inject faults and run queries."""
+        """Return copies of this cluster's database proxies, for another cluster to inject faults and run queries.
+
+        The database is not a node of that cluster, so each copy has no `node`, and has a function that queries it.
+        """
         select = partial(ask_database, self._cluster)
         return [replace(proxy, node=None, select=select) for proxy in self._cluster.database_proxies]
 
@@ -235,21 +238,24 @@ class Applications:
         return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
 
     async def _require_effects(self, verdict: Verdict, kinds: Sequence[str], first_input_ms: int) -> Verdict:
-        """Turn VALID into UNKNOWN if a kind of fault has had no effect. An active fault's evidence is read now."""
+        """Turn VALID into UNKNOWN if a kind of fault has had no effect.
+
+        A kind whose effect cannot be known until it is healed is only reported as untested.
+        """
         # Faults count from the first input record, or from the beginning if there was none (`first_input_ms` is 0).
         since_ns = self._records.recorder.since_begin_ns(1000 * first_input_ms) if first_input_ms else self._began_ns
-        active = await self._faults.as_if_healed()
-        faults = faults_since([*self._records.faults, *active], since_ns)
+        active_faults = await self._faults.as_if_healed()  # This reads their evidence, but does not heal them.
+        faults = faults_since([*self._records.faults, *active_faults], since_ns)
         # `bit` is whether a fault took effect, or None if that is not known yet.
         effective_kinds = {event.fault for event in faults if event.bit}
-        # The evidence of some faults can be read only once they are healed.
-        undecided_kinds = {event.fault for event in active if event.bit is None} - effective_kinds
+        undecided_kinds = {event.fault for event in active_faults if event.bit is None} - effective_kinds
         if undecided_kinds:
             advice = "it is still active; heal it before the check"
             verdict = with_untested(verdict, {f"the effects of {kind}": advice for kind in sorted(undecided_kinds)})
-        faults = [event for event in faults if event.fault not in undecided_kinds]
-        kinds = [kind for kind in kinds if kind not in undecided_kinds]
-        problem = ineffective_faults(faults, kinds, self._records.now_ns(), "while the application was working")
+        decided_faults = [event for event in faults if event.fault not in undecided_kinds]
+        decided_kinds = [kind for kind in kinds if kind not in undecided_kinds]
+        now_ns = self._records.now_ns()
+        problem = ineffective_faults(decided_faults, decided_kinds, now_ns, "while the application was working")
         return unless_untested(verdict, problem)
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:

@@ -142,7 +142,7 @@ class RequestBench:
                     sending.result()
                 is_hit = await holds_within(max(self.shape.settle_s, RECOVERY_S_MIN), lambda: _has_hit(toxic))
                 if is_hit and is_shared:
-                    await self._until_caught(number, sending)
+                    await self._wait_for_request_to_meet_fault(number, sending)
                     await toxic.stop_hitting()
                 if is_hit:
                     await self._follow_up(experiment, toxic, sending)
@@ -153,11 +153,11 @@ class RequestBench:
         await self._until_finished(RECOVERY_S_MIN, QUIET_S)
         return is_hit
 
-    async def _until_caught(self, number: int, sending: asyncio.Task[None]) -> None:
+    async def _wait_for_request_to_meet_fault(self, number: int, sending: asyncio.Task[None]) -> None:
         """Wait until request `number` has failed once, has finished, or has had time to reach all its commits.
 
-        This is needed if the application also commits the same transaction by itself, because the first commit that the
-        fault hits may then not be the request's.
+        The application may also commit the same transaction without a request. The fault's first hit may then not be
+        the request's commit, so the caller keeps the fault active during this wait.
         """
 
         async def has_begun() -> bool:
@@ -168,7 +168,8 @@ class RequestBench:
 
         # A timeout is not an error here, because the fault may be holding the request.
         await holds_within(START_TIMEOUT_S, has_begun)
-        await holds_within(REACH_S_MIN + 3 * self.slowest_s, has_finished_or_failed)
+        time_for_all_commits_s = REACH_S_MIN + 3 * self.slowest_s  # well above the slowest request without a fault
+        await holds_within(time_for_all_commits_s, has_finished_or_failed)
         if self.is_acknowledged():  # A background job may still have commits to make.
             await self._until_finished(RECOVERY_S_MIN, quiet_s=0)
 

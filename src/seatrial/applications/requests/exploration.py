@@ -49,8 +49,8 @@ class RequestExploration:
         self._progress = progress
         self._usual = Counter[str]()  # the commits of a request without a fault
         self._earlier_effects = Counter[str]()  # those from before the first fault
-        self._own_effects: set[str] = set()  # those that the application repeats by itself
-        self._can_tell_strays = True
+        self._background_effects: set[str] = set()  # those that the application repeats by itself
+        self._can_attribute_strays = True
         self._log = bench.log
 
     async def run(self) -> Explored:
@@ -100,11 +100,11 @@ class RequestExploration:
             effects.append(bench.outcome.total)
         await self._require_invariant()
         self._earlier_effects = effects[-1]
-        own_effects = set(self._strays(bench.outcome, effects[0]))
-        if own_effects - effects[0].keys():
-            self._can_tell_strays = False
+        background_effects = set(self._strays(bench.outcome, effects[0]))
+        if background_effects - effects[0].keys():
+            self._can_attribute_strays = False
             self._log.untested["effects without a request"] = "`results` gains them without a fault too"
-        self._own_effects = own_effects
+        self._background_effects = background_effects
         for name in recordings[-1]:
             if count := min(recording[name] for recording in recordings[1:]):
                 self._usual[name] = 1 if name in bench.idle_names else count
@@ -143,13 +143,14 @@ class RequestExploration:
     def _strays(self, outcome: ObservedEffects, earlier: Counter[str]) -> list[str]:
         """Return the effects that have appeared since `earlier`, and belong to no request.
 
-        Return [] if the application produces such effects even without a fault, because their cause is then unknown.
+        Known background effects are omitted. Return [] if new effects appear even without a fault, because none can
+        then be attributed to a fault.
         """
-        if not self._can_tell_strays:
+        if not self._can_attribute_strays:
             return []
         # A request's effect is named by the request's number.
         request_numbers = set(map(str, self._bench.requests.sent))
-        expected = self._own_effects | request_numbers
+        expected = self._background_effects | request_numbers
         new_effects = outcome.total - earlier
         return [effect for effect in new_effects if effect not in expected]
 
@@ -181,7 +182,7 @@ class RequestExploration:
             outcome, further = await self._survey()
             if await self._explore(further):
                 outcome, _ = await self._survey()
-            outcome = await self._complete(outcome)
+            outcome = await self._repeat_incomplete(outcome)
             await self._check_invariant()
         except ClusterError as error:  # The findings so far are still valid.
             self._log.problems.append(str(error))
@@ -190,7 +191,7 @@ class RequestExploration:
             return await read_outcome(bench.cluster, bench.shape)
         return outcome
 
-    async def _complete(self, outcome: ObservedEffects) -> ObservedEffects:
+    async def _repeat_incomplete(self, outcome: ObservedEffects) -> ObservedEffects:
         """Repeat the requests that the faults have left incomplete, and return the final outcome."""
         bench = self._bench
         sent = bench.requests.sent
@@ -199,13 +200,13 @@ class RequestExploration:
             return outcome
         self._progress(f"repeating {plural(len(numbers), 'incomplete request')}")
         await bench.requests.repeat(numbers, max(bench.shape.settle_s, COMPLETION_S_MIN), bench.http)
-        # Send one new request. Only if the application serves it can a failed repeat be blamed on the faults' damage.
+        # Send a new request to check that the application works. Otherwise a failed repeat proves nothing.
         await bench.record(RECOVERY_S_MIN, quiet_s=0)
         if not bench.is_acknowledged():
             raise ClusterError(f"the application acknowledged no request after the faults: {bench.last.error}")
         for number in numbers:
             request = sent[number]
-            # A deferred request was told to come back later, so it may still complete.
+            # A request that still fails will never complete, unless its response asked for a later retry (deferred).
             request.is_abandoned = request.outcome is not OpType.OK and not request.is_deferred
         outcome = await final_outcome(bench.cluster, bench.shape, sent)
         if problem := undecided(sent, outcome, numbers):
@@ -263,7 +264,7 @@ class RequestExploration:
                 self._log.left_work.append(experiment)
             self._log.strays += [(effect, bench.last_number) for effect in self._strays(bench.outcome, before.total)]
             await self._check_invariant()
-            is_alone = (bench.outcome.total - before.total).keys() - self._own_effects <= set(map(str, numbers))
+            is_alone = (bench.outcome.total - before.total).keys() - self._background_effects <= set(map(str, numbers))
             if is_alone and len(numbers) == 1:
                 self._note_differences(await bench.commits() - commits, experiment)
             await self._require_recovery(experiment)

@@ -157,7 +157,8 @@ class RequestFeed:
         """Send an unacknowledged request once more, and update its record."""
         feed, record = self._unacknowledged[number]
         sent = self.sent[number]
-        sent.outcome = OpType.INFO  # An effect no longer contradicts the rejection of the first attempt.
+        # Even if the first attempt was rejected, this one may be applied, so the outcome becomes unknown (INFO).
+        sent.outcome = OpType.INFO
         await _attempt(feed, number, record, http, sent)
 
 

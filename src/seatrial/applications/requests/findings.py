@@ -215,7 +215,7 @@ class _DamageAtCommit:
 
     @property
     def may_be_repaired(self) -> bool:
-        """Whether a background job could still undo the damage. A request that was applied too often stays so."""
+        """Whether a background job could still repair the damage. A surplus effect counts as permanent."""
         return self.name not in ("duplicated", "rejected-but-applied")
 
 
@@ -252,32 +252,37 @@ def _fix(name: str, numbers: Sequence[int], source: Effects, log: ExplorationLog
     """Return the advice for the anomaly `name` of these requests. It depends on where their effects are stored."""
     experiments = [log.experiments[number] for number in numbers if number in log.experiments]
     fix = FIXES[name]
+    may_be_outside_database = not source.is_query  # A function, unlike a query, can report any kind of effect.
     if name == "duplicated" and experiments:
-        # If the first commit failed and an effect remained, the effect is in none of the transactions.
-        survives_rollback = any(
+        # If a request's first commit was prevented, that attempt stored nothing. Its effect thus survived a rollback.
+        first_commit_was_prevented = any(
             experiment.way.prevents_commit and experiment.commit in log.commits[:1] for experiment in experiments
         )
-        if survives_rollback and not source.is_query:
+        if first_commit_was_prevented and may_be_outside_database:
             return FIX_OUTSIDE
         if not experiments[0].commit.is_sql:
             fix = FIX_IN_REDIS
-    # A source that is a function, not a query, may report effects outside the database, which need more advice.
-    return fix if source.is_query else f"{fix} {FIXES_IF_OUTSIDE.get(name, '')}".strip()
+    if may_be_outside_database and name in FIXES_IF_OUTSIDE:
+        return f"{fix} {FIXES_IF_OUTSIDE[name]}"
+    return fix
 
 
 def _strays(explored: Explored) -> Iterator[_DamageAtCommit]:
     """Yield a finding for each commit whose failure reproducibly leaves an effect that belongs to no request.
 
-    An experiment counts only if ATTEMPTS of its requests each left such an effect.
+    An experiment (one fault at one commit) is reproducible if at least ATTEMPTS of its requests left such an effect.
     """
     log = explored.log
     effect_by_request = {}
     for effect, number in log.strays:
         if number is not None and number in log.experiments:
             effect_by_request[number] = effect
-    # An experiment is listed once for each of its requests that left such an effect.
-    experiments = [log.experiments[number] for number in effect_by_request]
-    reproduced = [number for number in effect_by_request if experiments.count(log.experiments[number]) >= ATTEMPTS]
+
+    def is_reproducible(experiment: RequestExperiment) -> bool:
+        requests_with_strays = [number for number in effect_by_request if log.experiments[number] == experiment]
+        return len(requests_with_strays) >= ATTEMPTS
+
+    reproduced = [number for number in effect_by_request if is_reproducible(log.experiments[number])]
     for requests in _by_commit(reproduced, log):
         example = requests[0]
         symptom = f"request {example} left the effect {effect_by_request[example][:80]!r}, which belongs to no request"
@@ -300,11 +305,11 @@ def _cause(finding: _DamageAtCommit, log: ExplorationLog) -> str:
 
 
 def _describe_doubts(doubtful: Sequence[_DamageAtCommit], explored: Explored) -> list[str]:
-    """Describe each finding that a job may still repair, and then how to decide them."""
+    """Describe each finding that a background job may still repair. The last text may end with advice for all."""
     log = explored.log
     doubts = []
     for finding in doubtful:
-        ending = " yet" if finding.name == "lost" else ""
+        ending = " yet" if finding.name == "lost" else ""  # as in "... has no effect yet"
         doubts.append(f"{_cause(finding, log)}, {finding.symptom}{ending}")
     if doubts and explored.outcome.pending is None:  # The user gave no way to count the pending jobs.
         late = f" ({quoted(*log.late_commits)} commits after the response)" if log.late_commits else ""

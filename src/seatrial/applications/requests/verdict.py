@@ -92,28 +92,31 @@ def incomplete(sent: Mapping[int, Sent], outcome: ObservedEffects) -> list[int]:
 
 
 def undecided(sent: Mapping[int, Sent], outcome: ObservedEffects, repeated: Sequence[int]) -> str:
-    """Describe a request that was repeated after the faults and may still complete, or return ""."""
-    for number in incomplete({number: sent[number] for number in repeated}, outcome):
-        # An abandoned request failed although the application worked, so its fate is decided.
-        if not sent[number].is_abandoned:
-            advice = "allow more time to settle" if sent[number].is_deferred else "keep the application running"
-            return f"request {number} has not completed, and its last repeat failed ({sent[number].error}): {advice}"
+    """Describe the first of the `repeated` requests that is incomplete but may still complete, or return ""."""
+    repeated_requests = {number: sent[number] for number in repeated}
+    for number in incomplete(repeated_requests, outcome):
+        request = sent[number]
+        if request.is_abandoned:  # Its repeat failed although the application worked, so it will never complete.
+            continue
+        advice = "allow more time to settle" if request.is_deferred else "keep the application running"
+        return f"request {number} has not completed, and its last repeat failed ({request.error}): {advice}"
     return ""
 
 
 async def final_outcome(cluster: Cluster, shape: Shape, sent: Mapping[int, Sent]) -> ObservedEffects:
     """Read the effects once they have settled. The wait ends early if no late effect could change the verdict."""
 
-    def is_decided(outcome: ObservedEffects) -> bool:
-        wrong_by_source = [
+    def has_lasting_anomaly(outcome: ObservedEffects) -> bool:
+        # For each source, this maps the name of an anomaly to the numbers of the requests that have it.
+        anomalies_by_source = [
             wrong_requests(sent, source.counts, exactly_once=shape.exactly_once) for source in outcome.sources
         ]
-        is_missing = any(wrong["lost"] or NEVER_COMPLETES in wrong for wrong in wrong_by_source)
-        is_wrong = any(any(wrong.values()) for wrong in wrong_by_source)
-        # A missing effect may still arrive, but waiting does not remove a surplus one unless a job is pending.
-        return is_wrong and not is_missing and not outcome.pending
+        seen = {name for anomalies in anomalies_by_source for name, numbers in anomalies.items() if numbers}
+        # A missing effect may still arrive, and a pending job may change any effect.
+        may_still_change = "lost" in seen or NEVER_COMPLETES in seen or bool(outcome.pending)
+        return bool(seen) and not may_still_change
 
-    return await settled_outcome(cluster, shape, is_decided)
+    return await settled_outcome(cluster, shape, has_lasting_anomaly)
 
 
 def with_untested(verdict: Verdict, untested: Mapping[str, str]) -> Verdict:
