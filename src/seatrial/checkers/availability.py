@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate, chain, pairwise
-from operator import add
+from operator import sub
 from typing import Final, NamedTuple
 
 from seatrial.checkers.access import Access, access_of
@@ -79,10 +79,10 @@ class _Service:
         """
         changes = array("i", [0]) * len(self.active)
         for start, end in waits:
-            changes[start] -= 1
-            changes[end] += 1
-        # The running sum of the changes is minus the number of these operations in flight at each position.
-        self.active = array("i", map(add, self.active, accumulate(changes)))
+            changes[start] += 1
+            changes[end] -= 1
+        discounted = accumulate(changes)  # the number of these operations in flight at each position
+        self.active = array("i", map(sub, self.active, discounted))
 
     def end_after(self, end_ns: int) -> int:
         """Return the end of the gap that is open at `end_ns`, the end of the fault phase."""

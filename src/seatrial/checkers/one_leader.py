@@ -40,26 +40,36 @@ class Tenure:
         return max(self.first.time_ns, other.first.time_ns) < min(self.samples[-1].time_ns, other.samples[-1].time_ns)
 
     def is_confirmed(self, history: History, *, terms_lag: bool) -> bool:
-        """Return whether the node really led this term, although the fields of its statuses may lag.
+        """Return whether the node really led this term, although its statuses may mix old and new fields.
 
-        That is so if its election was seen, or if it made progress and a later status repeats the claim.
+        Either its election was seen, or it made progress as the leader and claimed to lead once more afterwards.
+        `terms_lag` is whether this system's new leaders may still report the previous term.
         """
         if self.was_seen_elected:
             return True
         if len(self.samples) < CONFIRMING_SAMPLES:
             return False
-        # Progress is measured up to this status, so that the last status can repeat the claim.
-        last_but_one = self.samples[-2]
-        known_committed = [max(sample.commit_index or 0, sample.last_applied or 0) for sample in self.samples]
-        initial_index = known_committed[0]
-        first_advance = next((index for index in known_committed if index > initial_index), initial_index)
-        # If reported terms lag, the first advance may only commit entries of an earlier term, so it is not progress.
-        inherited_index = first_advance if terms_lag else initial_index
-        later_index = last_but_one.commit_index if last_but_one.last_applied is None else last_but_one.last_applied
-        if later_index is not None:
-            return later_index > inherited_index
-        # The status has no index, so only a write that the node acknowledged can show progress.
-        return _acknowledged_a_write(history, self.first.node, self.first.time_ns, last_but_one.time_ns)
+        before_last_claim = self.samples[-2]
+        return self._made_progress_by(before_last_claim, history, terms_lag=terms_lag)
+
+    def _made_progress_by(self, status: StatusSample, history: History, *, terms_lag: bool) -> bool:
+        """Return whether the node committed a new entry between the start of this tenure and `status`."""
+        reached_index = status.commit_index if status.last_applied is None else status.last_applied
+        if reached_index is None:  # Without an index, only a write that the node acknowledged can show progress.
+            return _acknowledged_a_write(history, self.first.node, self.first.time_ns, status.time_ns)
+        return reached_index > self._last_inherited_index(terms_lag=terms_lag)
+
+    def _last_inherited_index(self, *, terms_lag: bool) -> int:
+        """Return the index up to which the committed entries may be the work of an earlier leader.
+
+        That is the committed index at the start of this tenure. If `terms_lag`, a new leader may commit its
+        predecessor's entries while it still reports the old term, so the index after the first increase is used.
+        """
+        committed_indexes = [max(sample.commit_index or 0, sample.last_applied or 0) for sample in self.samples]
+        initial_index = committed_indexes[0]
+        if not terms_lag:
+            return initial_index
+        return next((index for index in committed_indexes if index > initial_index), initial_index)
 
 
 def _acknowledged_a_write(history: History, node: int, begin_ns: int, end_ns: int) -> bool:
@@ -106,14 +116,17 @@ def _shows_campaign(before: Sequence[StatusSample], leading: StatusSample) -> bo
     term without a leader, and applies nothing.
     """
     campaign = list(takewhile(lambda status: status.term == leading.term, reversed(before)))
-    if not campaign or len(campaign) == len(before):  # The change of term was not seen before the node led.
+    before_campaign = before[: len(before) - len(campaign)]
+    if not campaign or not before_campaign:  # The change of term was not seen before the node led.
         return False
-    earlier = before[-len(campaign) - 1]  # the last status before the campaign
-    if earlier.term is None or earlier.last_applied is None or earlier.incarnation != leading.incarnation:
+    baseline = before_campaign[-1]
+    # The campaign can be compared only with a status of the same process that has a term and an applied index.
+    if baseline.term is None or baseline.last_applied is None or baseline.incarnation != leading.incarnation:
         return False
-    is_idle = all(status.last_applied == earlier.last_applied for status in campaign)
-    has_no_leader = all(status.leader is None and status.role != "leader" for status in campaign)
-    return is_idle and has_no_leader and earlier.term < (leading.term or 0)
+    applied_nothing = all(status.last_applied == baseline.last_applied for status in campaign)
+    knew_no_leader = all(status.leader is None and status.role != "leader" for status in campaign)
+    term_increased = baseline.term < (leading.term or 0)
+    return applied_nothing and knew_no_leader and term_increased
 
 
 def two_leaders(tenures: Sequence[Tenure], *, atomic: bool) -> Iterator[Anomaly]:
@@ -121,15 +134,16 @@ def two_leaders(tenures: Sequence[Tenure], *, atomic: bool) -> Iterator[Anomaly]
 
     `atomic` is whether a status reports its role and its term as of the same moment.
     """
-    terms: dict[str, dict[int | None, list[Tenure]]] = defaultdict(lambda: defaultdict(list))
+    by_group: dict[str, dict[int | None, list[Tenure]]] = defaultdict(lambda: defaultdict(list))
     for tenure in tenures:
-        terms[tenure.first.group][tenure.first.term].append(tenure)
-    for tenures_by_term in terms.values():
-        # If the term never changes, it may not count elections. Then only tenures that overlap are a violation.
-        counts_elections = atomic or len(tenures_by_term) > 1
-        for rivals in tenures_by_term.values():
-            for tenure, other in combinations(rivals, 2):
-                if tenure.first.node != other.first.node and (counts_elections or tenure.overlaps(other)):
+        by_group[tenure.first.group][tenure.first.term].append(tenure)
+    for by_term in by_group.values():
+        # A term that never changes may be a constant that the system reports, which successive leaders share. Then
+        # only simultaneous leaders are a violation. Atomic statuses are trusted to report a real term.
+        is_real_term = atomic or len(by_term) > 1
+        for same_term in by_term.values():
+            for tenure, other in combinations(same_term, 2):
+                if tenure.first.node != other.first.node and (is_real_term or tenure.overlaps(other)):
                     yield _anomaly(tenure.first, other.first)
                     break
 

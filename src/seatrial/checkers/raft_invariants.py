@@ -47,7 +47,7 @@ class RaftInvariants:
         went_back = _went_back(evidence.statuses, evidence.faults)
         found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
         claimed = [] if self.leaders_share_terms else tenures_of(samples)
-        tenures = claimed if self.atomic else self._proven(claimed, evidence)
+        tenures = claimed if self.atomic else self._confirmed_tenures(claimed, evidence)
         found.extend(two_leaders(tenures, atomic=self.atomic))
         if self.atomic:
             found.extend(anomaly for sample in samples for anomaly in _wrong_order_within(sample))
@@ -59,11 +59,12 @@ class RaftInvariants:
             stats["notes"] = [f"one leader per term was not checked: {self._why_no_leader_counts(samples)}"]
         return found.verdict(stats)
 
-    def _proven(self, tenures: Sequence[Tenure], evidence: Evidence) -> list[Tenure]:
+    def _confirmed_tenures(self, tenures: Sequence[Tenure], evidence: Evidence) -> list[Tenure]:
         """Return the tenures in which a node certainly led its term, given that statuses are not atomic."""
-        if self.rolls_back:  # Two branches of the history may give themselves the same number.
+        if self.rolls_back:  # Replicas whose logs have diverged may each choose the same term, so it proves nothing.
             return []
-        # A node that seems to lead two terms with no election between them reports its term later than its role.
+        # If a node went straight from leading one term to leading another, it probably reported its new role first,
+        # with the old term. Any node of this system may then do so.
         terms_lag = any(tenure.was_leader_before for tenure in tenures)
         return [tenure for tenure in tenures if tenure.is_confirmed(evidence.history, terms_lag=terms_lag)]
 

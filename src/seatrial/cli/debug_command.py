@@ -141,18 +141,17 @@ def _recording_of(run: RunDirectory) -> Recording | None:
 
 
 def _before_early_end(recorded: Recording) -> Moment:
-    """Return the moment shortly before the exit that probably ended the run early.
-
-    A start script's commands may fail without harm, so an exit by a signal is preferred.
-    """
+    """Return the moment shortly before the process exit that probably ended the run early, or else the run's start."""
     if not recorded.error_exits:
-        return Moment(0)
+        return Moment(time_ns=0)
     # A negative status is the signal that ended the process. SIGTERM is a request to stop, not a failure.
     by_signal = [exited for exited in recorded.error_exits if exited.status < 0 and exited.status != -signal.SIGTERM]
-    cause = (by_signal or recorded.error_exits)[0]
-    begin_ns = max(cause.started_ns, cause.time_ns - CALLS_BEFORE_NS)
-    begin_ns = min(begin_ns, recorded.elapsed_ns - 1)  # The moment must be before the end of the recording.
-    return Moment(max(0, begin_ns - recorded.origin_ns), cause.node, ", before the failure that ended the run")
+    # Other failures are less likely to be the cause, because a start script's commands may fail without harm.
+    cause = by_signal[0] if by_signal else recorded.error_exits[0]
+    shortly_before_ns = max(cause.started_ns, cause.time_ns - CALLS_BEFORE_NS)
+    last_recorded_ns = recorded.elapsed_ns - 1
+    history_time_ns = min(shortly_before_ns, last_recorded_ns) - recorded.origin_ns
+    return Moment(max(0, history_time_ns), node=cause.node, description=", before the failure that ended the run")
 
 
 def _invocation(run: RunDirectory, number: int) -> Moment:

@@ -197,18 +197,20 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
 
 
 def _needs_exploring(recipe: Recipe, outcome: ExperimentResult) -> bool:
-    """Return whether a finding's replay has passed, but a new exploration must still confirm the fix.
+    """Return whether a new exploration must confirm that a stored finding is fixed. `outcome` is that of its replay.
 
-    A change may only have moved the bug to another point. Exploring a cluster takes many minutes, so there it is enough
-    that the replay has injected its faults.
+    A replay that passes is weak evidence, because a change may only have moved the bug to another point.
     """
     # Serving incomplete data (PARTIAL) is only a remark, which does not count as a failure.
     still_fails = bool(outcome.kinds - {Harm.PARTIAL})
-    # `recipe.replays` is whether a replay reproduced the finding when it was stored.
-    if still_fails or _is_remark(recipe) or not recipe.replays:
+    replay_once_failed = recipe.replays  # If it passed even when the finding was stored, a pass now shows no fix.
+    if still_fails or _is_remark(recipe) or not replay_once_failed:
         return False
-    # `outcome.reached` is whether the replay got to the points at which its faults are injected.
-    return recipe.subject.nodes == 1 or not outcome.reached
+    if recipe.subject.nodes == 1:
+        return True
+    # Exploring a cluster takes many minutes, so its replay is trusted if it got as far as injecting the faults.
+    injected_its_faults = outcome.reached
+    return not injected_its_faults
 
 
 def _is_remark(recipe: Recipe) -> bool:
@@ -216,19 +218,21 @@ def _is_remark(recipe: Recipe) -> bool:
 
 
 def _explore_again(subject: Subject, recipe: Recipe, *, quiet: bool) -> dict[str, Any]:
-    """Explore the phases of a finding with its kinds of fault, and return the verdict on the fix."""
-    modes = {fault.mode for fault in recipe.trail}
-    # A fault that is not live is computed from recorded file operations. The fix may have removed the sync or the long
-    # write that such a fault needs, so plain power failures are explored too.
-    if any(not fault.is_live and fault.mode not in ("kill", *CORRUPTIONS) for fault in recipe.trail):
+    """Check a fix by exploring again, only with the finding's fault modes and phases. Return the verdict."""
+    faults = recipe.trail
+    modes = {fault.mode for fault in faults}
+    # Some faults are not injected into a live process, but computed from its recorded syncs and writes. The fix may
+    # have removed the operation that such a fault needs, so plain power failures are explored too.
+    computed_modes = {fault.mode for fault in faults if not fault.is_live}
+    if computed_modes - {"kill", *CORRUPTIONS}:  # A kill or a corruption needs no particular operation.
         modes.add("power")
-    phases = {fault.at.phase for fault in recipe.trail}
+    phases = {fault.at.phase for fault in faults}
     limits = Limits(
         modes=modes, phases=phases, budget_s=REPLAY_BUDGET_S, jobs=DEFAULT_JOBS, may_overrun=True, stops_at_failure=True
     )
     with _progress_bar(quiet=quiet) as progress:
         start = Checkpoint(subject=subject, modes=tuple(modes))
-        result = cancellation.run(explore(subject, limits, progress, lambda _: None, start))
+        result = cancellation.run(explore(subject, limits, progress, save=lambda _: None, resumed=start))
     return verdict_on_fix(result)
 
 

@@ -198,8 +198,9 @@ async def _start_systems(options: RequestOptions, root: Path, stack: AsyncExitSt
     """Start all systems. Return the first, with the connection strings and the proxies of the others added."""
 
     async def start(system: str, directory: Path, **settings: Any) -> ScenarioCluster:
-        is_elsewhere = not options.commands  # An application that runs elsewhere needs a known address.
-        starting = local(system=system, seed=options.seed, directory=directory, well_known=is_elsewhere, **settings)
+        # Without a command, the user starts the application, so it must find the system at its usual port.
+        needs_usual_port = not options.commands
+        starting = local(system=system, seed=options.seed, directory=directory, well_known=needs_usual_port, **settings)
         cluster = await stack.enter_async_context(starting)
         if cluster.driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)

@@ -30,7 +30,7 @@ from seatrial.harness.search.findings import examine, is_worth_keeping
 from seatrial.harness.search.memory import MEMORY, Memory, load_memory
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.schedule import Schedule
-from seatrial.harness.search.shrinking import candidates, has_storm, is_short, without_storm
+from seatrial.harness.search.shrinking import Rounds, candidates, has_storm, is_short, without_storm
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
 from seatrial.harness.search.trials import Space, with_plan
@@ -130,11 +130,16 @@ class _Search:
         except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
             problem = str(error) or INTERRUPTED
         result = self.save(problem)  # The findings are safe before the coverage is examined, which can take long.
-        code_bytes_max = RUN_CODE_BYTES_MAX if problem else SEARCH_CODE_BYTES_MAX
-        examine_code = partial(coverage_field, self._root, space.base, lcov, code_bytes_max=code_bytes_max)
-        result = amended(result, "the coverage", examine_code)
+        result = self._with_coverage(result, lcov, ended_early=bool(problem))
         self._write(result)
         return (error_object(problem) if problem else {}) | result
+
+    def _with_coverage(self, result: dict[str, Any], lcov: Path | None, *, ended_early: bool) -> dict[str, Any]:
+        """Write `lcov`, and return the result with the code coverage added, or with the error that prevented that."""
+        # A search that ended early should exit soon, so it examines only as much machine code as a single run does.
+        code_bytes_max = RUN_CODE_BYTES_MAX if ended_early else SEARCH_CODE_BYTES_MAX
+        examine_code = partial(coverage_field, self._root, self._space.base, lcov, code_bytes_max=code_bytes_max)
+        return amended(result, "the coverage", examine_code)
 
     def save(self, problem: str) -> dict[str, Any]:
         base = self._space.base
@@ -161,9 +166,9 @@ class _Search:
         while True:
             for finding in self._unshrunk():
                 self._shrink(finding)
-            if problem := self._find(trials):
+            if problem := self._run_until_finding(trials):
                 return problem
-            if not self._unshrunk():  # `_find` did not stop for a finding, so the trials have run out.
+            if not self._unshrunk():  # No finding stopped the trials, so they have run out.
                 return ""
 
     def _trials(self, began_us: int) -> Iterator[Trial]:
@@ -184,7 +189,7 @@ class _Search:
             self._add(trial, self._run_one(trial))
         self._campaign.retried.append(stored)
 
-    def _find(self, trials: Iterator[Trial]) -> str:
+    def _run_until_finding(self, trials: Iterator[Trial]) -> str:
         """Run trials until one has a finding that may be new. Return why the search cannot continue, or ""."""
         campaign = self._campaign
         for job, verdict in run_jobs(self._jobs(trials), self._repeats, self._root):
@@ -192,9 +197,10 @@ class _Search:
             for file in self._memory_files:
                 self._memory.save(file)
             self._add(job.trial, verdict)
-            # A trial that only showed that the system cannot start with its number of nodes does not count.
-            counted_trials = campaign.trials - len(campaign.unusable)
-            if counted_trials >= TRIES and not campaign.checked:
+            # Give up if none of the first trials got as far as a check. A trial is `unusable`, and does not count, if
+            # the system cannot start with its number of nodes.
+            usable_trials = campaign.trials - len(campaign.unusable)
+            if usable_trials >= TRIES and not campaign.checked:
                 remedy = "; try --env local" if job.trial.runs_in.has_engine else ""
                 return f"none of the first trials could be completed{remedy}"
         return ""
@@ -220,41 +226,51 @@ class _Search:
         return verdict
 
     def _shrink(self, finding: Finding) -> None:
-        """Replace the finding's example by smaller runs with the same cause, and then group it with the others."""
+        """Look for a smaller trial that reproduces the finding. Then merge it with any finding of the same cause."""
         _note(f"shrinking {finding.failure.symptom.name} from {plural(finding.example.faults, 'fault')}")
+        tried_all_candidates = self._try_smaller_trials(finding)
+        is_minimal = tried_all_candidates and _can_be_shown_minimal(finding.failure.rounds)
+        self._campaign.settle(finding, is_minimal=is_minimal)
+        for directory in self._root.glob("retry-*"):
+            with suppress(OSError):  # A directory that holds a finding's example is not empty, and stays.
+                directory.rmdir()
+
+    def _try_smaller_trials(self, finding: Finding) -> bool:
+        """Run ever smaller trials for a finding. Return True if all were tried, and False if the budget ran out.
+
+        Each trial that reproduces the finding becomes its example, from which the next trials are derived.
+        """
         tried: list[Trial] = []
-        while (trial := self._next_candidate(finding, tried)) and self._may_shrink(len(tried)):
+        while trial := self._next_candidate(finding, tried):
+            if not self._may_shrink(len(tried)):
+                return False
             tried.append(trial)
             began_us = self._clock.now_us()
-            if self._campaign.add_attempt(finding, trial, self._run_one(trial)):
+            is_new_example = self._campaign.add_attempt(finding, trial, self._run_one(trial))
+            if is_new_example:
                 _note(f"found it again with {finding.example.faults}")
             self._shrinking_s += (self._clock.now_us() - began_us) / 1e6
             self.save(UNFINISHED)
-        rounds = finding.failure.rounds
-        # `trial` is None if the loop ran out of candidates, not of budget. Only a short plan is tried without each of
-        # its faults.
-        is_exhausted = trial is None and is_short(rounds)
-        # A storm injects random faults by rules, so a pass without one rule does not show that the rule is needed.
-        self._campaign.settle(finding, is_minimal=is_exhausted and not has_storm(rounds))
-        for place in self._root.glob("retry-*"):
-            with suppress(OSError):  # A directory that holds a finding's example is not empty, and stays.
-                place.rmdir()
+        return True
 
     def _next_candidate(self, finding: Finding, tried: Sequence[Trial]) -> Trial | None:
-        """Return the most promising smaller trial for a finding that has not been tried, or None.
-
-        A long plan or a storm (faults injected at random by rules) depends more on chance, so its candidates are also
-        tried with a second seed.
-        """
+        """Return the most promising smaller trial for a finding that has not been tried, or None."""
         trial, rounds = finding.example.trial, finding.failure.rounds
-        cause = self._campaign.cause_of(finding)
-        unusual_log_line = finding.failure.lines[cause.log[0]] if cause.has_telling_lines else None
-        single_faults = without_storm(finding.failure, unusual_log_line)
-        reduced = candidates(rounds, may_kill=Kill.name in self._space.kinds)
-        plans = [plan_of(candidate) for candidate in (*single_faults, *reduced)]
-        seeds = [trial.seed] if is_short(rounds) and not has_storm(rounds) else [trial.seed, trial.seed + 1]
-        smaller = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)
-        return next((candidate for candidate in smaller if candidate not in tried), None)
+        plans = [plan_of(smaller_rounds) for smaller_rounds in self._smaller_plans(finding)]
+        # The faults of a storm are random, and a long plan also depends on chance, so they get a second seed.
+        depends_on_chance = not is_short(rounds) or has_storm(rounds)
+        seeds = [trial.seed, trial.seed + 1] if depends_on_chance else [trial.seed]
+        smaller_trials = (with_plan(structs.replace(trial, seed=seed), plan) for seed in seeds for plan in plans)
+        return next((candidate for candidate in smaller_trials if candidate not in tried), None)
+
+    def _smaller_plans(self, finding: Finding) -> list[Rounds]:
+        """Return plans with fewer or simpler faults that may reproduce the finding, the most promising first."""
+        failure, cause = finding.failure, self._campaign.cause_of(finding)
+        # `cause.log` lists the log lines that passing runs lack. If they are few, the first points to the likely fault.
+        unusual_log_line = failure.lines[cause.log[0]] if cause.has_telling_lines else None
+        single_faults_of_storm = without_storm(failure, unusual_log_line)
+        reduced_plans = candidates(failure.rounds, may_kill=Kill.name in self._space.kinds)
+        return [*single_faults_of_storm, *reduced_plans]
 
     def _may_shrink(self, runs: int) -> bool:
         """Return whether the budget allows another attempt at shrinking a finding that has had `runs` of them.
@@ -262,12 +278,22 @@ class _Search:
         The time for all shrinking is limited to a share of the budget. A finding's first attempts may use a larger
         share.
         """
-        share_spent = self._shrinking_s / max(self._repeats.budget_s or math.inf, SHRINK_BUDGET_S_MIN)
-        runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)  # A short search shrinks briefly.
-        is_early_attempt = runs < SHRINK_RUNS_MIN
-        if is_early_attempt:
+        budget_s = max(self._repeats.budget_s or math.inf, SHRINK_BUDGET_S_MIN)
+        share_spent = self._shrinking_s / budget_s
+        if runs < SHRINK_RUNS_MIN:
             return share_spent < SHRINK_SHARE_MAX
+        # If the number of the search's trials is limited, that limit also applies to the attempts for each finding.
+        runs_max = min(SHRINK_RUNS_MAX, self._repeats.runs or SHRINK_RUNS_MAX)
         return share_spent < SHRINK_SHARE and runs < runs_max
+
+
+def _can_be_shown_minimal(rounds: Rounds) -> bool:
+    """Return whether shrinking can show that a failure needs every fault of this plan.
+
+    Only a short plan is tried without each of its faults. A storm injects faults at random by rules, so a run that
+    passes without one rule does not show that the rule is needed.
+    """
+    return is_short(rounds) and not has_storm(rounds)
 
 
 def _job_of(trial: Trial) -> Job:

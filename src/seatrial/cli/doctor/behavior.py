@@ -47,13 +47,14 @@ async def try_operations(cluster: ProcessCluster) -> AsyncIterator[tuple[Fault, 
 
 
 async def _perform(fault: Fault, cluster: ProcessCluster) -> Injection:
-    """Inject the fault at the leader, for one operation at a time, until it has an effect or the attempts are spent."""
+    """Inject the fault at the leader and heal it at once. Retry if it has no effect, and return the last injection."""
     for attempt in range(OPERATION_ATTEMPTS):
         await asyncio.sleep(OPERATION_PAUSE_S if attempt else 0)
         node = await cluster.wait_for_leader(LEADER_TIMEOUT_S) if cluster.driver.tells_leader else cluster.nodes[0]
         async with injected(fault, cluster, (node,), Rng(attempt)) as injection:
             pass
-        if injection.bit:
+        took_effect = injection.bit
+        if took_effect:
             break
     return injection
 
@@ -68,7 +69,7 @@ async def observe(cluster: ProcessCluster, workloads: Sequence[Workload]) -> Asy
         if driver.tells_leader and not driver.sharded and len(cluster.nodes) > 2:
             yield await _failover(cluster)
         if registers is not None:
-            yield await _survival(cluster, registers)
+            yield await _observe_survival(cluster, registers)
     except (ClusterError, TimeoutError) as error:
         yield Observation(f"the cluster did not recover from a pause or a kill, so runs with faults may fail: {error}")
 
@@ -99,27 +100,29 @@ async def _failover(cluster: ProcessCluster) -> Observation:
     return Observation(text, ("failover_time", math.ceil(taken_s)))
 
 
-async def _survival(cluster: ProcessCluster, registers: KvWorkload) -> Observation:
+async def _observe_survival(cluster: ProcessCluster, workload: KvWorkload) -> Observation:
     """Write a key, kill and restart all nodes, and report whether the write has survived."""
-    key = registers.registers.spare_key()
-    await _until_served(cluster, registers, Request("write", key, VALUE))
+    key = workload.registers.spare_key()
+    await _until_served(cluster, workload, Request("write", key, VALUE))
     await cluster.kill_all()
     await cluster.start_all()
-    if await _is_visible(cluster, registers, key):
+    if await _is_visible(cluster, workload, key):
         return Observation("an acknowledged write survived a kill of all nodes")
-    now = asyncio.get_running_loop().time
     # The first read missed the write, but it may have been stale, or the nodes may still be replaying their logs.
-    allows_stale_reads = registers.needs_quiet
-    deadline = now() + (REQUEST_S if allows_stale_reads else REPLAY_S + (cluster.driver.failover_time or 0))
+    allows_stale_reads = workload.needs_quiet  # Only a workload that is not linearizable needs a quiet period.
+    recovery_s = REPLAY_S + (cluster.driver.failover_time or 0)
+    now = asyncio.get_running_loop().time
+    deadline = now() + (REQUEST_S if allows_stale_reads else recovery_s)
     while now() < deadline:
         await asyncio.sleep(PAUSE_S)
-        if await _is_visible(cluster, registers, key):
+        if await _is_visible(cluster, workload, key):
             stale = "" if allows_stale_reads else ", but a read just after the restart missed it: a stale read"
             return Observation(f"an acknowledged write survived a kill of all nodes{stale}")
     text = "an acknowledged write was lost when all nodes were killed"
     if "kill" not in cluster.driver.survives_on_all_nodes:
         return Observation(f"{text}, as the description allows")
-    return Observation(f"{text}; that is a bug, unless the system promises less", ("survives_on_all_nodes", []))
+    weaker_promise: tuple[str, object] = ("survives_on_all_nodes", [])
+    return Observation(f"{text}; that is a bug, unless the system promises less", setting=weaker_promise)
 
 
 async def _is_visible(cluster: ProcessCluster, registers: KvWorkload, key: str) -> bool:

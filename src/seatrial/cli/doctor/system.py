@@ -126,13 +126,18 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
 
 
 def _other_tunables(prepared: Prepared) -> Iterator[dict[str, str]]:
-    """Yield the second value of each tunable of a user's system, then the third, and so on."""
+    """Yield settings of a user's system that together cover every value of its tunables, except the first of each.
+
+    The first setting has the second value of each tunable, the next has the third, and so on. A tunable is omitted
+    once its values have run out, or if an option fixes it.
+    """
     trial = prepared.trial
     if trial.system in (*DRIVERS, *BUILT_IN):
         return
-    tunables = {name: values[1:] for name, values in prepared.driver.tunables.items() if name not in trial.options}
-    for values in zip_longest(*tunables.values()):
-        yield {name: str(option_text(value)) for name, value in zip(tunables, values, strict=True) if value is not None}
+    untried = {name: values[1:] for name, values in prepared.driver.tunables.items() if name not in trial.options}
+    for one_value_each in zip_longest(*untried.values()):
+        setting = zip(untried, one_value_each, strict=True)
+        yield {name: str(option_text(value)) for name, value in setting if value is not None}
 
 
 def _try_tunables(trial: Trial, values: Mapping[str, str], directory: Path, report: Report) -> list[str]:
@@ -219,14 +224,15 @@ async def _examine(prepared: Prepared, directory: Path, report: Report, *, obser
 
 
 async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: Report) -> list[str]:
-    """Add the observations to the report, with the lines that declare them.
+    """Try the system's operations, and observe its behavior. Report both, and suggest settings that match the behavior.
 
     Return the failures of the system's operations, and the errors of the user's client.
     """
-    lines, problems = [], []
+    suggested_settings, problems = [], []
     try:
         async for fault, injection in try_operations(cluster):
-            if injection.bit:
+            took_effect = injection.bit
+            if took_effect:
                 report.add("tried", f"{fault.name}: {injection.description}")
             else:
                 problems.append(f"{fault.name}: {injection.description} had no effect; {injection.evidence['note']}")
@@ -234,12 +240,13 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
             report.add("observed", observation.text)
             if observation.setting is not None:
                 key, value = observation.setting
-                lines.append(f"{key} = {json_library.dumps(value)}")
+                suggested_settings.append(f"{key} = {json_library.dumps(value)}")
     except COULD_NOT as error:
         return [*problems, str(error)]
-    if lines and prepared.trial.system not in (*DRIVERS, *BUILT_IN):  # Users can edit only their own descriptions.
+    is_editable_by_user = prepared.trial.system not in (*DRIVERS, *BUILT_IN)
+    if suggested_settings and is_editable_by_user:
         place = "above the first table of the file" if isinstance(cluster.driver, TomlDriver) else "in the driver"
-        report.add("add", "\n".join([f"# {place}", *lines]))
+        report.add("add", "\n".join([f"# {place}", *suggested_settings]))
     return problems
 
 
@@ -317,7 +324,7 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
         await run_final(workload, endpoints, record=record, rng=Rng(2), timeout=REQUEST_TIMEOUT_S, only=reads[:1])
     succeeded = {"write": next(iter(writes.values()))} if writes else {}
     if samples:
-        succeeded["write"], succeeded["read"] = max(samples, key=_clarity)
+        succeeded["write"], succeeded["read"] = max(samples, key=_rank_as_example)
     problems = []
     for access in ("write", "read"):
         if access not in succeeded:
@@ -336,7 +343,7 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
     return [*problems, *bypasses]
 
 
-def _clarity(sample: tuple[Op, Op]) -> tuple[bool, bool]:
-    """Rank a write and a later read as an example. Best is a read that returns the write."""
+def _rank_as_example(sample: tuple[Op, Op]) -> tuple[bool, bool]:
+    """Return a sort key for a write and a later read. It is highest if the read returns the written key and value."""
     write, read = sample
     return write.key == read.key, write.value == read.value
