@@ -28,23 +28,25 @@ class Consensus:
     """
 
     def __init__(self, *, requests_follow: bool = True, standstill_s: float = STANDSTILL_S) -> None:
-        self._requests_follow = requests_follow
+        self._requests_follow = requests_follow  # whether clients will send more requests after this wait
         self._standstill_s = standstill_s
         self._now = asyncio.get_running_loop().time
+        # The latest statuses of the replicas that differ only by a tail (unapplied entries at the end of their logs).
         self._tails: list[NodeStatus] = []
-        self._since = self._now()  # when `_tails` last changed
+        self._tails_changed_at = self._now()
 
     def disagreement(self, statuses: StatusByNode, nodes: Collection[int]) -> str | None:
         """Return why the nodes are not in consensus, or None if they are.
 
-        If a tail is the only difference, it is accepted once the statuses have not changed for `standstill_s`.
+        The replicas may differ only by a tail, which is the unapplied entries at the end of their logs. That counts
+        as consensus once their statuses have not changed for `standstill_s`.
         """
         reason = disagreement(statuses, nodes)
         tails = self._statuses_with_tails(statuses, nodes) if reason else []
         if tails != self._tails:
-            self._tails, self._since = tails, self._now()
-        has_stood_still = self._now() - self._since >= self._standstill_s
-        return None if tails and has_stood_still else reason
+            self._tails, self._tails_changed_at = tails, self._now()
+        is_stable = self._now() - self._tails_changed_at >= self._standstill_s
+        return None if tails and is_stable else reason
 
     def _statuses_with_tails(self, statuses: StatusByNode, nodes: Collection[int]) -> list[NodeStatus]:
         """Return the statuses of the groups whose replicas differ only by the last entries of their logs (a tail).
@@ -64,7 +66,7 @@ class Consensus:
             if group_agrees:
                 continue
             group_statuses = list(replicas.values())
-            differs_only_by_tail = self._have_caught_up(group_statuses) or _skip_the_same_entries(group_statuses)
+            differs_only_by_tail = self._have_caught_up(group_statuses) or _have_same_unapplied_entries(group_statuses)
             if not differs_only_by_tail:
                 return []
             # The digest is cleared, so that a change of it alone does not restart the wait for a standstill.
@@ -73,20 +75,22 @@ class Consensus:
 
     def _have_caught_up(self, replicas: Sequence[NodeStatus]) -> bool:
         """Return whether each replica has applied all that it or the leader knows to be committed."""
-        # A replica may report only one of its commit index and applied index, which then stands in for the other.
-        # Assuming a commit index can hide a stuck leader, so it is done only if later requests would reveal one.
         if self._requests_follow:
+            # Assume that a missing commit index equals the applied index. That can hide a stuck leader, but the
+            # requests that follow would reveal it.
             replicas = [_with_commit_index(replica) for replica in replicas]
+        # Assume that a missing applied index equals the commit index.
         replicas = [_with_applied_index(replica) for replica in replicas]
-        committed = committed_by_leader(replicas)
-        is_applied = all(replica.commit_index in (None, replica.last_applied) for replica in replicas)
-        return is_applied and all(has_applied(replica, committed) for replica in replicas)
+        leader_commit_index = committed_by_leader(replicas)
+        each_applied_its_commits = all(replica.commit_index in (None, replica.last_applied) for replica in replicas)
+        return each_applied_its_commits and all(has_applied(replica, leader_commit_index) for replica in replicas)
 
 
-def _skip_the_same_entries(replicas: Sequence[NodeStatus]) -> bool:
+def _have_same_unapplied_entries(replicas: Sequence[NodeStatus]) -> bool:
     """Return whether all replicas have the same commit index, and the same applied index below it.
 
-    The statuses do not show whose entries lie in between. A run is not VALID if they are a client's (`trial/earned`).
+    The entries in between are usually internal, such as a new leader's no-op, and are never applied. Statuses cannot
+    show whether they are clients' writes instead, so `trial/earned` checks that separately.
     """
     positions = {(replica.last_applied, replica.commit_index) for replica in replicas}
     if len(positions) > 1:

@@ -213,7 +213,7 @@ class Links:
             for place in self._places(link)
         ]
         added: list[tuple[Link, ToxicPosition, str]] = []
-        fault.has_taken_effect = lambda: self._has_taken_effect(added, LinkFault(kind, fault.links))
+        fault.has_taken_effect = lambda: self._has_taken_effect(kind, fault.links, added)
         between_nodes = [link for link in links if CLIENTS not in link]
         if severs:
             self.cuts.add(between_nodes)
@@ -292,10 +292,14 @@ class Links:
         await _all(remove(place, name) for _, place, name in added)
         await self._collect(added, fault)
 
-    async def _has_taken_effect(self, added: Sequence[tuple[Link, ToxicPosition, str]], so_far: LinkFault) -> bool:
-        """Update the evidence `so_far` from the `added` toxics, and return whether they have affected any traffic."""
-        await self._collect(added, so_far)
-        return so_far.bit
+    async def _has_taken_effect(
+        self, kind: str, links: tuple[Link, ...], toxics: Sequence[tuple[Link, ToxicPosition, str]]
+    ) -> bool:
+        """Return whether an active fault has affected any traffic yet, according to its toxics (Toxiproxy faults)."""
+        # The counters are added to a temporary record. The fault's real record gets them once, when it is undone.
+        snapshot = LinkFault(kind, links)
+        await self._collect(toxics, snapshot)
+        return snapshot.bit  # `bit` means "took effect".
 
     async def _collect(self, added: Sequence[tuple[Link, ToxicPosition, str]], fault: LinkFault) -> None:
         async def collect(proxy: str) -> None:

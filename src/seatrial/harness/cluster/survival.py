@@ -18,7 +18,10 @@ SMALL_FILES_MAX: Final = 100
 
 
 def total_crash_of(traits: Collection[Trait]) -> str:
-    """Return the word in `survives_on_all_nodes` that covers a crash. A graceful stop is treated like a kill."""
+    """Return the kind of crash that a fault with these traits causes, as `survives_on_all_nodes` names it.
+
+    That is "power-failure" if unsynced data is lost, and otherwise "kill", even for a graceful stop.
+    """
     kill, power_failure = TOTAL_CRASHES
     return power_failure if Trait.LOSES_UNSYNCED_DATA in traits else kill
 
@@ -43,14 +46,14 @@ class Survival:
     """The assumptions about one cluster. `majority_assumed_by` names a check that may rely on a majority, or is ""."""
 
     def __init__(self, cluster: NodesWithFiles) -> None:
-        self.majority_assumed_by = ""
+        self.majority_assumed_by = ""  # the name of a check that may rely on a surviving majority, if there is one
         self._cluster = cluster
-        self._files_before: dict[Path, bytes] = {}
+        self._files_before: dict[Path, bytes] = {}  # the content of the nodes' files before the load began
         self._stores_data = False
 
     def begin(self) -> None:
         """Note the files that the nodes have before the load, such as their configuration. Those are not data."""
-        if self._is_observable() and not self._stores_data:
+        if self._infers_storage_from_files() and not self._stores_data:
             files = self._small_files()
             # Files that are too many, too large or unreadable are taken to be data.
             self._stores_data = files is None
@@ -67,23 +70,21 @@ class Survival:
             return ""
         if (crash := total_crash_of(traits)) not in self._cluster.driver.survives_on_all_nodes:
             return f"a crash of a majority or all nodes, because survives_on_all_nodes lacks {crash}"
-        if self._is_observable() and not self._has_stored_data():
+        if self._infers_storage_from_files() and not self._has_stored_data():
             return (
                 "a crash of a majority or all nodes, because they wrote nothing to their data directories "
                 "(set survives_on_all_nodes to test it)"
             )
         return ""
 
-    def _is_observable(self) -> bool:
-        """Return whether the nodes' files decide if the system stores data.
-
-        They do not if the driver declares `survives_on_all_nodes`, or if the files cannot be read because the nodes are
-        simulated or in containers.
-        """
-        cluster = self._cluster
-        is_simulated = cluster.answers_at_once
-        has_unreadable_files = is_simulated or cluster.driver.container or cluster.driver.named_nodes
-        return not (has_unreadable_files or declares_survival(cluster.driver))
+    def _infers_storage_from_files(self) -> bool:
+        """Return whether the nodes' files are examined to find out if the system stores data."""
+        driver = self._cluster.driver
+        if declares_survival(driver):  # The driver states which crashes the data survives.
+            return False
+        is_simulated = self._cluster.answers_at_once
+        is_in_containers = driver.container or driver.named_nodes  # Only a Compose project has named nodes.
+        return not is_simulated and not is_in_containers  # Otherwise the files cannot be read.
 
     def _has_stored_data(self) -> bool:
         """Return whether a node has created or changed a file since `begin`."""
@@ -98,11 +99,12 @@ class Survival:
         files: dict[Path, bytes] = {}
         try:
             for node in self._cluster.nodes:
-                paths = self._cluster.log_files(node, "**/*")  # With this pattern, these are not only logs.
+                # Given a pattern, `log_files` returns all matching files in the node's data directory.
+                paths = self._cluster.log_files(node, "**/*")
                 if len(paths) > SMALL_FILES_MAX or any(path.stat().st_size > SMALL_FILE_BYTES for path in paths):
                     return None
                 files |= {path: path.read_bytes() for path in paths}
         except OSError:
             return None
-        # A restart changes a file that holds only a process id.
+        # Pid and lock files change at each restart, but hold no data.
         return {path: content for path, content in files.items() if content and path.suffix not in (".pid", ".lock")}

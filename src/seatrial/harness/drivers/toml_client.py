@@ -41,16 +41,17 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
         argv = [word.replace("{here}", str(here)) for word in table.command]
         return dict.fromkeys(table.workloads or WORKLOADS, program_client(argv, directory=here, **attributes))
     if not table.python:  # The table describes HTTP requests.
-        return {"kv": _described(table).configured(**attributes)}
+        return {"kv": _http_client_class(table).configured(**attributes)}
     try:
-        client_class = found(_beside(table.python, here), Client, "client").configured(**attributes)
+        user_class = found(_resolve_reference(table.python, here), Client, "client")  # This imports the class.
+        client_class = user_class.configured(**attributes)
     except ValueError as error:
         problems.append(f"[client] python: {error}")
         return {}
     return dict.fromkeys(table.workloads or WORKLOADS, client_class)
 
 
-def _beside(reference: str, here: Path) -> str:
+def _resolve_reference(reference: str, here: Path) -> str:
     """Resolve the file of a reference such as `client.py:Name` against the directory of the system's file."""
     reference = reference.replace("{here}", str(here))
     file = file_of(reference)
@@ -60,7 +61,7 @@ def _beside(reference: str, here: Path) -> str:
     return f"{here / file}:{name}"
 
 
-def _described(table: ClientTable) -> type[DescribedClient]:
+def _http_client_class(table: ClientTable) -> type[DescribedClient]:
     """Create the client class that sends the HTTP requests of a [client] table."""
     assert table.read is not None
     assert table.write is not None

@@ -262,14 +262,14 @@ class TomlDriver(Driver):
             path = node.directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(fill(content, words))
-        template = self._with_own_arguments((is_first and system.first_command) or system.command, node)
+        template = self._with_bootstrap_or_join_arguments((is_first and system.first_command) or system.command, node)
         return self._words.command(template, words) if template else ()
 
-    def _with_own_arguments(self, command: Sequence[str], node: Node) -> list[str]:
+    def _with_bootstrap_or_join_arguments(self, command: Sequence[str], node: Node) -> list[str]:
         """Return the command with the bootstrap arguments for node 1, or the join arguments for any other node.
 
-        They replace their slot, a word such as `{*join_arguments}`, and the other slot is removed. They are appended if
-        no command has their slot.
+        A slot is a word such as `{*join_arguments}` that marks the place for these arguments. If the system's commands
+        lack the slot, the arguments are appended. The slot for the other kind of arguments is removed.
         """
         system = self._system
         if node.id > 1:

@@ -221,7 +221,7 @@ def build_crate(source: Path, versions: Mapping[str, str], program: str, work: P
     for name, version in versions.items():
         _run(["cargo", "add", f"{name}@={version}"], cwd=work)
     target = work / os.environ.get("CARGO_TARGET_DIR", "target")
-    # This keeps the debug assertions. A program without any optimization would make each trial several times slower.
+    # Use the dev profile for its debug assertions, but optimize it a little, or each trial is several times slower.
     optimized = ["--config", "profile.dev.opt-level=1"]
     _run(["cargo", "build", *optimized, "--bin", program, "--target-dir", str(target)], f"cargo build {source}", work)
     shutil.copy(target / "debug" / program, place)

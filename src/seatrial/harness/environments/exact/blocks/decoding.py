@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 
 from iced_x86 import Decoder, FlowControl, Instruction, Mnemonic, OpKind
 
+BITNESS: Final = 64  # x86-64
+PADDING_BYTES_MAX: Final = 64
 HOST_INSTRUCTIONS: Final = frozenset({Mnemonic.CPUID, Mnemonic.RDRAND, Mnemonic.RDSEED})
 # The engine and the kernel step back to a system call to repeat it. The others are never executed, or trap anyway.
 UNSUITABLE: Final = frozenset({Mnemonic.SYSCALL, Mnemonic.INT3, Mnemonic.UD2, Mnemonic.HLT})
@@ -58,7 +60,7 @@ def decode(code: bytes, start: int) -> Decoded:
 
 def slot_of_stub(code: bytes, start: int) -> int | None:
     """Return the slot through which a stub of the procedure linkage table jumps."""
-    for instruction in Decoder(64, code, ip=start):
+    for instruction in Decoder(BITNESS, code, ip=start):
         # The first instruction that transfers control is the stub's jump.
         if instruction.flow_control != FlowControl.NEXT:
             return instruction.ip_rel_memory_address if instruction.is_ip_rel_memory_operand else None
@@ -69,17 +71,18 @@ class _Sweep:
     """Decodes a function from start to end. It consists of runs, each of which ends in a return or a jump."""
 
     def __init__(self, code: bytes, start: int) -> None:
+        """Decode every instruction of the function `code`, which is at the address `start`."""
         self._range = range(start, start + len(code))
         self._found = Decoded(blocks={start})
-        self._run_starts = [start]
-        self._jumps: list[list[tuple[int, int]]] = [[]]  # The source and target of each run's jumps.
-        self._unsuitable: set[int] = set()
-        self._invalid: list[int] = []
-        self._has_switch = False
+        self._run_starts = [start]  # A run is a stretch of code that ends in an unconditional jump or a return.
+        self._jumps: list[list[tuple[int, int]]] = [[]]  # for each run, the source and target of each of its jumps
+        self._unsuitable: set[int] = set()  # the addresses of instructions that cannot take a breakpoint
+        self._invalid: list[int] = []  # the addresses of bytes that do not decode
+        self._has_switch = False  # whether the function jumps to a computed address
         self._code = code
-        add = self._found.instructions.add
-        for instruction in Decoder(64, code, ip=start):
-            add(instruction.ip)
+        add_instruction = self._found.instructions.add
+        for instruction in Decoder(BITNESS, code, ip=start):
+            add_instruction(instruction.ip)
             if instruction.flow_control != FlowControl.NEXT:
                 self._note_transfer(instruction)
             elif instruction.has_lock_prefix or instruction.mnemonic in NOTABLE:
@@ -126,18 +129,22 @@ class _Sweep:
         return bisect_right(self._run_starts, address) - 1
 
     def _roots(self) -> list[int]:
-        """Return the addresses from which the function's code can be reached.
+        """Return the addresses at which the search for reachable code begins. Usually that is only the entry point.
 
-        The targets of a switch are unknown. If the function has one and seems to hold no data, every run may be a
-        target.
+        A switch statement jumps to computed addresses, which are unknown. Any code that follows a jump or a return (a
+        run) may then be a target, so each run is a root, unless some runs may be data.
         """
+        entry_point = self._range.start
+        if not self._has_switch:
+            return [entry_point]
         # An invalid instruction, or a memory operand that points into the function, is a sign of data among the code.
-        if not self._has_switch or self._invalid or self._refers_to_itself():
-            return [self._range.start]
+        may_contain_data = self._invalid or self._refers_to_itself()
+        if may_contain_data:
+            return [entry_point]
         return [start for start in map(self._after_padding, self._run_starts) if start in self._range]
 
     def _refers_to_itself(self) -> bool:
-        for instruction in Decoder(64, self._code, ip=self._range.start):
+        for instruction in Decoder(BITNESS, self._code, ip=self._range.start):
             if instruction.is_ip_rel_memory_operand and instruction.ip_rel_memory_address in self._range[1:]:
                 return True
         return False
@@ -146,8 +153,8 @@ class _Sweep:
         """Return the first address from `start` on that does not hold a NOP for alignment."""
         if start == self._range.start:
             return start
-        next_bytes = self._code[start - self._range.start :][:64]  # Longer padding is not skipped.
-        for instruction in Decoder(64, next_bytes, ip=start):
+        next_bytes = self._code[start - self._range.start :][:PADDING_BYTES_MAX]  # Longer padding is not skipped.
+        for instruction in Decoder(BITNESS, next_bytes, ip=start):
             if instruction.mnemonic != Mnemonic.NOP:
                 return instruction.ip
         return start

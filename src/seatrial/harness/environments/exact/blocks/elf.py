@@ -67,9 +67,9 @@ class Elf:
         self.content = content
         headers = [SECTION.unpack_from(content, headers_offset + index * entry_size) for index in range(count)]
         # A header begins with the position of its name, in a section that holds the names of all sections.
-        _, *fields_of_names = headers[names_index]
-        names = Section("", *fields_of_names)
-        self.sections = [Section(self.string_at(names.offset + name_at), *fields) for name_at, *fields in headers]
+        _, *name_table_fields = headers[names_index]
+        names_offset = Section("", *name_table_fields).offset
+        self.sections = [Section(self.string_at(names_offset + name_at), *fields) for name_at, *fields in headers]
         self.code_sections = [
             section for section in self.sections if section.flags & SHF_EXECINSTR and section.type != SHT_NOBITS
         ]

@@ -12,6 +12,11 @@ from seatrial.harness.environments.exact.blocks.elf import Elf, Function, read_v
 
 MAGIC_1_16, MAGIC_1_18, MAGIC_1_20 = 0xFFFFFFFA, 0xFFFFFFF0, 0xFFFFFFF1
 FIRST_ADDRESS_IN_MODULE: Final = 160  # The offset of `minpc` in `runtime.moduledata`.
+# After 8 bytes, a header has the numbers of functions and files, and the offsets of five tables. Since Go 1.18, the
+# base of the functions' addresses precedes these offsets.
+HEADER_1_16: Final = struct.Struct("<8x7Q")
+HEADER_1_18: Final = struct.Struct("<8x8Q")
+RECORD: Final = struct.Struct("<I12xII4xI")  # the fields of `_Record`, with padding for the others in `runtime._func`
 STANDARD_PACKAGES: Final = re.compile(
     r"(archive|bufio|bytes|cmp|compress|container|context|crypto|database|debug|embed|encoding|errors|expvar|flag|fmt"
     r"|go|hash|html|image|index|internal|io|iter|log|maps|math|mime|net|os|path|plugin|reflect|regexp|runtime|slices"
@@ -51,16 +56,14 @@ class GoTable:
         self._data = elf.data_of(elf.section(".gopclntab") or elf.section(".data.rel.ro.gopclntab"))
         self._records: dict[int, _Record] = {}
         self.functions: list[Function] = []
-        # The magic number identifies the header's layout. Since Go 1.18, addresses are 32-bit offsets from a base.
-        magic = int.from_bytes(self._data[:4], "little")
-        # After 8 bytes come the numbers of functions and files, the base (since 1.18), and the offsets of five tables.
-        if magic == MAGIC_1_16:
-            count, _, *tables = struct.unpack_from("<7Q", self._data, 8)
-            self._read_functions(count, 0, "Q", tables)
-        elif magic in (MAGIC_1_18, MAGIC_1_20):
-            count, _, base, *tables = struct.unpack_from("<8Q", self._data, 8)
-            if base := base or self._find_base():
-                self._read_functions(count, base, "I", tables)
+        magic = int.from_bytes(self._data[:4], "little")  # It identifies the version of the format.
+        if magic == MAGIC_1_16:  # Addresses are absolute, and have 64 bits.
+            function_count, _file_count, *table_offsets = HEADER_1_16.unpack_from(self._data)
+            self._read_functions(function_count, table_offsets, base=0, word_format="Q")
+        elif magic in (MAGIC_1_18, MAGIC_1_20):  # Addresses are 32-bit offsets from a base.
+            function_count, _file_count, base_in_header, *table_offsets = HEADER_1_18.unpack_from(self._data)
+            if base := base_in_header or self._find_base():
+                self._read_functions(function_count, table_offsets, base=base, word_format="I")
 
     def _find_base(self) -> int:
         """Return the address of the first function, which the table's header lacks since Go 1.26, or 0."""
@@ -70,18 +73,22 @@ class GoTable:
                 return first
         return next((symbol.address for symbol in self._elf.symbols if symbol.name == "runtime.text"), 0)
 
-    def _read_functions(self, count: int, base: int, word: str, tables: list[int]) -> None:
-        """Read the index of functions. `word` is the struct format of its entries, which count from `base`."""
-        names, self._units, self._file_names, self._values, index = tables
+    def _read_functions(self, count: int, table_offsets: list[int], *, base: int, word_format: str) -> None:
+        """Read the address range, the name and the record of each function from the index of functions.
+
+        Each entry of the index is two words, whose struct format is `word_format`: the function's start relative to
+        `base`, and the offset of its record relative to the index.
+        """
+        names_at, self._units, self._file_names, self._values, index_at = table_offsets
+        word_size = struct.calcsize(word_format)
         for number in range(count):
-            at = index + 2 * number * struct.calcsize(word)
-            # An entry holds a function's start and the position of its record. The next entry's start is its end.
-            start, position, end = struct.unpack_from(f"<3{word}", self._data, at)
-            # The record begins with one word for the start. The format skips the fields that `_Record` lacks.
-            fields_at = index + position + struct.calcsize(word)
-            record = _Record(*struct.unpack_from("<I12xII4xI", self._data, fields_at))
+            entry_at = index_at + 2 * word_size * number
+            # The third word is the start of the next function, and therefore the end of this one.
+            start, record_offset, end = struct.unpack_from(f"<3{word_format}", self._data, entry_at)
+            fields_at = index_at + record_offset + word_size  # Skip the record's first word, which repeats the start.
+            record = _Record(*RECORD.unpack_from(self._data, fields_at))
             self._records[base + start] = record
-            self.functions.append(Function(base + start, base + end, self._string_at(names + record.name)))
+            self.functions.append(Function(base + start, base + end, self._string_at(names_at + record.name)))
 
     def _string_at(self, offset: int) -> str:
         return self._data[offset : self._data.index(0, offset)].decode(errors="replace")
@@ -104,9 +111,9 @@ class GoTable:
         """Yield each range of a function's code that belongs to one line of one file."""
         record = self._records[function.start]
         # One table maps ranges of code to files, and another to lines. A span ends where either range ends.
-        files = self._steps(record.files, function.start)
+        files = self._values_by_range(record.files, function.start)
         start = file_end = function.start
-        for line_end, line in self._steps(record.lines, function.start):
+        for line_end, line in self._values_by_range(record.lines, function.start):
             while start < line_end:
                 if start >= file_end:
                     file_end, file_number = next(files, (function.end, 0))
@@ -117,19 +124,20 @@ class GoTable:
                 yield Span(start, end, file, line)
                 start = end
 
-    def _steps(self, table: int, address: int) -> Iterator[tuple[int, int]]:
-        """Decode one of Go's tables from addresses to values, such as lines, for the function at `address`.
+    def _values_by_range(self, table_offset: int, function_start: int) -> Iterator[tuple[int, int]]:
+        """Decode a table that gives a value, such as a line number, to each range of a function's code.
 
-        Yield the end of each range of code, and the value in that range. `table` is the table's offset, or 0 if there
-        is none. Each entry is two varints: the change of the value, and the size of the range.
+        Yield the end address and the value of each range. A `table_offset` of 0 means that there is no table. Each
+        entry is two varints: the change of the value, and the size of the range.
         """
-        if not table:
+        if not table_offset:
             return
-        at, first = self._values + table, address
+        at = self._values + table_offset
+        address = function_start
         value = -1  # Go defines the first change relative to this.
         while True:
             change, at = read_varint(self._data, at)
-            if not change and address != first:  # A change of 0 ends the table, except in the first entry.
+            if not change and address != function_start:  # A change of 0 ends the table, except in the first entry.
                 return
             size, at = read_varint(self._data, at)
             value += ~(change >> 1) if change & 1 else change >> 1  # zigzag encoding: the lowest bit is the sign

@@ -40,17 +40,19 @@ class SourceCoverage:
         """
         sources = Sources(path)
         program = sources.program
-        if not program.elf.has_debug_information and not program.go.functions:
+        has_line_numbers = program.elf.has_debug_information or program.go.functions
+        if not has_line_numbers:
             return
-        if sum(function.end - function.start for function in _candidates(program)) > code_bytes_max:
+        code_bytes = sum(function.end - function.start for function in _functions_with_user_code(program))
+        if code_bytes > code_bytes_max:
             raise ValueError("it is large, so it is examined only with --lcov or `seatrial report --coverage`")
         if hash_of(program.elf.content) != coverage.hash:
             raise ValueError(f"{path} has changed since the run")
-        reached = set(map(program.elf.address_of, coverage.reached))
-        ran = dict(_instructions(program, reached))
-        for address, location in sources.locate(list(ran)).items():
+        reached_blocks = set(map(program.elf.address_of, coverage.reached))
+        ran_by_address = dict(_instructions(program, reached_blocks))
+        for address, location in sources.locate(list(ran_by_address)).items():
             if location.file and not location.is_foreign:
-                self._add_line(location, ran[address])
+                self._add_line(location, ran_by_address[address])
 
     def _add_line(self, location: Location, ran: bool) -> None:
         lines = self.files[location.file]
@@ -98,7 +100,7 @@ def hash_of(content: bytes) -> str:
 def _instructions(program: Program, reached: set[int]) -> Iterator[tuple[int, bool]]:
     """Yield each instruction that may be the user's, and whether its block was reached."""
     blocks = sorted(find_blocks(program))
-    for function in _candidates(program):
+    for function in _functions_with_user_code(program):
         for address in decode(program.elf.code_of(function), function.start).instructions:
             # The instruction's block is the last that starts at or before it, provided that is in the same function.
             index = bisect_right(blocks, address)
@@ -106,7 +108,11 @@ def _instructions(program: Program, reached: set[int]) -> Iterator[tuple[int, bo
                 yield address, blocks[index - 1] in reached
 
 
-def _candidates(program: Program) -> Iterable[Function]:
-    """Return the functions that may hold the user's code. C++ and Rust inline it into the functions of libraries."""
-    origins = {Origin.OWN} if program.go.functions else {Origin.OWN, Origin.DEPENDENCY}
+def _functions_with_user_code(program: Program) -> Iterable[Function]:
+    """Return the functions that may hold the user's code.
+
+    Except in Go, that includes those of dependencies, because C++ and Rust inline the user's code into them.
+    """
+    is_go = bool(program.go.functions)
+    origins = {Origin.OWN} if is_go else {Origin.OWN, Origin.DEPENDENCY}
     return [function for function in program.functions if program.origin_of(function) in origins]
