@@ -56,9 +56,10 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
 def _for_a_short_run(episodes: Sequence[Episode]) -> list[Episode]:
     """Make all episodes optional except the closing outage, because the user prefers a short run to a complete one."""
     *others, last = episodes
-    # The closing outage lets one node miss writes and then recover. An outage of the leader tests a failover instead.
-    is_closing = last.required and last.faults[-1].target is not Target.LEADER
-    return [*(replace(episode, required=False) for episode in others), replace(last, required=is_closing)]
+    optional = [replace(episode, required=False) for episode in others]
+    # A closing outage tests whether a node catches up. An episode that hits the leader is not one: it tests failover.
+    is_closing_outage = last.required and last.faults[-1].target is not Target.LEADER
+    return [*optional, replace(last, required=is_closing_outage)]
 
 
 def _with_quiet_end(episodes: Sequence[Episode]) -> Sequence[Episode]:

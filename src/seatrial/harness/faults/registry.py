@@ -113,8 +113,12 @@ def by_name(name: str) -> type[Fault]:
 
 
 def built_in_of(name: str) -> type[Fault]:
-    """Return the built-in fault that this one is or extends, or `Fault`. Raises ValueError."""
-    return next((base for base in by_name(name).__mro__ if base in FAULTS.values()), Fault)
+    """Return the nearest built-in class among the named fault and its base classes, or `Fault` if there is none.
+
+    Raises ValueError if no fault has this name.
+    """
+    built_in_bases = (base for base in by_name(name).__mro__ if base in FAULTS.values())
+    return next(built_in_bases, Fault)
 
 
 def entries() -> tuple[FaultEntry, ...]:

@@ -100,18 +100,18 @@ class Shapes:
         """Return the shapes that the faults and the cluster allow. Those that await no failover occur twice."""
         is_replicated = self._setting.nodes > 1
         has_leader = is_replicated and self._setting.tells_leader
-        has_maintenance = bool(self._free(_like(Maintenance)))
-        has_crashes = bool(self._free(is_crash))
-        has_absences = is_replicated and bool(self._free(_is_absence))
+        has_maintenance = bool(self._untargeted(_like(Maintenance)))
+        has_crashes = bool(self._untargeted(is_crash))
+        has_absences = is_replicated and bool(self._untargeted(_is_absence))
         conditions = {
             self.overlapping_faults: bool(self._choices),
             self.crash_points: has_crashes,
             self.overtaken_threads: has_crashes and self._has_sites,
             self.interrupted_maintenance: has_crashes and has_maintenance,
-            self.disturbed_catch_up: has_absences and bool(self._free(_is_disturbance)),
+            self.disturbed_catch_up: has_absences and bool(self._untargeted(_is_disturbance)),
             self.catch_up_during_maintenance: has_absences and has_maintenance,
             self.changing_majority: has_absences and has_leader,
-            self.deposed_leader: has_leader and bool(self._free(_is_disconnection)),
+            self.deposed_leader: has_leader and bool(self._untargeted(_is_disconnection)),
         }
         cheap = (self.crash_points, self.overtaken_threads, self.interrupted_maintenance)
         return [shape for shape in (*conditions, *cheap) if conditions[shape]]
@@ -178,15 +178,15 @@ class Shapes:
     def catch_up_during_maintenance(self) -> Round:
         """A node catches up while a maintenance operation is held up. A restart then shows the state of its files."""
         node = self._rng.choice(self._nodes)
-        kinds = is_cut if self._free(is_cut) else _is_absence
+        kinds = is_cut if self._untargeted(is_cut) else _is_absence
         absence = self._absence(node, 0, self._long_us() + REACTION_US, kinds)
         at_us = absence.duration_us - REACTION_US
         busy = node if self._rng.chance(0.7) else self._rng.choice(self._nodes)
         faults = [absence, self._maintenance(busy, at_us, self._failover_us + REACTION_US)]
-        if self._free(_like(Latency)):
+        if self._untargeted(_like(Latency)):
             delay = self._fault(_like(Latency), busy, at_us - ARMED_US, self._long_us() + REACTION_US)
             faults.append(_holding(delay, self._trigger(("file",))))
-        if self._free(is_crash):
+        if self._untargeted(is_crash):
             faults.append(self._fault(is_crash, node, end_us(faults) + ARMED_US, SHORTEST_US))
         return faults
 
@@ -209,28 +209,26 @@ class Shapes:
     def deposed_leader(self) -> Round:
         """The leader is disconnected while it knows more than its followers, and then meets its successor."""
         fault = self._fault(_is_disconnection, Target.LEADER, 0, self._long_us())
-        if not self._free(_is_disturbance) or self._rng.chance(0.5):
+        if not self._untargeted(_is_disturbance) or self._rng.chance(0.5):
             return [fault]
         second = self._fault(_is_disturbance, Target.TRIGGER, fault.duration_us - ARMED_US, self._short_us())
         return [fault, _holding(second, self._trigger(SITES))]
 
-    def _free(self, kinds: Kinds) -> list[Choice]:
-        """Return the requested faults of these kinds that may hit any node."""
-        return [choice for choice in self._choices if kinds(choice) and choice.target is None]
+    def _untargeted(self, is_wanted: Kinds) -> list[Choice]:
+        """Return the requested faults that satisfy `is_wanted` and have no fixed target."""
+        return [choice for choice in self._choices if is_wanted(choice) and choice.target is None]
 
     def _planned(self, choice: Choice, at_us: int, duration_us: int) -> PlannedFault:
-        """Plan one fault of a shape.
-
-        It may take out a majority, unless it is a crash that the system does not survive.
-        """
-        fault = plan_one(choice, at_us, STEADY, self._rng, self._setting.tells_leader)
-        may_exceed = not is_crash(choice) or self._setting.may_crash_all(choice.kind)
-        if may_exceed and not fault.over_budget:  # The budget is a minority of the nodes.
+        """Plan one fault, and allow it to hit a majority unless the system may not survive such a crash."""
+        fault = plan_one(choice, at_us, pace=STEADY, rng=self._rng, tells_leader=self._setting.tells_leader)
+        should_allow_majority = not is_crash(choice) or self._setting.may_crash_all(choice.kind)
+        already_allows_majority = fault.over_budget  # By default, a fault's budget is a minority of the nodes.
+        if should_allow_majority and not already_allows_majority:
             fault = beyond_budget(fault)
         return replace(fault, duration_us=duration_us)
 
     def _fault(self, kinds: Kinds, target: Aim, at_us: int, duration_us: int) -> PlannedFault:
-        return replace(self._planned(self._rng.choice(self._free(kinds)), at_us, duration_us), target=target)
+        return replace(self._planned(self._rng.choice(self._untargeted(kinds)), at_us, duration_us), target=target)
 
     def _absence(self, target: Aim, at_us: int, duration_us: int, kinds: Kinds = _is_absence) -> PlannedFault:
         """Return a fault after which the target must catch up, because no connection delivers what it has missed."""

@@ -1,6 +1,6 @@
 """Generates a storm from independent random choices.
 
-Each storm has its own subset of the faults, its own beat and rules from `storm_patterns`, and a few free rules.
+Each storm has its own subset of the faults, its own beat and rules from `storm_patterns`, and a few random rules.
 
 Invariant: a storm has only the requested faults.
 """
@@ -29,6 +29,7 @@ from seatrial.harness.faults.storm_patterns import (
     SHORT,
     SOON,
     UNTIL_NEEDED,
+    Beat,
     Pattern,
     Range,
     Suits,
@@ -49,11 +50,11 @@ LOAD_SHARE_MIN: Final = 0.1
 LOAD_FAILOVER_MS: Final = 1000.0  # A slower system gets a lower load, and so as many requests in a storm.
 KIND_CHANCE: Final = 0.85
 SPLIT_CHANCE: Final = 0.6
-FREE_KIND_COUNTS: Final = (1, 2, 2, 3)
-FREE_RULE_COUNTS: Final = (0, 0, 1, 1, 2)
+RANDOM_KIND_COUNTS: Final = (1, 2, 2, 3)
+RANDOM_RULE_COUNTS: Final = (0, 0, 1, 1, 2)
 CUES: Final = {CueKind.LOG: 4, CueKind.ELECTION: 2, CueKind.COMMIT: 1, CueKind.RECOVERY: 1}
 ENGINE_CUES: Final = {**CUES, CueKind.LOG: 6, CueKind.MESSAGE: 4, CueKind.SYNC: 1}
-FREE_AIMS: Final = {Aim.NODE: 20, Aim.LINK: 6, Aim.LEADER: 4, Aim.OTHER: 4, Aim.OTHERS: 1, Aim.ALL: 1}
+RANDOM_AIMS: Final = {Aim.NODE: 20, Aim.LINK: 6, Aim.LEADER: 4, Aim.OTHER: 4, Aim.OTHERS: 1, Aim.ALL: 1}
 
 
 def storm_kinds(choices: Sequence[Choice], setting: Setting) -> list[str]:
@@ -67,22 +68,18 @@ def storm_kinds(choices: Sequence[Choice], setting: Setting) -> list[str]:
 def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: float = math.inf) -> Episode:
     """Return an episode with one random storm, which uses some of these kinds of fault.
 
-    Its rules come from three sources: the patterns of one beat (the event at which most faults start), links and
-    disks that may be slow throughout, and a few entirely random rules.
+    A storm is a set of rules that inject faults in reaction to the cluster's events. Its rules, duration and load are
+    drawn from one of `BEATS`, each of which describes a style of storm.
     """
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
     beat = _weighted([(candidate, candidate.weight) for candidate in BEATS], rng)
     duration_ms = min(failover_ms * rng.uniform(*beat.duration), longest_us / 1000)
     draws = _Draws(_subset(kinds, rng), setting.nodes, failover_ms, rng)
-    cues = ENGINE_CUES if setting.has_engine else CUES
-    rules = [draws.rule(pattern) for pattern in beat.patterns]
-    reactions = [rule for rule in rules if rule is not None]
-    reactions += draws.slowdowns(beat.slowdown, duration_ms)
-    reactions += [draws.free_rule(cues) for _ in range(rng.choice(FREE_RULE_COUNTS))]
+    rules = draws.all_rules(beat, duration_ms, cue_weights=ENGINE_CUES if setting.has_engine else CUES)
     # A slow system has a longer storm, so its load is reduced to keep the number of requests about the same.
     load_share = max(LOAD_SHARE_MIN, min(1, LOAD_FAILOVER_MS / failover_ms))
     storm = Storm(
-        reactions=tuple(reactions),
+        reactions=tuple(rules),
         failover_ms=failover_ms,
         patience=round(rng.uniform(*PATIENCE), 1),
         standstill=round(log_uniform(STANDSTILL, rng), 2),
@@ -118,11 +115,18 @@ class _Draws:
         self._kinds = kinds
         self._failover_ms = failover_ms
         self._rng = rng
-        # The few kinds of fault that the entirely random rules of this storm share.
-        self._free_kinds = [self._one_of(kinds) for _ in range(rng.choice(FREE_KIND_COUNTS))]
-        # In some storms of a large cluster, a leader that is cut off keeps a few followers.
-        keeps_followers = budget_of(nodes) > 1 and rng.chance(SPLIT_CHANCE)
-        self._splits = self._kinds_that(splits_the_cluster) if keeps_followers else []
+        self._kinds_for_random_rules = [self._one_of(kinds) for _ in range(rng.choice(RANDOM_KIND_COUNTS))]
+        # Some storms partition the leader off together with a few followers, if a minority has room for them.
+        largest_minority = budget_of(nodes)
+        partitions_leader_with_followers = largest_minority > 1 and rng.chance(SPLIT_CHANCE)
+        self._partition_kinds = self._kinds_that(splits_the_cluster) if partitions_leader_with_followers else []
+
+    def all_rules(self, beat: Beat, duration_ms: float, cue_weights: Mapping[CueKind, int]) -> list[Reaction]:
+        """Return a storm's rules: some from the patterns of `beat`, any slowdowns, and a few entirely random ones."""
+        from_patterns = [rule for pattern in beat.patterns if (rule := self.rule(pattern)) is not None]
+        slowdowns = self.slowdowns(chance=beat.slowdown, duration_ms=duration_ms)
+        random_rules = [self.random_rule(cue_weights) for _ in range(self._rng.choice(RANDOM_RULE_COUNTS))]
+        return [*from_patterns, *slowdowns, *random_rules]
 
     def rule(self, pattern: Pattern) -> Reaction | None:
         """Return a rule of this pattern, unless this storm omits it or no requested fault suits it."""
@@ -133,11 +137,11 @@ class _Draws:
             return None
         kind = self._one_of(rng.choice(candidates))
         aim = rng.choice(pattern.aims)
-        if aim is Aim.LEADER and self._splits:  # This storm cuts the leader off together with some followers.
-            kind, aim = self._one_of(self._splits), Aim.MINORITY
+        if aim is Aim.LEADER and self._partition_kinds:  # This storm cuts the leader off together with some followers.
+            kind, aim = self._one_of(self._partition_kinds), Aim.MINORITY
         settings = self._settings(kind)
         if pattern.drops_traffic and "mode" in settings:
-            settings["mode"] = "reset"
+            settings["mode"] = "reset"  # The other mode, "hold", would deliver the traffic after the cut.
         return Reaction(
             on=pattern.cue,
             kind=kind,
@@ -157,22 +161,19 @@ class _Draws:
             for kind in kinds
         ]
 
-    def free_rule(self, cues: Mapping[CueKind, int]) -> Reaction:
-        """Return a rule that follows no pattern: its cue, fault, targets and times are all random.
-
-        `cues` holds the weight of each kind of cue.
-        """
+    def random_rule(self, cue_weights: Mapping[CueKind, int]) -> Reaction:
+        """Return a rule that follows no pattern: its cue (the triggering event), fault, aim and times are random."""
         rng = self._rng
-        kind = rng.choice(self._free_kinds)
-        # Only a fault that destroys something, such as a process or a connection, matters however brief it is.
+        kind = rng.choice(self._kinds_for_random_rules)
+        # Stopping a process destroys its state, however brief the stop is. Other faults need time to have an effect.
         matters_if_brief = stops_the_process(by_name(kind))
         durations = (BRIEF, BRIEF, BRIEF, LONG) if matters_if_brief else (SHORT, LONG, UNTIL_NEEDED)
         return Reaction(
-            on=_weighted(list(cues.items()), rng),
+            on=_weighted(list(cue_weights.items()), rng),
             kind=kind,
-            aim=_weighted(list(FREE_AIMS.items()), rng),
+            aim=_weighted(list(RANDOM_AIMS.items()), rng),
             settings=self._settings(kind),
-            pick=rng.integer(1, 9999),  # A seed that selects one sort of cue, such as one log line. 0 would mean all.
+            pick=rng.integer(1, 9999),  # a seed that narrows the cue to one subject, such as one log line
             chance=rng.choice((1.0, 0.7, 0.4)),
             delay_ms=self._in_ms(rng.choice((AT_ONCE, SOON, SOON, ANY_TIME))),
             duration_ms=self._in_ms(rng.choice(durations)),

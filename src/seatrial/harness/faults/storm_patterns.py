@@ -108,7 +108,10 @@ def _on_the_clock(faults: Sequence[Suits], aims: Sequence[Aim], durations: Seque
 
 
 def _leader_fails(cue: CueKind, share: float, chances: Sequence[float]) -> Pattern:
-    """Return the pattern in which the leader is taken out after a cue."""
+    """Return the pattern in which the leader becomes unavailable after a cue (an event in the cluster).
+
+    After a commit, it may fail at once. After any other cue, it fails only after a delay.
+    """
     is_commit = cue is CueKind.COMMIT
     return Pattern(
         share=share,
@@ -122,10 +125,10 @@ def _leader_fails(cue: CueKind, share: float, chances: Sequence[float]) -> Patte
 
 
 def _around_the_leader(cue: CueKind) -> list[Pattern]:
-    """Return the patterns in which followers restart, a follower fails, a link fails, and a node is burdened."""
+    """Return the patterns that disturb the rest of the cluster after a cue, such as a commit or an election."""
     sometimes = (0.4, 0.8)
     return [
-        Pattern(
+        Pattern(  # Nodes restart quickly.
             share=0.9,
             cue=cue,
             faults=[stops_the_process],
@@ -134,7 +137,7 @@ def _around_the_leader(cue: CueKind) -> list[Pattern]:
             delays=(AT_ONCE, SOON, SOON, SOON, ANY_TIME),
             durations=[BRIEF],
         ),
-        Pattern(
+        Pattern(  # Another node is unavailable for longer.
             share=0.4,
             cue=cue,
             faults=(stops_the_process, _is_outage),
@@ -143,7 +146,7 @@ def _around_the_leader(cue: CueKind) -> list[Pattern]:
             delays=(AT_ONCE, SOON),
             durations=(SHORT, LONG),
         ),
-        Pattern(
+        Pattern(  # One link is cut.
             share=0.5,
             cue=cue,
             faults=[_cuts_single_links],
@@ -152,7 +155,7 @@ def _around_the_leader(cue: CueKind) -> list[Pattern]:
             delays=(AT_ONCE, SOON, ANY_TIME),
             durations=(SHORT, LONG, UNTIL_NEEDED),
         ),
-        Pattern(
+        Pattern(  # Nodes get a fault that leaves them available.
             share=0.3,
             cue=cue,
             faults=[_only_burdens_a_node],

@@ -60,25 +60,41 @@ class _Rule:
 
     reaction: Reaction
     rng: Rng
-    exhausted_until: float = -math.inf
-    picked: tuple[float, str] = (math.inf, "")  # the rank and the text of the sort of cue that it reacts to
+    bucket_full_at: float = -math.inf  # the time at which its token bucket is full again
+    lowest_ranked: tuple[float, str] = (math.inf, "")  # the rank and the text of the subject that it reacts to
     ranks: dict[str, float] = field(default_factory=dict)
 
     def matches(self, cue: Cue) -> bool:
-        """Return whether the rule reacts to a cue.
+        """Return whether the rule reacts to a cue (an event in the cluster).
 
-        A rule with a `pick` reacts to only one sort of cue, such as one log line. The sorts (`cue.what`) are not known
-        in advance, so each gets a random rank, seeded by `pick`, when it is first seen. The lowest so far is picked.
+        If `pick` is set, the rule reacts to only one randomly picked subject (`cue.what`), such as one log line.
         """
         if cue.kind is not self.reaction.on:
             return False
         if not self.reaction.pick:
             return True
-        if cue.what not in self.ranks:
-            self.ranks[cue.what] = Rng(self.reaction.pick).child(cue.what).random()
-            self.picked = min(self.picked, (self.ranks[cue.what], cue.what))
-        _, picked_sort = self.picked
-        return cue.what == picked_sort
+        self._rank_if_new(cue.what)
+        _, picked_subject = self.lowest_ranked
+        return cue.what == picked_subject
+
+    def _rank_if_new(self, subject: str) -> None:
+        """Give a new subject of cues a random rank, and remember the subject with the lowest rank.
+
+        This picks one subject at random, although the subjects are not known in advance.
+        """
+        if subject not in self.ranks:
+            seed = self.reaction.pick
+            self.ranks[subject] = Rng(seed).child(subject).random()
+            self.lowest_ranked = min(self.lowest_ranked, (self.ranks[subject], subject))
+
+    def has_token(self, now: float, refill_s: float) -> bool:
+        """Return whether the rule's token bucket has a token. It holds `BURST`, and regains one every `refill_s`."""
+        missing_tokens_max = BURST - 1
+        return self.bucket_full_at <= now + missing_tokens_max * refill_s
+
+    def use_token(self, now: float, refill_s: float) -> None:
+        """Take a token from the rule's bucket, which then needs `refill_s` longer to become full."""
+        self.bucket_full_at = max(self.bucket_full_at, now) + refill_s
 
 
 class StormRunner:
@@ -91,9 +107,7 @@ class StormRunner:
         self._inject = inject
         self._failover_s = storm.failover_ms / 1000
         self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
-        # The reason why this storm must not take out a majority, or "" if it may.
-        objections = (cluster.survival.objection(by_name(reaction.kind).traits) for reaction in storm.reactions)
-        self._objection = next(filter(None, objections), "")
+        self._reason_to_spare_majority = _reason_to_spare_majority(storm, cluster)
         self._loop = asyncio.get_running_loop()
         self._committed_at = self._loop.time()
         self._progressed_at = self._loop.time()  # the time of the last election or commit
@@ -121,17 +135,15 @@ class StormRunner:
             await asyncio.gather(*self._tasks)
 
     def effect(self) -> Effect:
-        """Return the storm's evidence: its counts of faults, elections and commits, and whether it took effect.
-
-        It took effect if a fault was injected and a write succeeded. A storm that had to spare the majority always
-        counts, and the reason is reported as not tested.
-        """
-        details = {"last_error": self._last_error, NOT_TESTED: self._objection}
-        has_tested = self._counted["faults"] > 0 and self._counted["commits"] > 0
+        """Return the storm's evidence: its counts of faults, elections and commits, and whether it took effect."""
+        details = {"last_error": self._last_error, NOT_TESTED: self._reason_to_spare_majority}
+        had_faults_and_commits = self._counted["faults"] > 0 and self._counted["commits"] > 0
+        # A storm that had to spare the majority always counts as effective. Its details report what was not tested.
+        took_effect = had_faults_and_commits or bool(self._reason_to_spare_majority)
         return Effect(
             counted=self._counted,
             details={name: text for name, text in details.items() if text},
-            bit=has_tested or bool(self._objection),
+            bit=took_effect,
         )
 
     def _tick(self, rule: _Rule) -> None:
@@ -160,26 +172,29 @@ class StormRunner:
             if rule.matches(cue) and rule.rng.chance(rule.reaction.chance):
                 self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._strike, rule, cue)
 
-    def _is_calm(self) -> bool:
-        """Return whether the storm pauses, because no write has been acknowledged for too long."""
-        failovers = (self._loop.time() - self._committed_at) / self._failover_s
-        # Until the next commit, `patience` failover times of faults alternate with a pause of `CALM_FAILOVERS_MAX`.
-        return failovers % (self._storm.patience + CALM_FAILOVERS_MAX) >= self._storm.patience
+    def _is_paused(self) -> bool:
+        """Return whether new faults are suspended, because no write has been committed for too long.
+
+        While nothing is committed, the storm repeats a cycle: faults for `patience` failover times, and then a pause.
+        """
+        failovers_since_commit = (self._loop.time() - self._committed_at) / self._failover_s
+        cycle_failovers = self._storm.patience + CALM_FAILOVERS_MAX
+        return failovers_since_commit % cycle_failovers >= self._storm.patience
 
     def _is_stalled(self) -> bool:
-        """Return whether the cluster neither elects nor commits, although a majority may be connected.
+        """Return whether the cluster has had no election and no commit for too long.
 
-        For example, a leader that cannot receive still keeps its followers from electing another.
+        That can happen even with a connected majority: a leader that can send but not receive prevents elections.
         """
-        may_end_outages = self._storm.standstill is not None
-        failovers = (self._loop.time() - self._progressed_at) / self._failover_s
-        return may_end_outages and failovers >= STALL_SHARE * self._storm.patience
+        failovers_without_progress = (self._loop.time() - self._progressed_at) / self._failover_s
+        return failovers_without_progress >= STALL_SHARE * self._storm.patience
 
     def _relieve_stall(self) -> None:
-        """End the oldest outage if the storm is stalled, and schedule the next check."""
+        """End the oldest outage if the cluster is stalled, and schedule the next check."""
         if self._is_over:
             return
-        if self._is_stalled() and (outages := self._outages()):
+        may_end_outages_early = self._storm.standstill is not None
+        if may_end_outages_early and self._is_stalled() and (outages := self._outages()):
             outages[0].over.set()
         self._loop.call_later(STALL_CHECK_FAILOVERS * self._failover_s, self._relieve_stall)
 
@@ -188,57 +203,63 @@ class StormRunner:
         return [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
 
     def _strike(self, rule: _Rule, cue: Cue) -> None:
-        """Inject a rule's fault and schedule its end, unless the storm is calm or the rule has struck too often."""
+        """Start a rule's fault, unless the storm is paused, the rule is rate-limited or the fault is not allowed."""
         now, refill_s = self._loop.time(), REFILL_FAILOVERS * self._failover_s
-        # This is a token bucket: each strike uses one of `BURST` tokens, and all are back at `exhausted_until`.
-        # If that is more than `BURST - 1` refills away, no whole token is left.
-        is_rate_limited = rule.exhausted_until > now + (BURST - 1) * refill_s
-        if self._is_over or self._is_calm() or is_rate_limited:
+        if self._is_over or self._is_paused() or not rule.has_token(now, refill_s):
             return
-        reaction = rule.reaction
-        nodes, settings = self._aim(reaction, cue, rule.rng)
-        fault = build_fault(reaction.kind, settings)
+        nodes, settings = self._choose_targets(rule.reaction, cue, rule.rng)
+        fault = build_fault(rule.reaction.kind, settings)
         if not self._can_inject(fault, nodes):
             return
-        if self._objection and not self._is_harmless(fault, nodes, cue):  # This storm must spare the majority.
+        if self._reason_to_spare_majority and not self._is_safe_for_majority(fault, nodes, cue):
             return
-        rule.exhausted_until = max(rule.exhausted_until, now) + refill_s
+        rule.use_token(now, refill_s)
         cause = f"node {cue.node} {cue.what}" if cue.node else ""
-        strike = Strike(kind=reaction.kind, fault=fault, nodes=nodes, cause=cause)
+        strike = Strike(kind=rule.reaction.kind, fault=fault, nodes=nodes, cause=cause)
+        self._start(strike, duration_s=log_uniform(rule.reaction.duration_ms, rule.rng) / 1000)
+
+    def _start(self, strike: Strike, duration_s: float) -> None:
+        """Inject a fault in the background and schedule its end. For an outage, also schedule a majority check."""
         self._active.append(strike)
-        self._loop.call_later(log_uniform(reaction.duration_ms, rule.rng) / 1000, strike.over.set)
+        self._loop.call_later(duration_s, strike.over.set)
         self._tasks.append(asyncio.ensure_future(self._execute(strike)))
-        # `standstill` limits the time, in failover times, for which outages may leave the cluster without a majority.
-        if fault.takes_out and self._storm.standstill is not None:
-            self._loop.call_later(self._storm.standstill * self._failover_s, self._restore_majority)
+        failovers_without_majority_max = self._storm.standstill
+        if strike.fault.takes_out and failovers_without_majority_max is not None:
+            self._loop.call_later(failovers_without_majority_max * self._failover_s, self._restore_majority)
 
     def _restore_majority(self) -> None:
         """End one outage after another until a majority is connected, because nothing happens without one."""
         outages = self._outages()
-        if outages and self._cluster.connected_majority() is None:
-            # A restart is not awaited, because the node may become ready only once there is a majority.
-            ending = [strike for strike in self._active if strike.over.is_set()]
-            ending_outages = [strike.fault for strike in ending if strike.fault.takes_out]
-            if all(Trait.STOPS_PROCESS in fault.traits for fault in ending_outages):
-                oldest = outages[0]
-                oldest.over.set()
-            self._loop.call_later(UNDO_FAILOVERS * self._failover_s, self._restore_majority)
+        if not outages or self._cluster.connected_majority() is not None:
+            return
+        if not self._should_await_ending_outage():
+            oldest = outages[0]
+            oldest.over.set()
+        self._loop.call_later(UNDO_FAILOVERS * self._failover_s, self._restore_majority)
 
-    def _aim(self, reaction: Reaction, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
-        """Return the targets of a reaction's fault, and its settings."""
+    def _should_await_ending_outage(self) -> bool:
+        """Return whether an outage is already being undone, which may be enough to bring the majority back.
+
+        The restart of a stopped node does not count, because the node may become ready only once there is a majority.
+        """
+        being_undone = [strike.fault for strike in self._active if strike.over.is_set()]
+        return any(fault.takes_out and Trait.STOPS_PROCESS not in fault.traits for fault in being_undone)
+
+    def _choose_targets(self, reaction: Reaction, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
+        """Return the nodes that a reaction's fault hits, and its settings, which may limit it to the link to a peer."""
         everyone = self._cluster.nodes
         leader = self._cluster.cues.leader or cue.node or rng.choice(everyone)
-        node = cue.node or leader
-        others = tuple(other for other in everyone if other != node) or everyone
+        cue_node = cue.node or leader
+        others = tuple(other for other in everyone if other != cue_node) or everyone
         settings = dict(reaction.settings)
-        has_peers = "peers" in by_name(reaction.kind).__struct_fields__
-        # Narrow a network fault to one link. A storm that must spare the majority uses only whole-node outages.
-        if reaction.aim is Aim.LINK and has_peers and not self._objection:
+        can_hit_single_link = "peers" in by_name(reaction.kind).__struct_fields__
+        must_hit_whole_nodes = bool(self._reason_to_spare_majority)
+        if reaction.aim is Aim.LINK and can_hit_single_link and not must_hit_whole_nodes:
             settings["peers"] = [cue.peer or rng.choice(others)]
         targets = {
-            Aim.NODE: (node,),
-            Aim.FOLLOWER: () if node == leader else (node,),
-            Aim.LINK: (node,),
+            Aim.NODE: (cue_node,),
+            Aim.FOLLOWER: () if cue_node == leader else (cue_node,),
+            Aim.LINK: (cue_node,),
             Aim.OTHER: (rng.choice(others),),
             Aim.OTHERS: others,
             Aim.LEADER: (leader,),
@@ -261,12 +282,13 @@ class StormRunner:
         suspended = {node for strike in self._active if _suspends(strike) for node in strike.nodes}
         return not would_suspend or suspended.isdisjoint(nodes)
 
-    def _is_harmless(self, fault: Fault, nodes: Sequence[int], cue: Cue) -> bool:
-        """Return whether this is a plain outage of a minority, in a cluster that has recovered from the last one."""
-        # A write must have been acknowledged more than one failover time after the last fault ended.
-        has_recovered = not self._active and self._committed_at > self._healed_at + self._failover_s
-        is_plain = cue.kind is CueKind.CLOCK and Trait.OUTAGE in fault.traits  # not timed to hit an event
-        return has_recovered and is_plain and len(nodes) <= budget_of(len(self._cluster.nodes))
+    def _is_safe_for_majority(self, fault: Fault, nodes: Sequence[int], cue: Cue) -> bool:
+        """Return whether this is a periodic outage of a minority, and the cluster has recovered from earlier faults."""
+        has_committed_well_after_heal = self._committed_at > self._healed_at + self._failover_s
+        has_recovered = not self._active and has_committed_well_after_heal
+        is_periodic_outage = cue.kind is CueKind.CLOCK and Trait.OUTAGE in fault.traits  # not timed to hit an event
+        largest_minority = budget_of(len(self._cluster.nodes))
+        return has_recovered and is_periodic_outage and len(nodes) <= largest_minority
 
     async def _execute(self, strike: Strike) -> None:
         """Run a strike until it is undone, and then emit the cues for the recovery of its nodes."""
@@ -286,6 +308,14 @@ class StormRunner:
             self._on_cue(Cue(CueKind.RECOVERY, node, f"was back after a {strike.fault.name}"))
 
 
+def _reason_to_spare_majority(storm: Storm, cluster: Cluster) -> str:
+    """Return why the storm's faults must not hit a majority of this cluster, or "" if they may."""
+    for reaction in storm.reactions:
+        if reason := cluster.survival.objection(by_name(reaction.kind).traits):
+            return reason
+    return ""
+
+
 def _minority_with(node: int, everyone: Sequence[int], rng: Rng) -> tuple[int, ...]:
     """Return a random minority of the largest possible size that includes this node."""
     others = [other for other in everyone if other != node]
@@ -297,6 +327,6 @@ def _suspends(strike: Strike) -> bool:
     """Return whether the fault keeps its targets stopped or frozen. A node that is restarting may be stopped again."""
     if Trait.FREEZES_PROCESS in strike.fault.traits:
         return True
-    # The time of a brief fault can be over before it has stopped its targets.
+    # `over` alone does not imply a restart: a brief fault can expire before it has begun, and then stop its targets.
     is_restarting = strike.has_begun and strike.over.is_set()
     return Trait.STOPS_PROCESS in strike.fault.traits and not is_restarting
