@@ -96,8 +96,8 @@ class Finding:
     needs_shrinking: bool = True
     is_minimal: bool = False
 
-    def take(self, failure: Failure, example: Example) -> bool:
-        """Make this run the finding's example if its failure is smaller than the current one. Return whether it is."""
+    def adopt_if_smaller(self, failure: Failure, example: Example) -> bool:
+        """Make a run the finding's example if its plan is smaller than the current example's. Return whether it is."""
         is_smaller = size_of(failure.rounds) < size_of(self.failure.rounds)
         if is_smaller:
             self.failure = failure
@@ -150,33 +150,47 @@ class Campaign:
     _directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, verdict: Mapping[str, Any], *, is_usual_size: bool = True) -> list[Finding]:
-        """Count a finished trial, sort its failures and doubts into groups, and return the findings that may be new.
+        """Record the results of a finished trial, and return the findings that may be new.
 
-        A doubt is a reason for UNKNOWN. It is not grouped if it may only show that the system does not support the
-        trial's number of nodes or its large values. `is_usual_size` is false if the search varied the number of nodes.
+        `is_usual_size` is false if the search chose another number of nodes for this trial.
         """
         examination = examination_of(verdict)
         example = Example.of(trial, verdict)
         self._count(trial, verdict, examination)
         self.documented.update(examination.documented)
-        # This trial may have shown that the log lines which set two findings apart also occur in passing runs.
-        for finding in reversed(self.findings):  # In reverse, because a merge removes the finding from the list.
-            self._merge(finding)
+        self._merge_all()
         known_count = len(self.findings)
         for failure in examination.failures:
-            self._add_failure(failure, example).seeds.append(trial.seed)
+            finding = self._add_failure(failure, example)
+            finding.seeds.append(trial.seed)
         for symptom in examination.exceptions:
             self._group(self.exceptions, symptom, example)
-        # `checked` counts the trials that reached the checkers, by their number of nodes.
-        size_has_worked = is_usual_size or self.checked[trial.nodes] > 0
-        if not size_has_worked:
-            self.unusable[trial.nodes] = examination.doubt
-        elif examination.doubt and self._may_limit_values(trial, examination):
-            self.large_values_refused = examination.doubt
-        elif examination.doubt:
-            self._group(self.doubts, Symptom(template_of(examination.doubt), "unknown", examination.doubt), example)
+        self._record_doubt(examination, example, is_usual_size=is_usual_size)
         self._prune(example.directory)
         return self.findings[known_count:]
+
+    def _merge_all(self) -> None:
+        """Merge the findings that no longer differ.
+
+        The latest trial may have shown that the log lines which set two findings apart also occur in passing runs.
+        """
+        for finding in reversed(self.findings):  # In reverse, because a merge removes the finding from the list.
+            self._merge(finding)
+
+    def _record_doubt(self, examination: Examination, example: Example, *, is_usual_size: bool) -> None:
+        """Record a trial's doubt (its reason for UNKNOWN), if it has one.
+
+        If the system may simply not support the trial's number of nodes or its large values, that setting is marked as
+        unusable instead.
+        """
+        trial, doubt = example.trial, examination.doubt
+        size_has_reached_checkers = self.checked[trial.nodes] > 0  # in any trial, including this one
+        if not is_usual_size and not size_has_reached_checkers:
+            self.unusable[trial.nodes] = doubt
+        elif doubt and self._may_limit_values(trial, examination):
+            self.large_values_refused = doubt
+        elif doubt:
+            self._group(self.doubts, Symptom(key=template_of(doubt), name="unknown", message=doubt), example)
 
     def _may_limit_values(self, trial: Trial, examination: Examination) -> bool:
         return trial.value_size is not None and examination.refuses_writes and not self.takes_large_values
@@ -194,7 +208,7 @@ class Campaign:
         for failure in examination.failures:
             if not self.cause_of(finding).contradicts(Cause.of(failure, self.routine)):
                 finding.runs += 1
-                is_shrunk |= finding.take(failure, example)
+                is_shrunk |= finding.adopt_if_smaller(failure, example)
                 continue
             other = self._add_failure(failure, example)
             is_new = not other.seeds  # `_add_failure` creates a finding without seeds.
@@ -212,28 +226,30 @@ class Campaign:
 
     def _merge(self, finding: Finding) -> None:
         """Merge a shrunk finding into another one with the same cause, if there is one."""
-        other = next((other for other in self.findings if self._are_one(other, finding)), None)
-        if other is None or finding.needs_shrinking:
+        kept = next((other for other in self.findings if self._can_merge_into(other, finding)), None)
+        if kept is None or finding.needs_shrinking:
             return
-        other.seeds = sorted({*other.seeds, *finding.seeds})
-        other.tunables &= finding.tunables  # Keep the option values that all trials of both had.
-        # Findings from storms can be merged although their log lines differ. The example then stays as it is.
-        is_same = not self.cause_of(other).contradicts(self.cause_of(finding))
-        if is_same and other.take(finding.failure, finding.example):
-            other.is_minimal = finding.is_minimal
+        kept.seeds = sorted({*kept.seeds, *finding.seeds})
+        kept.tunables &= finding.tunables  # Keep the option values that all trials of both had.
+        # Findings from storms can be merged despite conflicting log lines. `kept` then retains its own example.
+        evidence_conflicts = self.cause_of(kept).contradicts(self.cause_of(finding))
+        if not evidence_conflicts and kept.adopt_if_smaller(finding.failure, finding.example):
+            kept.is_minimal = finding.is_minimal
         self.findings.remove(finding)
         self._prune(finding.example.directory)
 
-    def _are_one(self, settled: Finding, finding: Finding) -> bool:
-        """Return whether `finding` should be reported together with `settled`, which must already be shrunk."""
-        if settled is finding or settled.needs_shrinking:
+    def _can_merge_into(self, kept: Finding, finding: Finding) -> bool:
+        """Return whether `kept` is already shrunk, and so similar to `finding` that both should be reported as one."""
+        if kept is finding or kept.needs_shrinking:
             return False
-        if self._is_accepted(settled) != self._is_accepted(finding):  # A resemblance must not hide a new bug.
+        if self._is_accepted(kept) != self._is_accepted(finding):  # An accepted finding must not hide a new bug.
             return False
-        settled_cause, cause = self.cause_of(settled), self.cause_of(finding)
-        if settled_cause.in_storm and cause.in_storm and min(settled.runs, finding.runs) < RECURRING:
-            cause = structs.replace(cause, log=())  # The unusual lines of a single storm prove nothing.
-        return settled_cause.resembles(cause)
+        kept_cause, cause = self.cause_of(kept), self.cause_of(finding)
+        both_have_recurred = min(kept.runs, finding.runs) >= RECURRING
+        if kept_cause.in_storm and cause.in_storm and not both_have_recurred:
+            # A storm causes many unusual log lines by chance, so those of a single run are not compared.
+            cause = structs.replace(cause, log=())
+        return kept_cause.resembles(cause)
 
     def cause_of(self, finding: Finding) -> Cause:
         return Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
@@ -241,19 +257,23 @@ class Campaign:
     def stored_as(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that has the finding's cause, if there is one.
 
-        Two storms that only resemble each other match too, unless the entry is accepted and would hide the finding.
+        For a finding from a storm, the fallback is the first entry from a storm with a similar cause. An entry that the
+        user has accepted is never such a fallback, because it could hide a new bug.
         """
         cause = self.cause_of(finding)
-        similar = None
+        fallback = None
         for stored in self.stored:
-            unusual = tuple(template for template in stored.cause.log if template not in self.routine)
-            # A stored log line is no evidence if this search has seen it in a passing run.
-            known = structs.replace(stored.cause, log=unusual)
-            if known.explains(cause):
+            stored_cause = self._without_routine_lines(stored.cause)
+            if stored_cause.explains(cause):
                 return stored
-            if known.in_storm and cause.in_storm and not stored.accepted and known.resembles(cause):
-                similar = similar or stored
-        return similar
+            are_similar_storms = stored_cause.in_storm and cause.in_storm and stored_cause.resembles(cause)
+            if fallback is None and are_similar_storms and not stored.accepted:
+                fallback = stored
+        return fallback
+
+    def _without_routine_lines(self, cause: Cause) -> Cause:
+        """Return the cause without the log lines that this search has seen in passing runs. They are no evidence."""
+        return structs.replace(cause, log=tuple(template for template in cause.log if template not in self.routine))
 
     def _is_accepted(self, finding: Finding) -> bool:
         stored = self.stored_as(finding)
@@ -265,7 +285,7 @@ class Campaign:
     def avoided(self) -> set[str]:
         """Return the kinds of fault that the next trial should omit, so that frequent findings do not hide other bugs.
 
-        Of the faults that cause each such finding, the one with the lowest weight in `STEP_WEIGHTS` is omitted.
+        Omitting one of a finding's faults is enough, so the one that trials use least (the lowest weight) is chosen.
         """
         weights = {fault.name: weight for fault, weight in STEP_WEIGHTS.items()}
         frequent = [finding for finding in self.findings if len(finding.seeds) > KNOWN_SHARE_MAX * self.trials]
@@ -275,15 +295,17 @@ class Campaign:
     def avoided_tunables(self, rng: Rng) -> set[Tunable]:
         """Return the option values that the next trial should avoid, so that known findings do not hide other bugs.
 
-        For each finding, the suspect is the least tried of the values that all its trials had. The more often the
-        finding has occurred, the likelier that value is avoided. If the finding recurs without it, the next value is
-        suspected.
+        Each finding has one suspect: of the values that all its trials shared, the one that the search has tried least.
+        The more often the finding has occurred, the likelier its suspect is avoided.
         """
+        trials_by_value = self.tunables
         avoided = set()
         for finding in self.findings:
-            trials = len(finding.seeds)
-            if finding.tunables and rng.chance(min(AVOIDANCE_MAX, trials / (trials + 1))):
-                avoided.add(min(sorted(finding.tunables), key=self.tunables.__getitem__))
+            occurrences = len(finding.seeds)
+            chance_to_avoid = min(AVOIDANCE_MAX, occurrences / (occurrences + 1))
+            if finding.tunables and rng.chance(chance_to_avoid):
+                suspect = min(sorted(finding.tunables), key=lambda value: trials_by_value[value])
+                avoided.add(suspect)
         return avoided
 
     def _add_failure(self, failure: Failure, example: Example) -> Finding:
@@ -297,19 +319,20 @@ class Campaign:
             new.needs_shrinking = not self._is_accepted(new)
             self.findings.append(new)
         elif not finding.is_minimal:
-            finding.take(failure, example)
+            finding.adopt_if_smaller(failure, example)
         return finding
 
     def _is_recurrence(self, known: Finding, new: Finding) -> bool:
-        """Return whether `new` repeats a known finding, so that it need not be shrunk.
-
-        Two storms only have to resemble each other, once the known finding has recurred often enough.
-        """
-        cause, new_cause = self.cause_of(known), self.cause_of(new)
-        if cause.explains(new_cause):
+        """Return whether `new` repeats a known finding, so that it need not be shrunk."""
+        known_cause, new_cause = self.cause_of(known), self.cause_of(new)
+        if known_cause.explains(new_cause):
             return True
-        are_storms = cause.in_storm and new_cause.in_storm and not cause.contradicts(new_cause)
-        return are_storms and len(known.seeds) >= RECURRING and self._are_one(known, new)
+        # A storm's faults vary from run to run, so a similar cause is enough once the known finding has recurred.
+        both_in_storms = known_cause.in_storm and new_cause.in_storm
+        has_recurred = len(known.seeds) >= RECURRING
+        if not (both_in_storms and has_recurred):
+            return False
+        return not known_cause.contradicts(new_cause) and self._can_merge_into(known, new)
 
     def _count(self, trial: Trial, verdict: Mapping[str, Any], examination: Examination) -> None:
         self.trials += 1

@@ -15,7 +15,7 @@ from seatrial.harness.search.shrinking import has_storm
 from seatrial.history import FaultEvent
 from seatrial.inputs.wording import plural
 
-TELLING_LINES_MAX: Final = 3  # More unusual lines only show that the passing runs were too few.
+IDENTIFYING_LINES_MAX: Final = 3  # More unusual lines only show that the passing runs were too few.
 STORY_LINES: Final = 8
 STORY_WIDTH: Final = 91
 STORY_LOG_LINES: Final = 2
@@ -57,33 +57,44 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def has_telling_lines(self) -> bool:
-        return 0 < len(self.log) <= TELLING_LINES_MAX
+        """Whether the failure has unusual log lines, and few enough of them to identify a bug."""
+        return 0 < len(self.log) <= IDENTIFYING_LINES_MAX
 
     def explains(self, other: Cause) -> bool:
         """Return whether another failure, even one that is not shrunk, evidently has this cause.
 
-        The evidence is the error message if there is one, then the unusual log lines, and then the faults.
+        The best available evidence decides: an error message, or else a few unusual log lines, or else the faults.
         """
-        if self.error or other.error or self.harm is not other.harm:
-            return (self.error, self.harm) == (other.error, other.harm)
-        if self.has_telling_lines:  # It has unusual log lines, and few enough of them to identify a bug.
-            # The other failure must have the first of these lines. If it has many lines, that may be a coincidence,
-            # so it must then also have all of these faults.
-            return self.log[0] in other.log and (other.has_telling_lines or set(self.faults) <= set(other.faults))
-        if other.has_telling_lines:
+        if self.harm is not other.harm:
             return False
-        if self.in_storm and other.in_storm:  # A storm also has many faults that do not matter.
+        if self.error or other.error:
+            return self.error == other.error
+        is_identified_by_log, other_is_identified_by_log = self.has_telling_lines, other.has_telling_lines
+        if not is_identified_by_log:
+            return not other_is_identified_by_log and self._explains_by_faults(other)
+        other_has_first_line = self.log[0] in other.log
+        if other_is_identified_by_log:
+            return other_has_first_line
+        # Among many unusual lines, that one may occur by coincidence, so the faults must match too.
+        return other_has_first_line and set(self.faults) <= set(other.faults)
+
+    def _explains_by_faults(self, other: Cause) -> bool:
+        """Return whether the other failure has the faults of this cause."""
+        if self.in_storm and other.in_storm:  # The other storm may have further faults that do not matter.
             return set(self.faults) <= set(other.faults)
-        # The calls at which threads were held count only if shrinking has shown that both failures need them.
-        is_held_alike = self.held == other.held or not (self.is_minimal and other.is_minimal)
-        return self.faults == other.faults and is_held_alike
+        if self.is_minimal and other.is_minimal:
+            # Shrinking has shown that both failures need the calls at which threads were held, so those count too.
+            return self.faults == other.faults and self.held == other.held
+        return self.faults == other.faults
 
     def contradicts(self, other: Cause) -> bool:
-        """Return whether the evidence shows that the two causes differ, whatever their faults are."""
-        if (self.error, self.harm) != (other.error, other.harm):
+        """Return whether the harm, the error message or the unusual log lines show that the two causes differ."""
+        if self.harm != other.harm or self.error != other.error:
             return True
-        both_have_telling_lines = self.has_telling_lines and other.has_telling_lines
-        return not self.error and both_have_telling_lines and set(self.log).isdisjoint(other.log)
+        if self.error:  # The same error message identifies the same bug, whatever else was logged.
+            return False
+        both_are_identified_by_log = self.has_telling_lines and other.has_telling_lines
+        return both_are_identified_by_log and set(self.log).isdisjoint(other.log)
 
     def resembles(self, other: Cause) -> bool:
         """Return whether two failures that cannot be shrunk further should be reported as one finding."""
@@ -106,22 +117,31 @@ def suspected_faults(failure: Failure, *, is_minimal: bool) -> list[FaultEvent]:
 
 
 def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) -> list[str]:
-    """Return the faults in order, the unusual log lines, the anomaly and why. They fill at most `STORY_LINES` lines."""
+    """Describe a failure by its faults in order, its unusual log lines, the anomaly and the anomaly's explanation.
+
+    The description fills at most `STORY_LINES` lines. `routine` holds the templates of the log lines of passing runs.
+    """
     conclusions = [_wrapped(text) for text in (failure.symptom.message, failure.explanation) if text]
     free_lines = STORY_LINES - sum(len(lines) for lines in conclusions)
     suspected = suspected_faults(failure, is_minimal=is_minimal)
-    shown = _most_telling(suspected, failure, STORY_LINES)
-    lines_left_for_logs = min(STORY_LOG_LINES, free_lines - len(_steps_of_all(shown)))
-    logged = _unusual_lines(failure, routine)[: max(1, lines_left_for_logs)]  # One is shown even if a fault must go.
-    free_lines -= len(logged)
-    faults_of_all_rounds = suspected_faults(failure, is_minimal=True)
-    omitted = len(faults_of_all_rounds) - len(shown)
-    while len(_fault_lines(shown, omitted)) > free_lines:
-        omitted += 1
-        shown = _most_telling(suspected, failure, len(shown) - 1)
-    log_lines = [f"node {line.node} logs: {line.text}" for line in logged]
-    story = [_shortened(line) for line in _fault_lines(shown, omitted) + log_lines]
+    lines_wanted_for_faults = len(_steps_of_all(_most_relevant(suspected, failure, count=STORY_LINES)))
+    # The log gets the space that the faults leave, but at least one line.
+    log_lines_max = max(1, min(STORY_LOG_LINES, free_lines - lines_wanted_for_faults))
+    log_lines = [f"node {line.node} logs: {line.text}" for line in _unusual_lines(failure, routine)[:log_lines_max]]
+    fault_lines = _fault_lines_that_fit(suspected, failure, lines_max=free_lines - len(log_lines))
+    story = [_shortened(line) for line in fault_lines + log_lines]
     return story + [" ".join(lines) for lines in conclusions]
+
+
+def _fault_lines_that_fit(suspected: Sequence[FaultEvent], failure: Failure, lines_max: int) -> list[str]:
+    """Describe as many of the most relevant faults as fit into `lines_max` lines. The others are only counted."""
+    faults_of_all_rounds = suspected_faults(failure, is_minimal=True)
+    shown = _most_relevant(suspected, failure, count=STORY_LINES)
+    omitted = len(faults_of_all_rounds) - len(shown)
+    while len(_fault_lines(shown, omitted)) > lines_max:
+        shown = _most_relevant(suspected, failure, count=len(shown) - 1)
+        omitted += 1
+    return _fault_lines(shown, omitted)
 
 
 def _fault_lines(shown: Sequence[FaultEvent], omitted: int) -> list[str]:
@@ -135,10 +155,11 @@ def _steps_of_all(events: Sequence[FaultEvent]) -> list[str]:
     return [step for event in events for step in _steps(event)]
 
 
-def _most_telling(events: Sequence[FaultEvent], failure: Failure, count: int) -> list[FaultEvent]:
+def _most_relevant(events: Sequence[FaultEvent], failure: Failure, count: int) -> list[FaultEvent]:
     """Return the `count` faults that explain a failure best, in the order of time.
 
-    Held calls are preferred, then one fault of each kind, and then those nearest to the damaged write.
+    Faults that held a thread at a call are preferred, then one fault of each kind, and then those nearest in time to
+    the damaged write.
     """
     nearest_first = _indexes_by_nearness(events, failure)
     nearest_of_kind: dict[str, int] = {}

@@ -43,20 +43,24 @@ def contention_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng) -> 
         if crashes and number % 2 == 1:
             just_before_end_us = preemption.duration_us - ARMED_US
             faults.append(_crash(rng.choice(crashes), just_before_end_us, setting, rng))
-        # Many stores compact only when most of their log is garbage, so the rounds that add keys come last.
-        load = Load.OVERWRITING_VOLLEYS if number < count // 2 else Load.VOLLEYS
+        # A volley is a group of simultaneous requests. The early rounds overwrite a few keys instead of adding new
+        # ones, because many stores compact only while most of their log is garbage.
+        is_early_round = number < count // 2
+        load = Load.OVERWRITING_VOLLEYS if is_early_round else Load.VOLLEYS
         rounds.append(Episode(name=NAME, faults=faults, load=load))
     return rounds
 
 
 def _preemption(choice: Choice, setting: Setting, rng: Rng) -> PlannedFault:
     """Plan the fault that interrupts the nodes' threads for the length of one round."""
-    fault = replace(plan_one(choice, 0, STEADY, rng, setting.tells_leader), duration_us=rng.integer(*DURATION_US))
+    fault = plan_one(choice, at_us=0, pace=STEADY, rng=rng, tells_leader=setting.tells_leader)
+    fault = replace(fault, duration_us=rng.integer(*DURATION_US))
     if not setting.has_engine:
         # Without the engine, throttling the CPU interrupts the threads. It may slow down a majority of the nodes.
         return beyond_budget(replace(fault, settings=THROTTLE))
-    # A fault that names its nodes is not repeated if it has no effect, as on a program with a single thread.
-    return replace(fault, target=choice.target or tuple(range(1, setting.nodes + 1)))
+    # Preemption has no effect on a single-threaded program. Listing the nodes by id keeps it from being retried then.
+    all_node_ids = tuple(range(1, setting.nodes + 1))
+    return replace(fault, target=choice.target or all_node_ids)
 
 
 def _crash(kind: str, at_us: int, setting: Setting, rng: Rng) -> PlannedFault:

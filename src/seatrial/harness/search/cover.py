@@ -49,13 +49,15 @@ class _Tally:
         return total
 
     def _lag(self, pair: _Pair, trials: int) -> float:
-        """Return by how many occurrences a pair is behind its share of so many trials."""
-        share = self._shares[pair.first][pair.first_value]
-        if pair.first == pair.second:  # A single value counts about as much as all its pairs together.
+        """Return how many more times a pair of values should have occurred in this number of trials."""
+        first_share = self._shares[pair.first][pair.first_value]
+        is_single_value = pair.first == pair.second  # A factor that is paired with itself stands for one value.
+        if is_single_value:
+            # The lag is scaled up, so that it weighs about as much as all the pairs with that value together.
             factor_count = len(self._shares)
-            return (share * trials - self._seen[pair]) * factor_count
-        share *= self._shares[pair.second][pair.second_value]
-        return share * trials - self._seen[pair]
+            return (first_share * trials - self._seen[pair]) * factor_count
+        second_share = self._shares[pair.second][pair.second_value]
+        return first_share * second_share * trials - self._seen[pair]
 
 
 def _shares_of(factor: Factor) -> dict[Any, float]:

@@ -21,6 +21,7 @@ BACKLOG_REQUESTS: Final = (1200, 3000)
 LARGE_REQUESTS: Final = (60, 200)
 OUTAGE_S: Final = (40.0, 300.0)
 IDLE_LOAD: Final = 0.05
+LOAD_MAX: Final = 1000  # the highest load that `Storm` accepts
 ABSENT_FAILOVERS: Final = 3
 RETURN_FAILOVERS: Final = 1  # The storm lasts this much longer than the absence, so that it can disturb the return.
 
@@ -47,22 +48,33 @@ def absence(extreme: Extreme, catalogue: Catalogue, rate: float, rng: Rng) -> li
     episode = catalogue.storm(rng)
     storm = episode.faults[0].build()
     assert isinstance(storm, Storm)
-    absent_ms = ABSENT_FAILOVERS * storm.failover_ms
-    if extreme is Extreme.LONG_OUTAGE:
-        absent_ms, load = 1000 * log_uniform(OUTAGE_S, rng), IDLE_LOAD
-    else:
-        requests = log_uniform(BACKLOG_REQUESTS if extreme is Extreme.BACKLOG else LARGE_REQUESTS, rng)
-        load = requests / (rate * absent_ms / 1000)
-    # Only the kind and the settings of this fault are used. A cut must drop its traffic, not deliver it later.
-    outage = without_delivery(PlannedFault(at_us=0, duration_us=0, kind=rng.choice(kinds), target=()))
-    duration_range_ms = (round(absent_ms), round(absent_ms))
-    absent_from_start = Reaction(
-        on=CueKind.START, kind=outage.kind, aim=Aim.OTHER, settings=dict(outage.settings), duration_ms=duration_range_ms
-    )
-    on_return = [reaction for reaction in storm.reactions if reaction.on is CueKind.RECOVERY]
-    # With `standstill=None`, the storm never ends an outage early. 1000 is the highest load that `Storm` accepts.
+    absent_ms, load = _draw_duration_and_load(extreme, storm.failover_ms, rate, rng)
+    outage_rule = _outage_from_start(rng.choice(kinds), absent_ms)
+    recovery_rules = [reaction for reaction in storm.reactions if reaction.on is CueKind.RECOVERY]
     storm = structs.replace(
-        storm, reactions=(absent_from_start, *on_return), standstill=None, load=round(min(load, 1000), 2)
+        storm,
+        reactions=(outage_rule, *recovery_rules),
+        standstill=None,  # The storm must not end the outage early.
+        load=round(min(load, LOAD_MAX), 2),
     )
     duration_us = round(1000 * (absent_ms + RETURN_FAILOVERS * storm.failover_ms))
     return [replace(episode, faults=[planned_storm(storm, duration_us)])]
+
+
+def _draw_duration_and_load(extreme: Extreme, failover_ms: float, rate: float, rng: Rng) -> tuple[float, float]:
+    """Return the duration of a node's absence in ms, and the load meanwhile as a multiple of the request `rate`."""
+    if extreme is Extreme.LONG_OUTAGE:
+        return 1000 * log_uniform(OUTAGE_S, rng), IDLE_LOAD
+    absent_ms = ABSENT_FAILOVERS * failover_ms
+    requests_to_miss = log_uniform(BACKLOG_REQUESTS if extreme is Extreme.BACKLOG else LARGE_REQUESTS, rng)
+    requests_at_usual_rate = rate * absent_ms / 1000
+    return absent_ms, requests_to_miss / requests_at_usual_rate
+
+
+def _outage_from_start(kind: str, duration_ms: float) -> Reaction:
+    """Return the rule that injects this kind of fault into one follower when the storm starts."""
+    # The node must miss the writes, so a network cut must drop its traffic instead of delivering it later.
+    placeholder = PlannedFault(at_us=0, duration_us=0, kind=kind, target=())
+    settings = dict(without_delivery(placeholder).settings)
+    fixed_duration_ms = (round(duration_ms), round(duration_ms))
+    return Reaction(on=CueKind.START, kind=kind, aim=Aim.OTHER, settings=settings, duration_ms=fixed_duration_ms)

@@ -152,34 +152,49 @@ def examine(run: RunDirectory, verdict: Mapping[str, Any]) -> Examination:
     events = run.load_faults()
     history = FileHistory(RecordFile(run.history, Op))
     logs = read_logs(run)
-    lines = first_of_each_template(logs)
-    symptoms = symptoms_of(verdict, history)
-    documented = sorted({symptom.documented for symptom in symptoms if symptom.documented})
-    outage = [] if symptoms else _outage(run, history)  # Beside another anomaly, it is only a consequence.
-    if trial.value_size is None:  # Otherwise the system may just have a limit on values.
-        symptoms += outage
+    first_lines = first_of_each_template(logs)
+
+    anomalies = symptoms_of(verdict, history)
+    documented = sorted({symptom.documented for symptom in anomalies if symptom.documented})
+    outage = [] if anomalies else _outage(run, history)  # Together with an anomaly, an outage is only a consequence.
     exceptions = _exceptions(logs)
-    symptoms += [symptom for symptom in exceptions if symptom.name == THREAD_DIED]
-    failures = failures_of([symptom for symptom in symptoms if not symptom.documented], plan, events)
-    failures = [_with_context(failure, lines, verdict) for failure in failures]
-    suspected = {template for failure in failures for template in failure.lines}
+    bugs = _symptoms_of_bugs(trial, anomalies, outage, exceptions)
+    failures = [_with_context(failure, first_lines, verdict) for failure in failures_of(bugs, plan, events)]
     doubt = _doubt(verdict) if verdict["validity"] == "UNKNOWN" and not failures else ""
+    is_inconclusive = bool(doubt or documented)
+
     coverage = Coverage.of_run(run.root)
     by_round = _injections_by_round(plan, events)
-    is_clean = not doubt and not documented
-    passed_rounds = _count_passed_rounds(len(by_round), failures, is_clean=is_clean)
+    passed_rounds = _count_passed_rounds(len(by_round), failures, is_inconclusive=is_inconclusive)
     return Examination(
         failures=failures,
         documented=documented,
         doubt=doubt,
         refuses_writes=bool(outage) or not _has_written(history),
         rounds=_count_started_rounds(plan, events),
-        situations=sorted({*fault_situations(events), *(f"log {template}" for template in lines)}),
+        situations=sorted({*fault_situations(events), *(f"log {template}" for template in first_lines)}),
         coverage=coverage,
-        visits=_visits(plan, by_round, passed_rounds, _first_times(events, lines, coverage)),
-        routine=[template for template in lines if template not in suspected] if is_clean else [],
+        visits=_visits(plan, by_round, passed_rounds, _first_times(events, first_lines, coverage)),
+        routine=[] if is_inconclusive else _routine_templates(first_lines, failures),
         exceptions=[symptom for symptom in exceptions if symptom.name != THREAD_DIED],
     )
+
+
+def _symptoms_of_bugs(
+    trial: Trial, anomalies: Sequence[Symptom], outage: Sequence[Symptom], exceptions: Sequence[Symptom]
+) -> list[Symptom]:
+    """Return the symptoms that count as failures. Those that the system's manual documents are omitted."""
+    symptoms = list(anomalies)
+    if trial.value_size is None:  # With large values, an outage may only show that the system limits their size.
+        symptoms += outage
+    symptoms += [symptom for symptom in exceptions if symptom.name == THREAD_DIED]
+    return [symptom for symptom in symptoms if not symptom.documented]
+
+
+def _routine_templates(first_lines: Mapping[str, LogLine], failures: Sequence[Failure]) -> list[str]:
+    """Return the templates of a run's log lines, apart from those that first appeared with one of its failures."""
+    suspected = {template for failure in failures for template in failure.lines}
+    return [template for template in first_lines if template not in suspected]
 
 
 def _count_started_rounds(plan: FaultPlan, events: Sequence[FaultEvent]) -> int:
@@ -189,12 +204,12 @@ def _count_started_rounds(plan: FaultPlan, events: Sequence[FaultEvent]) -> int:
     return len(started)
 
 
-def _count_passed_rounds(rounds: int, failures: Sequence[Failure], *, is_clean: bool) -> int:
-    """Count the rounds before the first failure. A run that is otherwise not clean is blamed on its last round."""
+def _count_passed_rounds(rounds: int, failures: Sequence[Failure], *, is_inconclusive: bool) -> int:
+    """Count the rounds before the first failure. In an inconclusive run without one, all but the last have passed."""
     if failures:
-        rounds_until_first_failure = min(len(failure.rounds) for failure in failures)
-        return rounds_until_first_failure - 1
-    return rounds if is_clean else rounds - 1
+        rounds_including_failed_one = min(len(failure.rounds) for failure in failures)
+        return rounds_including_failed_one - 1
+    return rounds - 1 if is_inconclusive else rounds
 
 
 def symptoms_of(verdict: Mapping[str, Any], history: History | None = None) -> list[Symptom]:
@@ -262,32 +277,41 @@ def _exceptions(logs: Sequence[LogLine]) -> list[Symptom]:
 
 
 def failures_of(symptoms: Sequence[Symptom], plan: FaultPlan, events: Sequence[FaultEvent]) -> list[Failure]:
-    """Group a run's symptoms into failures, one for each round of faults that showed any.
-
-    Each crash is dated by itself, and all damage to data is dated together. Outages are taken for a consequence of the
-    damage, or else of the last crash. A mere wrong response cannot cause an outage, so those two stay apart.
-    """
+    """Group a run's symptoms into failures, one for each round of faults that showed any."""
     crashes = [symptom for symptom in symptoms if symptom.harm is Harm.CRASH]
-    crashes.sort(key=lambda crash: crash.time_ns or math.inf)
+    crashes.sort(key=lambda crash: crash.time_ns or math.inf)  # Those without a time come last.
     damage = [symptom for symptom in symptoms if symptom.harm is Harm.DATA]
-    # A divergence comes first. It dates the damage best, because the replicas are compared after each round.
+    # A divergence comes first. It identifies the round best, because the replicas are compared after each round.
     damage.sort(key=lambda symptom: symptom.name == DIVERGENCE, reverse=True)
     outages = [symptom for symptom in symptoms if symptom.harm is Harm.OUTAGE]
     is_only_wrong_response = [symptom.name for symptom in damage] == [WRONG_RESPONSE]
     if outages and not crashes and is_only_wrong_response:
+        # A wrong response cannot cause an outage, so these are separate failures even within one round.
         return [*failures_of(damage, plan, events), *failures_of(outages, plan, events)]
+    return _one_failure_per_round(_group_by_likely_cause(crashes, damage, outages), plan, events)
+
+
+def _one_failure_per_round(
+    groups: Sequence[Sequence[Symptom]], plan: FaultPlan, events: Sequence[FaultEvent]
+) -> list[Failure]:
+    """Assign each group to the round that showed its first symptom, and merge each round's groups into a failure."""
     by_round: dict[int, Failure] = {}
-    for group in _dated_together(crashes, damage, outages):
+    for group in groups:
         injections = _injections_until(plan, events, group[0])
-        rounds = [_round_of(of_round, plan) for of_round in injections]
-        # The number of rounds so far identifies the round. Groups that fall into the same round become one failure.
-        earlier = by_round[len(rounds)].symptoms if len(rounds) in by_round else ()
-        by_round[len(rounds)] = Failure(symptoms=[*earlier, *group], rounds=rounds, events=injections)
+        rounds_so_far = [_round_of(of_round, plan) for of_round in injections]
+        round_number = len(rounds_so_far)
+        earlier = by_round[round_number].symptoms if round_number in by_round else ()
+        by_round[round_number] = Failure(symptoms=[*earlier, *group], rounds=rounds_so_far, events=injections)
     return list(by_round.values())
 
 
-def _dated_together(crashes: list[Symptom], damage: list[Symptom], outages: list[Symptom]) -> list[list[Symptom]]:
-    """Return a group for each crash, and one for all damage. The outages join the last group, if there is one."""
+def _group_by_likely_cause(
+    crashes: list[Symptom], damage: list[Symptom], outages: list[Symptom]
+) -> list[list[Symptom]]:
+    """Return a group for each crash, and one for all damage to data.
+
+    The outages count as a consequence of the damage, or else of the last crash, and join that group.
+    """
     groups = [[crash] for crash in crashes]
     if damage:
         groups.append(damage)
@@ -335,21 +359,22 @@ def _first_times(events: Sequence[FaultEvent], lines: Mapping[str, LogLine], cov
 
 
 def _visits(
-    plan: FaultPlan, by_round: Sequence[Sequence[FaultEvent]], passed: int, times: Mapping[str, int]
+    plan: FaultPlan, by_round: Sequence[Sequence[FaultEvent]], passed_rounds: int, first_times_ns: Mapping[str, int]
 ) -> list[Visit]:
-    """Return one `Visit` for the time before the first fault and one for each round, with what it first reached.
+    """Assign each call site, kind of log line and block of code to the round in which the run first reached it.
 
-    `times` is the result of `_first_times`. A visit keeps its round, so that a later trial can repeat it, only if the
-    round is among the first `passed` and is not a required episode.
+    The result has one `Visit` for the time before the first fault, and then one for each round.
     """
-    visits = [Visit(None, [])]
+    visits = [Visit(round=None, reached=[])]
     for number, injections in enumerate(by_round):
         episode = _round_of(injections, plan)
-        visits.append(Visit(episode if number < passed and not episode.required else None, []))
+        is_upgrade = episode.required
+        may_be_repeated = number < passed_rounds and not is_upgrade
+        visits.append(Visit(round=episode if may_be_repeated else None, reached=[]))
     starts_ns = [injections[0].time_ns for injections in by_round]
-    for name, time_ns in times.items():
-        # The number of rounds that have started is the index, because `visits[0]` precedes the first round.
-        visits[bisect_right(starts_ns, time_ns)].reached.append(name)
+    for name, time_ns in first_times_ns.items():
+        rounds_started = bisect_right(starts_ns, time_ns)
+        visits[rounds_started].reached.append(name)
     return visits
 
 

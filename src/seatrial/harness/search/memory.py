@@ -82,31 +82,41 @@ class Memory(msgspec.Struct, kw_only=True):
         return self.drawn + self.varied
 
     def learn(self, trial: Trial, examination: Examination, faults: tuple[str, ...], *, is_drawn: bool) -> None:
-        """Keep the trial's rounds that reached something new, and drop those whose finds have proved common.
+        """Keep the trial's rounds that were the first to reach a block of code, a kind of log line or a call site.
 
-        A find is a block of code, a kind of log line or a call site. It becomes common only through freshly drawn
-        trials (`is_drawn`), because a variation of a kept round is meant to reach the same finds again.
+        `faults` are those of the whole search. `is_drawn` is false if the trial consists of variations of kept rounds.
         """
         self._forget_replaced_builds(examination.coverage)
-        for visit in examination.visits:  # Each lists the finds of one part of the run, usually a round.
-            new = [name for name in visit.reached if name not in self.hits]
-            for name in visit.reached:
-                self.hits.setdefault(name, 0)
-                if is_drawn:
-                    self.hits[name] += 1
-            if new and visit.round is not None:
+        for visit in examination.visits:  # Each lists what one part of the run reached, usually a round.
+            newly_reached = [name for name in visit.reached if name not in self.hits]
+            self._count_hits(visit.reached, is_drawn=is_drawn)
+            if newly_reached and visit.round is not None:
                 kept = KeptRound(
                     environment=trial.environment,
                     faults=faults,
                     setup=Setup.of(trial),
                     value_size=trial.value_size,
                     plan=plan_of([visit.round]).to_data(),
-                    rare=new,
+                    rare=newly_reached,
                 )
                 self.rounds.append(kept)
-        rare_max = max(RARE_TRIALS, RARE_SHARE * self.drawn)
+        self._drop_common_rounds()
+
+    def _count_hits(self, reached: list[str], *, is_drawn: bool) -> None:
+        """Record what a trial reached.
+
+        Only a freshly drawn trial raises the counts, because a variation of a round is meant to reach the same again.
+        """
+        for name in reached:
+            self.hits.setdefault(name, 0)
+            if is_drawn:
+                self.hits[name] += 1
+
+    def _drop_common_rounds(self) -> None:
+        """Drop the rounds that reached nothing that is still rare, and keep the best `ROUNDS_MAX` of the others."""
+        rare_hits_max = max(RARE_TRIALS, RARE_SHARE * self.drawn)
         for kept in self.rounds:
-            kept.rare = [name for name in kept.rare if self.hits.get(name, 0) <= rare_max]
+            kept.rare = [name for name in kept.rare if self.hits.get(name, 0) <= rare_hits_max]
         still_rare = [kept for kept in self.rounds if kept.rare]
         still_rare.sort(key=lambda kept: kept.weight, reverse=True)
         self.rounds = still_rare[:ROUNDS_MAX]

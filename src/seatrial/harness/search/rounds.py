@@ -11,7 +11,7 @@ from itertools import cycle, islice
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.catalogue import Catalogue
+from seatrial.harness.faults.catalogue import Catalogue, Entry
 from seatrial.harness.faults.episodes import Episode, Setting, in_sequence
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.operations import Maintenance
@@ -34,34 +34,46 @@ def draw_rounds(
 ) -> list[Episode]:
     """Return `count` random rounds, which use a random subset of the requested faults.
 
-    Most rounds are shapes: patterns in which faults overlap. The faults that no shape can use get rounds of their own.
-    Each trial has only a few of those kinds, and `turn`, the trial's number, rotates through them. A few more rounds
-    are obligations: the basic tests of an ordinary run, such as a kill of the leader.
+    There are three sorts of round:
+    - Most are shapes: patterns in which faults overlap.
+    - A few have one of the faults that no shape can use. `turn`, the trial's number, rotates through those faults.
+    - A few are obligations: the basic tests of an ordinary run, such as a kill of the leader.
     """
     if not (choices and count):
         return []
-    # `weighted` drops the faults that no shape can use, and repeats each other one by its weight.
-    for_shapes = list(dict.fromkeys(weighted(choices)))
-    others = _others_of_turn([choice for choice in choices if choice not in for_shapes], turn)
-    # Some faults are left out of a share of the trials, because a frequent failure after them would hide other bugs.
-    omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
-    for_shapes = [choice for choice in for_shapes if built_in_of(choice.kind) not in omitted] or for_shapes
+    usable_in_shapes = list(dict.fromkeys(weighted(choices)))  # `weighted` drops the other faults.
+    others = _others_of_turn([choice for choice in choices if choice not in usable_in_shapes], turn)
+    for_shapes = _omit_some_faults(usable_in_shapes, rng)
     obligations = _obligations(Catalogue([*for_shapes, *others], setting), rng.child("obligations"))
     rounds_of_others = [Catalogue([choice], setting).random_episode(choice, rng) for choice in others]
-    late = [*obligations, *rounds_of_others][:count]
+    late_rounds = [*obligations, *rounds_of_others][:count]
     catalogue = Catalogue(weighted(for_shapes) or others, setting)
     shapes = Catalogue(for_shapes, setting, has_sites).shapes(rng)
-    rounds: list[Episode] = []
-    while len(rounds) + len(late) < count:
-        episode = catalogue.random_episode(rng.choice(catalogue.choices), rng)
-        # A shape usually replaces this plain episode.
-        keeps_episode = not shapes or (rng.chance(EPISODE_CHANCE) and not _is_series_at_syscalls(episode))
-        rounds.append(episode if keeps_episode else rng.choice(shapes).draw())
-    return _in_random_order(rounds, late, rng)
+    main_rounds = [_draw_main_round(shapes, catalogue, rng) for _ in range(count - len(late_rounds))]
+    return _in_random_order(main_rounds, late_rounds, rng)
 
 
-def _is_series_at_syscalls(episode: Episode) -> bool:
-    """Return whether syscalls trigger several of the faults. They would mostly wait, since the clients are idle."""
+def _omit_some_faults(choices: list[Choice], rng: Rng) -> list[Choice]:
+    """Omit each fault of `TRIAL_SHARES` at random, because a frequent failure after it would hide other bugs.
+
+    Nothing is omitted if no fault would remain.
+    """
+    omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
+    return [choice for choice in choices if built_in_of(choice.kind) not in omitted] or choices
+
+
+def _draw_main_round(shapes: Sequence[Entry], catalogue: Catalogue, rng: Rng) -> Episode:
+    """Return a round of a random shape, or occasionally a plain episode of the catalogue."""
+    plain = catalogue.random_episode(rng.choice(catalogue.choices), rng)
+    if not shapes:
+        return plain
+    # A series of faults that each await a syscall would spend most of its time waiting, because the clients are idle.
+    if rng.chance(EPISODE_CHANCE) and not _has_several_syscall_triggers(plain):
+        return plain
+    return rng.choice(shapes).draw()
+
+
+def _has_several_syscall_triggers(episode: Episode) -> bool:
     triggered = [fault for fault in episode.faults if fault.when and fault.when.syscall]
     return len(triggered) > 1
 

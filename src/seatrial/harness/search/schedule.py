@@ -116,10 +116,10 @@ class Schedule:
 
 
 def _insert_upgrade(rounds: list[Episode], upgrade: Episode) -> None:
-    """Insert an upgrade so that one round runs between it and the previous upgrade, or after the first two rounds."""
-    upgrade_indexes = [index for index, episode in enumerate(rounds) if episode.required]
-    round_between = max(upgrade_indexes, default=0) + 1
-    rounds.insert(round_between + 1, upgrade)
+    """Insert an upgrade so that one round separates it from the previous upgrade. The first one follows two rounds."""
+    upgrade_indexes = [index for index, episode in enumerate(rounds) if episode.required]  # Only upgrades are required.
+    position = upgrade_indexes[-1] + 2 if upgrade_indexes else 2
+    rounds.insert(position, upgrade)
 
 
 def _take(kept: Sequence[KeptRound], rng: Rng) -> KeptRound:

@@ -113,11 +113,9 @@ def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
 
 
 def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
-    """Return plans that each have only the upgrades and one suspect: a fault that the last round's storm injected.
+    """Return plans that try to reproduce a failure with just one of the faults that its storm injected.
 
-    If a node logged an unusual `line`, the suspect is the last fault on that node before the line. Otherwise the
-    suspects are the storm's last faults. Damage to data may show late, so it has suspects only if the storm had few
-    faults.
+    `line` is an unusual log line of the failure, if it has one. Each plan keeps the upgrades of the failed run.
     """
     if not failure.rounds:
         return []
@@ -125,14 +123,22 @@ def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
     rules = [rule for fault in last_round.faults for rule in reactions_of(fault)]
     rule_by_fault = {by_name(rule["kind"]).name: rule for rule in rules}
     injections = [event for event in events_of_last_round if event.fault in rule_by_fault]
-    if line is not None:
-        injections = _last_injection_before(line, injections)
-    elif failure.symptom.harm is Harm.DATA and len(injections) > FEW_FAULTS:
-        return []
-    latest_first = [(event.fault, event.targets) for event in reversed(injections)]
-    suspects = list(dict.fromkeys(latest_first))[:SUSPECTS]
+    suspects = _suspects(injections, failure.symptom.harm, line)
     upgrades = [episode for episode in failure.rounds if episode.required]
     return [[*upgrades, _single_fault(rule_by_fault[fault], targets)] for fault, targets in suspects]
+
+
+def _suspects(injections: Sequence[FaultEvent], harm: Harm, line: LogLine | None) -> list[tuple[str, tuple[int, ...]]]:
+    """Return the names and targets of the faults that most likely caused a failure.
+
+    If a node logged an unusual `line`, that is the last fault on the node before it. Otherwise it is the latest faults.
+    """
+    if line is not None:
+        injections = _last_injection_before(line, injections)
+    elif harm is Harm.DATA and len(injections) > FEW_FAULTS:
+        return []  # Damage to data may show long after its cause, so the latest of many faults are poor guesses.
+    latest_first = [(event.fault, event.targets) for event in reversed(injections)]
+    return list(dict.fromkeys(latest_first))[:SUSPECTS]
 
 
 def _last_injection_before(line: LogLine, injections: Sequence[FaultEvent]) -> list[FaultEvent]:
@@ -162,9 +168,10 @@ def is_short(rounds: Rounds) -> bool:
     return len(without_upgrades) <= FEW_ROUNDS
 
 
-def _last(rounds: Rounds, count: int) -> list[Episode]:
-    """Return the last `count` rounds, after the required ones. Those are upgrades, whose effect lasts."""
-    return [*(episode for episode in rounds[:-count] if episode.required), *rounds[-count:]]
+def _upgrades_and_last(rounds: Rounds, count: int) -> list[Episode]:
+    """Return the last `count` rounds, preceded by the earlier upgrades, because the effect of an upgrade lasts."""
+    earlier_upgrades = [episode for episode in rounds[:-count] if episode.required]
+    return [*earlier_upgrades, *rounds[-count:]]
 
 
 def _smaller_storms(rounds: Rounds) -> Iterator[Rounds]:
@@ -173,7 +180,7 @@ def _smaller_storms(rounds: Rounds) -> Iterator[Rounds]:
     A storm injects other faults each time, so most plans repeat it for more chances to fail. A run ends at its first
     failure, so the later repeats then cost nothing.
     """
-    *upgrades, episode = _last(rounds, 1)
+    *upgrades, episode = _upgrades_and_last(rounds, 1)
     storm = next(fault for fault in episode.faults if reactions_of(fault))
 
     def repeated(fault: PlannedFault, times: int) -> Rounds:
@@ -198,12 +205,12 @@ def with_reactions(storm: PlannedFault, rules: Sequence[Mapping[str, Any]]) -> P
 
 def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
     """Yield plans with some of the rounds. Most keep the last one, which is the likely cause."""
-    yield _last(rounds, 1)
+    yield _upgrades_and_last(rounds, 1)
     if not has_storm(rounds[-1:]):
         repeats_of_last = list(rounds[-1:]) * (REPEATS - 1)  # A race may need several attempts.
-        yield [*_last(rounds, 1), *repeats_of_last]
+        yield [*_upgrades_and_last(rounds, 1), *repeats_of_last]
     for count in (2, 4, 8):
-        yield _last(rounds, count)
+        yield _upgrades_and_last(rounds, count)
     if len(rounds) > 2:  # The last round may only have revealed the damage.
         yield rounds[:-1]
         yield [*rounds[: len(rounds) // 2], rounds[-1]]

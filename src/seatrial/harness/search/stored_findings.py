@@ -15,7 +15,7 @@ from msgspec import structs
 
 from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search.causes import TELLING_LINES_MAX, Cause
+from seatrial.harness.search.causes import IDENTIFYING_LINES_MAX, Cause
 from seatrial.harness.search.rounds import plan_of, rounds_of
 from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, is_short
 from seatrial.harness.search.trials import with_plan
@@ -47,7 +47,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
             name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED
         }
         # One line beyond the limit is kept, so that a log with too many unusual lines is still recognized as such.
-        log = cause.log[: TELLING_LINES_MAX + 1]
+        log = cause.log[: IDENTIFYING_LINES_MAX + 1]
         return cls(title=title, cause=structs.replace(cause, log=log), trial=differing)
 
     def trials(self, base: Trial) -> Iterator[Trial]:

@@ -25,7 +25,7 @@ from seatrial.harness.environments.exact.execution import execute
 from seatrial.harness.environments.registry import EXACT, SIMULATED
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import FAILOVERS, Episode
+from seatrial.harness.faults.episodes import FAILOVERS, Episode, Setting
 from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.process import Preempt
@@ -156,10 +156,11 @@ class Space:
         The exact engine cannot preempt interpreted code, but the kernel does. So some trials of an interpreted system
         run on real processes, unless the user has chosen the environment.
         """
-        # The first such trial comes right after the opening trials, which have the FIRST_EXTREMES.
-        number, opening_trials = seed - self.base.seed, len(FIRST_EXTREMES)
-        is_due = is_interpreted and number % REAL_TIME_PERIOD == opening_trials
-        return self._without_engine if is_due and "environment" not in self.fixed else self
+        if not is_interpreted or "environment" in self.fixed:
+            return self
+        trial_number = seed - self.base.seed
+        first_without_engine = len(FIRST_EXTREMES)  # The trials with those extremes come first, and use the engine.
+        return self._without_engine if trial_number % REAL_TIME_PERIOD == first_without_engine else self
 
     @cached_property
     def _without_engine(self) -> Space:
@@ -184,7 +185,7 @@ class Space:
     ) -> Trial:
         """Return the trial of a seed, without the `unusable` settings, and if possible without the `avoided` faults.
 
-        `like` replaces the settings that the seed would choose.
+        If `like` is given, the trial has its nodes, workloads and tunables instead of those of the seed.
         """
         rng = Rng(seed).child("search")
         number = (seed - self.base.seed) % SEQUENCE
@@ -193,52 +194,72 @@ class Space:
             settings = dataclasses.replace(settings, extreme=Extreme.NONE, **asdict(like))
         if not may_storm:
             settings = dataclasses.replace(settings, is_stormy=False)
+        trial = self._trial_without_plan(seed, settings, unusable, rng)
+        possible = self._choices_for(trial.nodes)
+        not_avoided = [choice for choice in possible if by_name(choice.kind).name not in avoided]
+        plan = plan_of(self._rounds(number, trial, settings, not_avoided or possible, rng))
+        if UPGRADE in self.choices:
+            plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
+        return with_plan(replace(trial, faults=()), plan)
+
+    def _trial_without_plan(self, seed: int, settings: Settings, unusable: Unusable, rng: Rng) -> Trial:
+        """Return the base trial with this seed and these settings, apart from the `unusable` ones."""
         nodes = self.base.nodes if settings.nodes in unusable.node_counts else settings.nodes
         trial = replace(self.base, seed=seed, nodes=nodes, workloads=settings.workloads, tunables=settings.tunables)
         trial = replace(trial, load_shape="bursts", rate=RATE)
         if settings.extreme is Extreme.LARGE_VALUES and not unusable.large_values:
             trial = self._with_large_values(trial, rng.child("values"))
-        if self.driver.failover_time:  # A single node also needs about that long to serve again.
+        # Faults are scaled to the failover time even on a single node, which needs about that long to serve again.
+        if self.driver.failover_time:
             longest_s = max(SHORTEST_S, FAILOVERS * self.driver.failover_time)
             trial = replace(trial, fault_duration_s=(SHORTEST_S, longest_s))
-        choices = self._choices_for(nodes)
-        choices = [choice for choice in choices if by_name(choice.kind).name not in avoided] or choices
-        plan = plan_of(self._rounds(number, trial, settings, choices, rng))
-        if UPGRADE in self.choices:
-            plan = with_upgrades(plan, nodes, seed, may_downgrade=self.driver.allows_downgrade)
-        return with_plan(replace(trial, faults=()), plan)
+        return trial
 
     def _rounds(
         self, number: int, trial: Trial, settings: Settings, requested: Sequence[Choice], rng: Rng
     ) -> list[Episode]:
         """Return the rounds of the trial with this number, counted from 0.
 
-        They are contention between threads, any extreme round, and then storms or short rounds.
+        Its main rounds are either storms or short rounds. They may be preceded by opening rounds, and by an extreme
+        round, in which one node misses very many requests or is absent for very long.
         """
         setting = setting_of(trial, self.driver)
-        choices = [choice for choice in requested if not choice.is_a(Preempt)]  # It is only for the contention rounds.
+        choices = _without_preempt(requested)
         catalogue = Catalogue(choices, setting)
         has_storms = settings.is_stormy and bool(catalogue.storm_kinds)
         if has_storms:
-            usual = [catalogue.storm(rng.child(f"storm {n}")) for n in range(STORMS)]
+            main = [catalogue.storm(rng.child(f"storm {n}")) for n in range(STORMS)]
         else:
             has_sites = trial.runs_in.has_engine
-            usual = draw_rounds(choices, setting, rng.child("rounds"), count=ROUNDS, has_sites=has_sites, turn=number)
+            main = draw_rounds(choices, setting, rng.child("rounds"), count=ROUNDS, has_sites=has_sites, turn=number)
         extreme = absence(settings.extreme, catalogue, RATE, rng.child("extreme"))
         has_large_values = trial.value_size != self.base.value_size
         if extreme and (has_large_values or settings.extreme is Extreme.BACKLOG):
-            usual = usual[:LARGE_ROUNDS]
-        # Under the engine, contention costs more than a storm. The first trial has it, for the shortest searches.
-        saves_for_storms = has_storms and trial.runs_in.has_engine and number > 0
-        # A hang under contention would be mistaken for the system's limit on the size of values.
-        if has_large_values or saves_for_storms:
-            return [*extreme, *usual]
-        contended = contention_rounds(requested, setting, rng.child("contention"))
-        plain = []
-        if has_storms and number == 0 and "faults" in self.fixed:
-            # A search is VALID only if each fault that the user has named took effect, however few trials it has.
-            plain = [Catalogue([choice], setting).random_episode(choice, rng.child(choice.kind)) for choice in choices]
-        return [*contended, *plain, *extreme, *usual]
+            main = main[:LARGE_ROUNDS]  # The extreme round leaves much data, which makes each later round slow.
+        if has_large_values:
+            # A hang in the opening rounds would be mistaken for the system's limit on the size of values.
+            return [*extreme, *main]
+        opening = self._opening_rounds(trial, setting, requested, rng, is_first=number == 0, has_storms=has_storms)
+        return [*opening, *extreme, *main]
+
+    def _opening_rounds(
+        self, trial: Trial, setting: Setting, requested: Sequence[Choice], rng: Rng, *, is_first: bool, has_storms: bool
+    ) -> list[Episode]:
+        """Return the rounds that open a trial: contention between threads, and sometimes one round for each fault.
+
+        `is_first` is whether this is the first trial, which a very short search may have as its only one.
+        """
+        if has_storms and trial.runs_in.has_engine and not is_first:
+            return []  # Under the engine, contention costs more than a storm, so the time is left to the storms.
+        contention = contention_rounds(requested, setting, rng.child("contention"))
+        if not (has_storms and is_first and "faults" in self.fixed):
+            return contention
+        # A search is VALID only if each fault that the user has named took effect, and storms may omit some of them.
+        one_per_fault = [
+            Catalogue([choice], setting).random_episode(choice, rng.child(choice.kind))
+            for choice in _without_preempt(requested)
+        ]
+        return [*contention, *one_per_fault]
 
     def allows(self, setup: Setup) -> bool:
         """Return whether a trial of this search could have these settings."""
@@ -277,24 +298,31 @@ class Space:
         """Yield the settings of successive trials, so that each pair of values occurs in proportion to its weights."""
         tunables = {name: values for name, values in self.driver.tunables.items() if name not in self.base.options}
         extremes = dict(EXTREME_WEIGHTS)
-        if not self.base.runs_in.is_deterministic:  # Minutes are cheap only in virtual time.
+        if not self.base.runs_in.is_deterministic:  # An outage of several minutes is cheap only in virtual time.
             del extremes[Extreme.LONG_OUTAGE]
         sizes = self._sizes()
+        # Each factor is one setting, and maps its possible values to their weights.
         factors: list[Mapping[Any, float]] = [sizes, STORMY_WEIGHTS, extremes, self._workloads(), SMALL_LIMITS_WEIGHTS]
         factors += map(_weights_of, tunables.values())
-        first_extremes = [*FIRST_EXTREMES] + [Extreme.NONE] * FIRST_PLAIN_TRIALS
-        nodes_factor, stormy_factor, extreme_factor = range(3)  # their indexes in `factors`
-        opening = [
-            {nodes_factor: self.base.nodes, stormy_factor: True, extreme_factor: extreme} for extreme in first_extremes
-        ]
-        for values in covering(factors, Rng(self.base.seed).child("cover"), opening):
+        for values in covering(factors, Rng(self.base.seed).child("cover"), opening=self._values_of_first_trials()):
             nodes, is_stormy, extreme, workloads, has_small_limits, *value_indexes = values
-            options = {name: tunables[name][index] for name, index in zip(tunables, value_indexes, strict=True)}
-            if has_small_limits:  # The options of `explore` make snapshots and new files frequent despite few writes.
-                options |= self.driver.explore_options
-            texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
-            chosen = {name: text for name, text in texts.items() if name not in self.base.options}
-            yield Settings(nodes=nodes, is_stormy=is_stormy, extreme=extreme, workloads=workloads, tunables=chosen)
+            drawn = {name: tunables[name][index] for name, index in zip(tunables, value_indexes, strict=True)}
+            texts = self._option_texts(drawn, has_small_limits=has_small_limits)
+            yield Settings(nodes=nodes, is_stormy=is_stormy, extreme=extreme, workloads=workloads, tunables=texts)
+
+    def _values_of_first_trials(self) -> list[dict[int, Any]]:
+        """Return the values that are prescribed for each of the first trials: storms on the usual number of nodes."""
+        nodes_index, stormy_index, extreme_index = range(3)  # the positions of these factors in `_covering`
+        extremes = [*FIRST_EXTREMES] + [Extreme.NONE] * FIRST_PLAIN_TRIALS
+        return [{nodes_index: self.base.nodes, stormy_index: True, extreme_index: extreme} for extreme in extremes]
+
+    def _option_texts(self, drawn: Mapping[str, Any], *, has_small_limits: bool) -> dict[str, str]:
+        """Return a trial's option values as text, without the options that the user has set."""
+        options = dict(drawn)
+        if has_small_limits:  # The options of `explore` make snapshots and new files frequent despite few writes.
+            options |= self.driver.explore_options
+        texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
+        return {name: text for name, text in texts.items() if name not in self.base.options}
 
     def _sizes(self) -> dict[int, float]:
         """Return the numbers of nodes that trials may have, each with its weight."""
@@ -337,6 +365,11 @@ class _Lazy(Generic[T]):
         missing = max(0, index + 1 - len(self._generated))
         self._generated.extend(islice(self._items, missing))
         return self._generated[index]
+
+
+def _without_preempt(choices: Sequence[Choice]) -> list[Choice]:
+    """Omit the fault `preempt`, which is used only in the rounds of contention between threads."""
+    return [choice for choice in choices if not choice.is_a(Preempt)]
 
 
 def _weights_of(values: Sequence[object]) -> dict[int, float]:
