@@ -150,18 +150,20 @@ def _records(file: Path) -> Iterator[_Record | str]:
             except (ValueError, AttributeError, RecursionError) as error:
                 # An incomplete last record is still being written, or was cut by a kill.
                 is_last = not line.endswith("\n") and len(line) < LINE_BYTES_MAX
-                if not (is_last and _is_cut(error)):
+                if not (is_last and _is_truncated_object(error)):
                     yield f"{file}:{number}: {error}"
                 elif is_buffered:
                     yield f"{file}: {UNFLUSHED}"
 
 
-def _is_cut(error: Exception) -> bool:
-    """Return whether a parse error shows the beginning of a JSON object, of which only the end is missing."""
+def _is_truncated_object(error: Exception) -> bool:
+    """Return whether parsing failed only because the end of a JSON object is missing."""
     if not isinstance(error, json.JSONDecodeError) or not error.doc.lstrip().startswith("{"):
         return False
-    # The text ends within a string, or at most one partial token (such as `tru`) and padding follow the error.
-    return error.msg.startswith("Unterminated string") or CUT_TOKEN.fullmatch(error.doc, error.pos) is not None
+    ends_within_string = error.msg.startswith("Unterminated string")
+    # `CUT_TOKEN` matches at most one partial token, such as `tru`, and any padding.
+    ends_at_error = CUT_TOKEN.fullmatch(error.doc, error.pos) is not None
+    return ends_within_string or ends_at_error
 
 
 def _values(line: str) -> Iterator[Any]:

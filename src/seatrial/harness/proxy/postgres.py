@@ -224,9 +224,10 @@ class PostgresSession(DatabaseSession):
         The query is sent to the server in a Parse message, which allows only one statement. The server's error shows
         whether the query was rejected for that reason or for its syntax.
         """
-        # Earlier statements of a pipeline may have opened an implicit transaction, which the error would abort.
-        if self._status == IDLE and self._transaction.name:
-            return True  # The query cannot be tested, so its syntax is assumed to be valid.
+        has_earlier_statements = bool(self._transaction.name)  # A transaction's name lists its statements so far.
+        in_implicit_transaction = self._status == IDLE and has_earlier_statements
+        if in_implicit_transaction:
+            return True  # The expected error would abort that transaction, so the syntax is assumed to be valid.
         needs_savepoint = self._status == IN_BLOCK  # The expected error must not abort the client's transaction.
         if needs_savepoint:
             yield from self._ask(b"SAVEPOINT seatrial")

@@ -21,15 +21,22 @@ def with_appended_parameters(startup: bytes) -> bytes:
 
     For example, the name "postgres&application_name=x" becomes "postgres" and the parameter `application_name`.
     """
-    protocol_version, parameters = startup[4:8], _parse_parameters(startup[8:])  # The length precedes them.
+    protocol_version = startup[4:8]  # It follows the message's length.
+    parameters = _parse_parameters(startup[8:])
     appended = _APPENDED.fullmatch(parameters.get(b"database", b""))
     if not appended:
         return startup
-    parameters[b"database"] = b"postgres"
+    parameters[b"database"] = b"postgres"  # `_APPENDED` matches only this name, followed by parameters.
     for pair in appended["pairs"].removeprefix(b"&").split(b"&"):
         name, _, value = pair.partition(b"=")
         if not _CLIENT_ONLY_PARAMETER.fullmatch(name):
-            parameters[b"database" if name == b"dbname" else name] = value
+            name_in_protocol = b"database" if name == b"dbname" else name
+            parameters[name_in_protocol] = value
+    return _startup_message(protocol_version, parameters)
+
+
+def _startup_message(protocol_version: bytes, parameters: dict[bytes, bytes]) -> bytes:
+    """Encode a startup message: its length, the protocol version, and zero-terminated names and values."""
     fields = b"".join(name + b"\0" + value + b"\0" for name, value in parameters.items())
     body = protocol_version + fields + b"\0"
     return (len(body) + 4).to_bytes(4, "big") + body  # The length includes its own four bytes.

@@ -61,14 +61,14 @@ class FaultLog:
         self._readers.pop(began.id, None)
         self._note(began, type="heal", **changes)
 
-    def read_with(self, began: FaultEvent, reader: Reader | None) -> None:
-        """Register the function that tells `as_if_healed` whether an active fault has taken effect so far.
+    def register_effect_reader(self, injection: FaultEvent, read_effect: Reader | None) -> None:
+        """Register a function that returns whether an active fault has taken effect so far. `as_if_healed` calls it.
 
-        A fault that stops or freezes a process always takes effect, so it is not registered.
+        Nothing is registered for a fault that stops or freezes a process, because that always takes effect.
         """
-        has_certain_effect = began.has(Trait.STOPS_PROCESS) or began.has(Trait.FREEZES_PROCESS)
-        if not has_certain_effect:
-            self._readers[began.id] = began, reader
+        always_takes_effect = injection.has(Trait.STOPS_PROCESS) or injection.has(Trait.FREEZES_PROCESS)
+        if not always_takes_effect:
+            self._readers[injection.id] = injection, read_effect
 
     async def as_if_healed(self) -> list[FaultEvent]:
         """Return, without recording it, a `heal` event for each active fault, with its effect so far."""
@@ -111,7 +111,7 @@ class FaultLog:
         try:
             async with context as injection:
                 began = self.inject(fault, injection.description, injection.targets, traits)
-                self.read_with(began, injection._bit_so_far)
+                self.register_effect_reader(began, injection._bit_so_far)
                 yield injection
         finally:
             if began:
@@ -147,7 +147,7 @@ class RecordedLinks:
         try:
             async with self._links.applied(kind, attributes, links) as fault:
                 began = self._log.inject(name, description, targets)
-                self._log.read_with(began, fault.has_taken_effect)
+                self._log.register_effect_reader(began, fault.has_taken_effect)
                 yield fault
         finally:
             if began:

@@ -50,22 +50,29 @@ class Roles:
 
     def _role_in(self, group: str, operation: Affected) -> str | None:
         """Return the role of an operation's node in a group while the operation ran, or None if that is unclear."""
+        response_ns = operation.response.time_ns
+        during, next_status = self._statuses_around(group, operation)
+        as_leader = [status for status in during if status.role == LEADER]
+        if as_leader and self._has_successor(as_leader[-1], response_ns):
+            # The node was deposed. If it was then elected again, that may have happened before the response.
+            was_reelected = next_status is not None and self._is_later_leader(next_status, as_leader[-1])
+            return None if was_reelected else DEPOSED
+        if not during or during[-1].time_ns < response_ns - STATUS_AGE_NS_MAX:  # No status is recent enough.
+            return None
+        role = during[-1].role
+        became_leader = role != LEADER and next_status is not None and next_status.role == LEADER
+        return None if became_leader else role  # The election may have been before or after the response.
+
+    def _statuses_around(self, group: str, operation: Affected) -> tuple[list[StatusSample], StatusSample | None]:
+        """Return the statuses of an operation's node while the operation ran, and its next status if there is one.
+
+        The list begins with the last status before the request, which was still current then.
+        """
         samples = self._samples[group].get(operation.node, [])
-        begin_ns, end_ns = operation.request.time_ns, operation.response.time_ns
-        first, last = max(0, _count_until(samples, begin_ns) - 1), _count_until(samples, end_ns)
-        # `during` begins with the last status before the request. `following` is the first one after the response.
-        during, following = samples[first:last], samples[last : last + 1]
-        leading = [sample for sample in during if sample.role == LEADER]
-        if leading and self._has_successor(leading[-1], end_ns):
-            # The node was deposed, unless its next status shows a new election that may precede the response.
-            may_lead_again = any(self._is_later_leader(sample, leading[-1]) for sample in following)
-            return None if may_lead_again else DEPOSED
-        if not during or during[-1].time_ns < end_ns - STATUS_AGE_NS_MAX:  # No status is recent enough.
-            return None
-        # The node became the leader between two statuses, which may have been before or after the response.
-        if during[-1].role != LEADER and any(sample.role == LEADER for sample in following):
-            return None
-        return during[-1].role
+        last_before_request = max(0, _count_until(samples, operation.request.time_ns) - 1)
+        first_after_response = _count_until(samples, operation.response.time_ns)
+        next_status = samples[first_after_response] if first_after_response < len(samples) else None
+        return samples[last_before_request:first_after_response], next_status
 
     def _has_successor(self, leader: StatusSample, until_ns: int) -> bool:
         """Return whether another node had claimed to lead a later term by that time."""

@@ -132,7 +132,7 @@ def _share(count: int, group: AffectedOperations) -> str:
 
 def _when(linked: Sequence[tuple[Affected, FaultTiming]], faults: Sequence[FaultSpan], nodes: tuple[int, ...]) -> str:
     relation = linked[0][1].relation
-    if relation == "during" and all(_is_at_the_end(one, link.fault) for one, link in linked):
+    if relation == "during" and all(_completed_as_fault_ended(one, link.fault) for one, link in linked):
         return f"as {_name(faults)} ended"
     if relation == "during":
         return f"during {_name(faults)}"
@@ -147,11 +147,12 @@ def _when(linked: Sequence[tuple[Affected, FaultTiming]], faults: Sequence[Fault
     return f"{interval} {victims} lost power at {first.begin_ns / 1e9:.1f} s"
 
 
-def _is_at_the_end(operation: Affected, fault: FaultSpan) -> bool:
+def _completed_as_fault_ended(operation: Affected, fault: FaultSpan) -> bool:
     """Return whether the request was pending when the fault was healed, and got its response soon afterwards."""
-    healing_ns = fault.end_ns - RECORDING_NS  # The end of a fault is recorded slightly after it.
-    was_pending = operation.request.time_ns < healing_ns < operation.response.time_ns
-    return was_pending and operation.response.time_ns < fault.end_ns + ENDING_NS
+    earliest_heal_ns = fault.end_ns - RECORDING_NS  # A heal may take effect this long before it is recorded.
+    was_pending = operation.request.time_ns < earliest_heal_ns < operation.response.time_ns
+    completed_soon = operation.response.time_ns < fault.end_ns + ENDING_NS
+    return was_pending and completed_soon
 
 
 def _name(faults: Sequence[FaultSpan]) -> str:

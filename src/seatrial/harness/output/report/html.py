@@ -91,14 +91,14 @@ def render(
     if verdict is not None:
         records = replace(records, summary=msgspec.convert(verdict, RunSummary, strict=False))
     if may_have_moved:
-        records = replace(records, summary=_moved(records.summary, run))
+        records = replace(records, summary=_with_current_paths(records.summary, run))
     page = render_page(records)
     write_whole(to or run.report, page)
     return to or run.report
 
 
-def _moved(summary: RunSummary, run: RunDirectory) -> RunSummary:
-    """Return the summary with the paths of the directory in which the run now is."""
+def _with_current_paths(summary: RunSummary, run: RunDirectory) -> RunSummary:
+    """Return the summary with its paths updated to `run`, because the run directory may have been moved."""
     if not summary.run_directory:
         return summary
     former = RunDirectory(Path(summary.run_directory))

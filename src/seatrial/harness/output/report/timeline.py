@@ -70,7 +70,7 @@ class FaultRow:
 
     @property
     def acts(self) -> bool:
-        """Whether the record is a fault that was injected. A storm only encloses such faults."""
+        """Whether this row is an injected fault, and not a skipped one or a storm, which only groups other faults."""
         return not self.skipped and self.kind != STORM
 
 
