@@ -76,9 +76,11 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
         """Return the blocks that either run has reached. The records of held (suspended) threads are dropped."""
         programs = {program.hash: program for program in self.programs}
         for program in other.programs:
-            known = programs.get(program.hash, program)
-            # If both runs reached a block, this run's time is kept.
-            programs[program.hash] = replace(known, reached=program.reached | known.reached)
+            if known := programs.get(program.hash):
+                # If both runs reached a block, the time from `self` is kept.
+                programs[program.hash] = replace(known, reached=program.reached | known.reached)
+            else:
+                programs[program.hash] = replace(program, reached=dict(program.reached))
         return Coverage(
             programs=list(programs.values()), interpreters=sorted({*self.interpreters, *other.interpreters})
         )

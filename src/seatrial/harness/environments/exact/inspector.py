@@ -71,10 +71,10 @@ class Inspector:
         return any(each.node == node for each in self.processes)
 
     def await_start(self, node: int) -> None:
-        """Continue the run until the node has started a program other than a wrapper."""
-        # The condition also holds while the node has no process at all.
-        while all(process.name in WRAPPERS for process in self.processes if process.node == node):
-            with open(os.devnull) as nothing:  # noqa: PTH123  # Each request comes with a descriptor.
+        """Continue the run until the node has started a program other than a wrapper, such as a shell."""
+        while not any(process.node == node and process.name not in WRAPPERS for process in self.processes):
+            # The protocol requires a descriptor with each request, although `wait` does not use it.
+            with open(os.devnull) as nothing:  # noqa: PTH123
                 socket.send_fds(self._channel, [f"wait {node}".encode()], [nothing.fileno()])
             try:
                 self._list_processes()  # This waits for the engine's response, and updates `self.processes`.

@@ -20,8 +20,8 @@ class LeanClient(httpx.AsyncClient):
 
     def __init__(self, *, mounts: dict[str, httpx.AsyncBaseTransport], **options: Any) -> None:
         super().__init__(mounts=mounts, **options)
-        self._plain = mounts["http://"]
-        self._built: dict[tuple[str, str, str], httpx.Request] = {}
+        self._http_transport = mounts["http://"]
+        self._request_cache: dict[tuple[str, str, str], httpx.Request] = {}  # by method, URL and options
 
     async def request(self, method: str, url: httpx.URL | str, **options: Any) -> httpx.Response:
         """Send a request. A simple one over plain HTTP is built only once, and goes straight to the transport.
@@ -33,12 +33,12 @@ class LeanClient(httpx.AsyncClient):
         if not is_plain or options.keys() - {"json"} or self.cookies:
             return await super().request(method, url, **options)
         key = (method, str(url), repr(options))
-        if key not in self._built:
-            if len(self._built) >= REQUESTS_KEPT:
-                self._built.clear()
-            self._built[key] = self.build_request(method, url, **options)
-        request = self._built[key]
-        response = await self._plain.handle_async_request(request)
+        if key not in self._request_cache:
+            if len(self._request_cache) >= REQUESTS_KEPT:
+                self._request_cache.clear()
+            self._request_cache[key] = self.build_request(method, url, **options)
+        request = self._request_cache[key]
+        response = await self._http_transport.handle_async_request(request)
         response.request = request
         if "set-cookie" in response.headers:
             self.cookies.extract_cookies(response)

@@ -42,11 +42,11 @@ class ExactLinks:
         return self._forwards_clients or self.clients is not None
 
     def forward_clients(self, places: Sequence[Node]) -> None:
-        """Let the engine carry the connections to the nodes' addresses for clients, which then need no proxies."""
-        for place in places:
-            for port, address in place.clients.items():
-                # The engine ignores the node (0) of this request.
-                control(Request.FORWARD, 0, _packed(Address.of(address)), _packed(place.address(port)))
+        """Make the engine forward each address that clients connect to, to its node's port. This replaces proxies."""
+        unused_node = 0  # Every request names a node, but FORWARD ignores it.
+        for node in places:
+            for port, client_address in node.clients.items():
+                control(Request.FORWARD, unused_node, _packed(Address.of(client_address)), _packed(node.address(port)))
                 self._forwards_clients = True
 
     async def clean(self) -> None:
@@ -80,13 +80,13 @@ class ExactLinks:
             self._active[link][key] = _settings(kind, attributes)
             self._update(link)
             if kind == "reset_peer":
-                control(Request.RESET_CONNECTIONS, *_ends(link))
+                control(Request.RESET_CONNECTIONS, *_engine_nodes(link))
         try:
             yield fault
         finally:
             for link in links:
                 if kind == "timeout":  # The reset also discards the bytes that were held.
-                    control(Request.RESET_CONNECTIONS, *_ends(link))
+                    control(Request.RESET_CONNECTIONS, *_engine_nodes(link))
                 self._active[link].pop(key, None)
                 self._update(link)
                 count(fault, link, _counters(kind, link) - before[link])
@@ -97,7 +97,7 @@ class ExactLinks:
             values = [fault[setting] for fault in self._active[link].values() if setting in fault]
             value = min(values, default=0) if setting is LinkSetting.RATE else sum(values)
             if value != self._set.get((link, setting), 0):
-                control(Request.SET_LINK, *_ends(link), setting, value)
+                control(Request.SET_LINK, *_engine_nodes(link), setting, value)
                 self._set[link, setting] = value
 
 
@@ -109,7 +109,8 @@ def unix_bypasses(nodes: Sequence[int]) -> list[str]:
     ]
 
 
-def _ends(link: Link) -> list[int]:
+def _engine_nodes(link: Link) -> list[int]:
+    """Return the engine's numbers for the source and the target of a link."""
     return [CLIENTS_END if end == CLIENTS else end for end in link]
 
 
@@ -132,6 +133,8 @@ def _settings(kind: str, attributes: Mapping[str, int | float]) -> dict[LinkSett
 
 
 def _counters(kind: str, link: Link) -> Counter[str]:
-    """Return the engine's counts for a link that are the evidence of this kind of fault."""
-    ends = _ends(link)
-    return Counter({counter.name.lower(): control(Request.LINK_COUNT, *ends, counter) for counter in EVIDENCE[kind]})
+    """Read those of the engine's counters for a link that show whether this kind of fault has taken effect."""
+    source, target = _engine_nodes(link)
+    return Counter(
+        {counter.name.lower(): control(Request.LINK_COUNT, source, target, counter) for counter in EVIDENCE[kind]}
+    )

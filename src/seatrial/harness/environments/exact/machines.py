@@ -136,22 +136,24 @@ class ExactMachines(Machines):
 
     @asynccontextmanager
     async def preempting(self, node: int, rarity: int, longest_ms: float, counted: Counter[str]) -> AsyncIterator[None]:
-        """Let the engine suspend one of the node's threads about once in `rarity` turns, while the context is open.
+        """While the context is open, make the engine suspend one of the node's threads about once in `rarity` turns.
 
-        `counted` receives the number of suspensions. When the context closes while others are open for the node, the
-        one with the lowest `rarity` applies.
+        A suspension lasts up to `longest_ms`. On exit, the number of suspensions is added to `counted`.
         """
-        active = self._preemptions[node]
-        settings = rarity, round(longest_ms * 1e6)
-        active.append(settings)
-        # The engine returns the number of the node's suspensions so far.
-        held_before = control(Request.PREEMPT_DENSELY, node, *settings)
+        open_contexts = self._preemptions[node]  # the settings of each context that is open for this node
+        longest_ns = round(longest_ms * 1e6)
+        settings = (rarity, longest_ns)
+        open_contexts.append(settings)
+        # The request applies the settings, and returns the number of the node's suspensions so far.
+        suspensions_before = control(Request.PREEMPT_DENSELY, node, *settings)
         try:
             yield
         finally:
-            active.remove(settings)
-            remaining = min(active, default=(0, 0))  # (0, 0) restores the engine's default.
-            counted["threads_held"] += control(Request.PREEMPT_DENSELY, node, *remaining) - held_before
+            open_contexts.remove(settings)
+            # Of the contexts that remain open, the one with the lowest rarity applies from now on.
+            engine_default = (0, 0)
+            next_settings = min(open_contexts, default=engine_default)
+            counted["threads_held"] += control(Request.PREEMPT_DENSELY, node, *next_settings) - suspensions_before
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
         return damaged(self._data(node), files, rng, cut=cut, spared=self._configuration)

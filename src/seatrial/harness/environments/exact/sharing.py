@@ -52,8 +52,11 @@ class Sharing:
 
     def __init__(self, own_paths: Iterable[Path], opened: Iterable[str]) -> None:
         self._home = Path.home().resolve()
+        # Files may be shared from three groups of directories. The first is those that the user has listed.
         self._included = _paths_in(INCLUDE)
+        # The second is the directories and repositories that hold the trial's files.
         self._checkouts = [root for path in own_paths for root in self._checkout_of(path.resolve())]
+        # The third is installed software: Python, the programs that ran, and the entries of variables such as PATH.
         python_directories: tuple[str | Path, ...] = (
             sys.prefix,
             sys.base_prefix,
@@ -64,10 +67,10 @@ class Sharing:
         prefixes = _installation_prefixes(opened)
         self._installations = [Path(directory).resolve() for directory in python_directories]
         self._installations += [Path(prefix).resolve() for prefix in prefixes]
-        self._installations += [path for name in INHERITED for path in _paths_in(name)]
+        self._installations += [path for variable in INHERITED for path in _paths_in(variable)]
 
     def _checkout_of(self, path: Path) -> list[Path]:
-        """Return a path of the user's, its directory, and the root of its git repository if it has one."""
+        """Return the roots that are shared with a trial's file: the path, its directory, and its git repository."""
         directory = path if path.is_dir() else path.parent
         repository = next(
             (parent for parent in (directory, *directory.parents) if os.access(parent / ".git", os.F_OK)), None
@@ -75,22 +78,23 @@ class Sharing:
         return [path, directory, repository or directory]
 
     def _is_in(self, path: Path, roots: Iterable[Path]) -> bool:
-        """Return whether a path is below one of the roots.
+        """Return whether a path is at or below one of the roots.
 
-        A root that holds all kinds of files, such as the home directory, does not count.
+        A root that holds all kinds of files, such as /tmp or ~/.config, does not count.
         """
         too_general = {Path("/"), Path("/tmp"), *(self._home / name for name in SHARED_BY_APPLICATIONS)}
-        if path.is_relative_to(self._home):
+        if path.is_relative_to(self._home):  # A file in the home directory needs a root that is narrower than that.
             too_general |= {self._home, *self._home.parents}
-        return not {path, *path.parents}.isdisjoint(set(roots) - too_general)
+        specific_roots = set(roots) - too_general
+        return any(ancestor in specific_roots for ancestor in (path, *path.parents))
 
     def allows(self, name: str) -> bool:
-        """Return whether the file at a path may be shared. Both names of a link are checked for credentials."""
+        """Return whether the file at a path may be copied into a bundle, which may leave this host."""
         path = Path(os.path.realpath(name))
         # The paths in SEATRIAL_BUNDLE_INCLUDE are shared on the user's request, even if they hold credentials.
-        if self._included and not {path, *path.parents}.isdisjoint(self._included):
+        if any(path.is_relative_to(included) for included in self._included):
             return True
-        if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):
+        if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):  # For a link, check both it and its target.
             return False
         if PACKAGE_FILES.search(str(path)) or self._is_in(path, self._checkouts) or _is_program(str(path)):
             return True
@@ -105,14 +109,14 @@ class Sharing:
 
 
 def _installation_prefixes(opened: Iterable[str]) -> set[str]:
-    """Return each PREFIX, other than the root, from which a program PREFIX/bin/NAME or PREFIX/lib/NAME was opened."""
+    """Return the directories in which the opened programs are installed, such as /opt/etcd for /opt/etcd/bin/etcd."""
     prefixes = set()
     for path in opened:
         if not INSTALLATION.fullmatch(path) or not _is_program(path):
             continue
-        target = INSTALLATION.fullmatch(os.path.realpath(path))  # A link may lead to another prefix.
-        if target and target["prefix"]:
-            prefixes.add(target["prefix"])
+        resolved = INSTALLATION.fullmatch(os.path.realpath(path))  # For a link, the target's installation counts.
+        if resolved and resolved["prefix"]:  # The prefix is empty for a path such as /bin/sh.
+            prefixes.add(resolved["prefix"])
     return prefixes
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -42,37 +42,39 @@ class Sources:
     def locate(self, addresses: Sequence[int]) -> dict[int, Location]:
         """Return the location of each instruction. Code that was inlined from a library counts as its caller's."""
         functions = {address: self.program.function_at(address) for address in addresses}
-        found = {address: Location(function.name if function else "") for address, function in functions.items()}
-        in_go: dict[Function, list[int]] = {}
-        others = []
+        # The function's name alone is the fallback for an address whose line is not found below.
+        locations = {address: Location(function.name if function else "") for address, function in functions.items()}
+        addresses_by_go_function: dict[Function, list[int]] = {}
+        other_addresses = []
         for address, function in functions.items():
             if function and self.program.go.describes(function):
-                in_go.setdefault(function, []).append(address)
+                addresses_by_go_function.setdefault(function, []).append(address)
             else:
-                others.append(address)
-        for function, within in in_go.items():
-            found |= self._locate_in_go(function, sorted(within))
-        return found | self._locate_with_binutils(others)
+                other_addresses.append(address)
+        for function, go_addresses in addresses_by_go_function.items():
+            locations |= self._locate_in_go(function, sorted(go_addresses))
+        return locations | self._locate_with_binutils(other_addresses)
 
     def _locate_in_go(self, function: Function, addresses: Sequence[int]) -> dict[int, Location]:
-        """Locate sorted addresses within a Go function.
+        """Return the source line of each address in a Go function. The addresses must be sorted.
 
-        Code inlined from the standard library keeps the line before it.
+        Code that was inlined from the standard library is attributed to the last line before it that was not.
         """
-        found = {}
-        spans = self.program.go.spans(function)
-        end, location = function.start, Location(function.name)
+        locations = {}
+        spans = self.program.go.spans(function)  # Each is a range of addresses that belongs to one line, in order.
+        span_end = function.start
+        location = Location(function.name)
         for address in addresses:
-            while address >= end and (span := next(spans, None)):
-                end = span.end
-                # `_go_files` are the files outside the standard library. The first span is taken in any case.
-                if not location.file or span.file in self._go_files:
+            while address >= span_end and (span := next(spans, None)):
+                span_end = span.end
+                is_first_line = not location.file
+                if is_first_line or span.file in self._go_files_outside_stdlib:
                     location = Location(function.name, span.file, span.line)
-            found[address] = location
-        return found
+            locations[address] = location
+        return locations
 
     @cached_property
-    def _go_files(self) -> set[str]:
+    def _go_files_outside_stdlib(self) -> set[str]:
         """The files in which functions outside the standard library begin."""
         files = set()
         for function in self.program.go.functions:
@@ -95,20 +97,27 @@ class Sources:
             )
         except subprocess.SubprocessError as error:
             raise OSError(f"addr2line cannot read {self.path}: {error}") from error
-        found = {}
-        # Each answer is an address on one line, and then two lines for each frame, the innermost inlined one first.
-        for answer in re.split(r"^0x(?=[0-9a-f]{16}$)", done.stdout, flags=re.MULTILINE)[1:]:
-            address, *lines = answer.splitlines()
-            frames = [_frame(function, place) for function, place in zip(lines[::2], lines[1::2], strict=False)]
+        locations = {}
+        for address, frames in _parse_addr2line(done.stdout):
             # Prefer the innermost frame in the user's code, so that inlined library code counts as its caller's.
             location = next((frame for frame in frames if not frame.is_foreign), frames[-1])
-            if location.file or self._has_symbol(int(address, 16)):  # Otherwise the name is that of a nearby export.
-                found[int(address, 16)] = location
-        return found
+            # Without a line or a symbol for the address, addr2line wrongly names a nearby exported function.
+            if location.file or self._has_symbol(address):
+                locations[address] = location
+        return locations
 
     def _has_symbol(self, address: int) -> bool:
         function = self.program.function_at(address)
         return function is not None and bool(function.name)
+
+
+def _parse_addr2line(output: str) -> Iterator[tuple[int, list[Location]]]:
+    """Yield each address in the output of addr2line with its frames, the innermost inlined one first."""
+    # A record is a line with the address in hex, and then two lines for each frame: its function, and "file:line".
+    for record in re.split(r"^0x(?=[0-9a-f]{16}$)", output, flags=re.MULTILINE)[1:]:
+        address, *lines = record.splitlines()
+        frames = [_frame(function, place) for function, place in zip(lines[::2], lines[1::2], strict=False)]
+        yield int(address, 16), frames
 
 
 def _frame(function: str, place: str) -> Location:

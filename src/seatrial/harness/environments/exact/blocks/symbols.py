@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from seatrial.harness.environments.exact.blocks.elf import HEADER, MALFORMED, SECTION, STT_FUNC, SYMBOL, Elf
 from seatrial.harness.environments.exact.blocks.golang import GoTable
@@ -14,6 +14,21 @@ SHT_SYMTAB, SHT_STRTAB = 2, 3
 GLOBAL_FUNCTION: Final = 1 << 4 | STT_FUNC
 # The positions of e_shoff, and of e_shnum and e_shstrndx, in the ELF header.
 TABLE_FIELD, COUNT_FIELD = 40, 60
+
+
+class _SectionHeader(NamedTuple):
+    """The fields of an ELF section header, in the order of `WHOLE_SECTION`."""
+
+    name: int = 0  # as an offset in the string table
+    type: int = 0
+    flags: int = 0
+    address: int = 0
+    offset: int = 0
+    size: int = 0
+    link: int = 0
+    info: int = 0
+    alignment: int = 1
+    entry_size: int = 0
 
 
 def add_go_symbols(path: Path) -> None:
@@ -48,17 +63,28 @@ def _with_symbols(elf: Elf) -> bytearray | None:
         if section := elf.code_section_at(start):
             symbols += SYMBOL.pack(add_string(name), GLOBAL_FUNCTION, elf.sections.index(section), start, end - start)
     symbols_name, strings_name = add_string(".symtab"), add_string(".strtab")
+
     # The new file is the old one padded to 8 bytes, the section headers with two more, the symbols and the strings.
     content = bytearray(elf.content) + bytes(-len(elf.content) % 8)
     headers = elf.content[headers_at : headers_at + section_count * SECTION.size]
     symbols_at = len(content) + len(headers) + 2 * SECTION.size
-    # The fields are: name, type, flags, address, offset, size, link, info, alignment and the size of an entry.
-    # The symbol table links to the strings, which are the last section. Its info is the first global symbol's index.
-    headers += WHOLE_SECTION.pack(
-        symbols_name, SHT_SYMTAB, 0, 0, symbols_at, len(symbols), section_count + 1, 1, 8, SYMBOL.size
+    new_section_count = section_count + 2
+    strings_index = new_section_count - 1
+    symbols_header = _SectionHeader(
+        name=symbols_name,
+        type=SHT_SYMTAB,
+        offset=symbols_at,
+        size=len(symbols),
+        link=strings_index,  # the section that holds the symbols' names
+        info=1,  # the index of the first global symbol
+        alignment=8,
+        entry_size=SYMBOL.size,
     )
-    headers += WHOLE_SECTION.pack(strings_name, SHT_STRTAB, 0, 0, symbols_at + len(symbols), len(strings), 0, 0, 1, 0)
+    strings_at = symbols_at + len(symbols)
+    strings_header = _SectionHeader(name=strings_name, type=SHT_STRTAB, offset=strings_at, size=len(strings))
+    headers += WHOLE_SECTION.pack(*symbols_header) + WHOLE_SECTION.pack(*strings_header)
+
     # Point the ELF header at the new section headers, and at the new strings for the names of sections.
     struct.pack_into("<Q", content, TABLE_FIELD, len(content))
-    struct.pack_into("<HH", content, COUNT_FIELD, section_count + 2, section_count + 1)
+    struct.pack_into("<HH", content, COUNT_FIELD, new_section_count, strings_index)
     return content + headers + symbols + strings

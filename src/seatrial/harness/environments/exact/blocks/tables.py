@@ -68,19 +68,20 @@ def find_blocks(program: Program) -> dict[int, int]:
         is_runtime = program.origin_of(function) is Origin.RUNTIME
         if is_runtime and not HOST_OPCODES.search(code):  # Without these bytes, it has nothing to emulate.
             continue
-        found = decode(code, function.start)
-        blocks |= dict.fromkeys(found.host_instructions, Trait.EMULATED.value)
+        disassembly = decode(code, function.start)
+        blocks |= dict.fromkeys(disassembly.host_instructions, Trait.EMULATED.value)
         if not is_runtime:
-            found.instructions.clear()  # They would take gigabytes for a large program.
-            decoded[function] = found
+            disassembly.instructions.clear()  # They are not needed, and would take gigabytes for a large program.
+            decoded[function] = disassembly
     synchronizing = _synchronizing_targets(program, decoded)
-    for function, found in decoded.items():
-        own = Trait.OWN_CODE.value if program.origin_of(function) is Origin.OWN else 0
-        traits = dict.fromkeys(found.blocks, own)
-        traits |= dict.fromkeys(_near_sync(found, synchronizing), own | Trait.NEAR_SYNC.value)
-        traits |= dict.fromkeys(found.pauses, Trait.PAUSE.value)
+    for function, disassembly in decoded.items():
+        is_users_code = program.origin_of(function) is Origin.OWN  # as opposed to a library's
+        origin_flag = Trait.OWN_CODE.value if is_users_code else 0
+        traits = dict.fromkeys(disassembly.blocks, origin_flag)
+        traits |= dict.fromkeys(_near_sync(disassembly, synchronizing), origin_flag | Trait.NEAR_SYNC.value)
+        traits |= dict.fromkeys(disassembly.pauses, Trait.PAUSE.value)
         # An emulated instruction keeps EMULATED as its only trait.
-        blocks |= {address: value for address, value in traits.items() if address not in found.host_instructions}
+        blocks |= {address: flags for address, flags in traits.items() if address not in disassembly.host_instructions}
     return blocks
 
 

@@ -29,7 +29,7 @@ from seatrial.history import FaultEvent, History, Json, Op, OpType
 
 SHARE_MIN: Final = 0.75  # Without the fault `preempt`, threads are held for at most a third of the time.
 BEFORE_NS: Final = 5_000_000  # A hold that ends this soon before an event counts as active.
-VIOLATIONS_FOR_A_PATTERN: Final = 3
+OCCASIONS_MIN: Final = 3
 HOLD_NS_MAX: Final = 50_000_000
 FUNCTIONS_NAMED: Final = 2
 PLACES_NAMED: Final = 2
@@ -51,10 +51,12 @@ class Window(NamedTuple):
 
     def overlaps(self, hold: Hold) -> bool:
         """Return whether a thread was held during this window, or shortly before it."""
-        # An operation may involve every node, but a moment on a known node is affected only by holds on that node.
-        if self.op is None and self.node not in (None, hold.node):
+        # An operation may involve every node. An anomaly without operations concerns only its node, if that is known.
+        concerns_one_node = self.op is None and self.node is not None
+        if concerns_one_node and hold.node != self.node:
             return False
-        return hold.time_ns <= self.end_ns and self.begin_ns <= hold.time_ns + hold.duration_ns + BEFORE_NS
+        hold_end_ns = hold.time_ns + hold.duration_ns
+        return hold.time_ns <= self.end_ns and self.begin_ns <= hold_end_ns + BEFORE_NS
 
 
 class Place(NamedTuple):
@@ -82,8 +84,8 @@ def explanations_of(
 ) -> dict[str, Json]:
     """Return the field `explanations` of a failed run's verdict, with an explanation by held threads added.
 
-    A hold is a time for which the engine suspended one thread while the others ran. Return {} if the holds do not
-    coincide with the violations of the first anomaly's kind, or else with a hang.
+    A hold is a time for which the engine suspended one thread while the others ran. The new explanation is about the
+    first kind of anomaly, or about a hang if there is no anomaly. Return {} if no holds coincide with that.
     """
     summary, coverage = load_summary(run.verdict), Coverage.of_run(run.root)
     if not coverage.holds:
@@ -92,7 +94,7 @@ def explanations_of(
         of_hang = _explain_hang(run, coverage, find_file)
         return {"explanations": msgspec.to_builtins([of_hang])} if of_hang else {}
     checker, first_anomaly = summary.anomalies[0]
-    if checker.checker in STATUS_CHECKERS:
+    if checker.checker in STATUS_CHECKERS:  # The anomaly's time is that of a status poll, and not that of its cause.
         return {}
     name = first_anomaly.name
     violations = windows_of([anomaly for _, anomaly in summary.anomalies if anomaly.name == name], run.load_history())
@@ -103,7 +105,7 @@ def explanations_of(
     if pattern is None:
         return {}
     by_holds = _explain(name, pattern, len(violations))
-    # A single violation overlaps a hold by chance too often for that to displace a fault as the explanation.
+    # One violation often overlaps a hold by chance, so only a repeated pattern precedes the other explanations.
     ordered = [by_holds, *summary.explanations] if pattern.is_repeated else [*summary.explanations, by_holds]
     return {"explanations": msgspec.to_builtins(ordered)}
 
@@ -130,25 +132,32 @@ def _explain_hang(run: RunDirectory, coverage: Coverage, find_file: Callable[[st
 
 
 def first_hung_request(history: History, faults: Sequence[FaultEvent]) -> Op | None:
-    """Return the first request that hung once the system had recovered from its last fault other than `preempt`."""
+    """Return the first request that hung after the system had recovered from its last fault other than `preempt`.
+
+    The system has recovered once a write that began after that fault succeeds. A request has hung if it got no
+    response, or if it ended without success after at least `HANG_NS`.
+    """
     healed_ns = max((event.time_ns for event in faults if event.fault != Preempt.name), default=0)
     has_recovered = False
-    unanswered: dict[int, Op] = {}  # by index, in the order of the history
-    for op, request in history.answered():
-        if op.type is OpType.INVOKE and has_recovered:
-            unanswered[op.index] = op
+    possibly_hung: dict[int, Op] = {}  # by index, in the order of the history
+    for event, request in history.answered():  # For a response, `request` is its invocation. Otherwise it is None.
+        if event.type is OpType.INVOKE and has_recovered:
+            possibly_hung[event.index] = event
         elif request is not None:
-            has_recovered |= op.type is OpType.OK and request.time_ns >= healed_ns and access_of(request) == "write"
-            if op.time_ns - request.time_ns < HANG_NS or op.type is OpType.OK:
-                unanswered.pop(request.index, None)
-    return next(iter(unanswered.values()), None)
+            succeeded = event.type is OpType.OK
+            if succeeded and request.time_ns >= healed_ns and access_of(request) == "write":
+                has_recovered = True
+            if succeeded or event.time_ns - request.time_ns < HANG_NS:
+                possibly_hung.pop(request.index, None)
+    return next(iter(possibly_hung.values()), None)
 
 
 def holds_before_stop(request: Op, holds: Sequence[Hold]) -> list[Hold]:
-    """Return the holds during the onset of a request's hang, except those of threads that were seen to run on."""
+    """Return the holds in the first `ONSET_NS` of a hung request, of those threads that may then have got stuck."""
     onset = Window(request.time_ns, request.time_ns + ONSET_NS, op=request.index)
-    running = {hold.thread for hold in holds if onset.end_ns < hold.time_ns <= request.time_ns + HANG_NS}
-    return [hold for hold in holds if onset.overlaps(hold) and hold.thread not in running]
+    # A thread that is held later in the hang was still executing code then, so it is not stuck.
+    still_running = {hold.thread for hold in holds if onset.end_ns < hold.time_ns <= request.time_ns + HANG_NS}
+    return [hold for hold in holds if onset.overlaps(hold) and hold.thread not in still_running]
 
 
 def last_places(holds: Sequence[Hold], places: Places) -> list[Place]:
@@ -205,27 +214,37 @@ def _events_of(anomaly: AnomalySummary) -> list[Sequence[int]]:
 
 
 def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], places: Places) -> Pattern | None:
-    """Return the one or two functions in which threads were held during most violations, unless chance explains it."""
+    """Look for one or two functions in which a thread was held (suspended) during most of the violations.
+
+    Each violation is given as its time windows. Return the matching violations, holds and places in the code, or None
+    if there are no such functions or the match could be a coincidence.
+    """
     holds_by_violation = [_holds_during(windows, holds) for windows in violations]
-    violations_by_function = _count_violations_by_function(holds_by_violation, places)
-    suspects = _by_surprise(holds_by_violation, holds, places)
-    named = _prime_suspects(suspects, violations_by_function, len(violations))
-    covered = [
-        windows
-        for windows, its_holds in zip(violations, holds_by_violation, strict=True)
-        if _any_in(named, its_holds, places)
-    ]
-    if not covered or len(covered) < SHARE_MIN * len(violations):
+    violation_counts = _count_violations_by_function(holds_by_violation, places)
+    ranked_places = _least_coincidental_first(holds_by_violation, holds, places)
+    suspect_functions = _choose_suspect_functions(ranked_places, violation_counts, len(violations))
+
+    def is_in_suspect_function(hold: Hold) -> bool:
+        return places[hold.block].function in suspect_functions
+
+    matching_violations = []
+    matching_holds: list[Hold] = []
+    for violation, its_holds in zip(violations, holds_by_violation, strict=True):
+        if suspect_holds := [hold for hold in its_holds if is_in_suspect_function(hold)]:
+            matching_violations.append(violation)
+            matching_holds += suspect_holds
+    if not matching_violations or len(matching_violations) < SHARE_MIN * len(violations):
         return None
-    occasions = _count_separate(covered)
+
+    occasions = _count_occasions(matching_violations)  # Simultaneous violations count as one occasion.
     # With few occasions and many functions to choose from, some function matches by chance.
-    if occasions < VIOLATIONS_FOR_A_PATTERN and len(violations_by_function) > FUNCTIONS_NAMED:
+    had_many_candidates = len(violation_counts) > FUNCTIONS_NAMED
+    if occasions < OCCASIONS_MIN and had_many_candidates:
         return None
-    overlapping = [hold for its_holds in holds_by_violation for hold in its_holds]
     return Pattern(
-        violations=covered,
-        holds=[hold for hold in overlapping if places[hold.block].function in named],
-        places=[place for place in suspects if place.function in named],
+        violations=matching_violations,
+        holds=matching_holds,
+        places=[place for place in ranked_places if place.function in suspect_functions],
         is_repeated=occasions > 1,
     )
 
@@ -239,30 +258,37 @@ def _count_violations_by_function(holds_by_violation: Sequence[Sequence[Hold]], 
     return counts
 
 
-def _prime_suspects(suspects: Sequence[Place], violations_by_function: Counter[str], violations: int) -> list[str]:
-    """Return the few functions to name: the suspects held in over half of the violations, then the most often held."""
-    in_most = [place.function for place in suspects if violations_by_function[place.function] > violations / 2]
-    by_frequency = [function for function, _ in violations_by_function.most_common()]
-    ranked = list(dict.fromkeys(in_most + by_frequency))
-    return ranked[:FUNCTIONS_NAMED]
+def _choose_suspect_functions(ranked_places: Sequence[Place], violation_counts: Counter[str], total: int) -> list[str]:
+    """Return the few functions that an explanation should name.
 
-
-def _by_surprise(overlapping: Sequence[Sequence[Hold]], holds: Sequence[Hold], places: Places) -> list[Place]:
-    """Return the places at which threads were held during violations, the least likely by chance first.
-
-    `overlapping` has the holds during each violation, and `holds` has all holds of the run. A place's surprise is the
-    sum, over the violations, of -log of the chance that so long a hold at that place is among the violation's holds.
+    `violation_counts` has, for each function, how many of the `total` violations overlap a hold in it. Functions with
+    more than half come first, in the order of `ranked_places`. The others follow, the highest count first.
     """
-    lengths_ns: dict[Place, list[int]] = defaultdict(list)
-    for hold in holds:
-        lengths_ns[places[hold.block]].append(hold.duration_ns)
-    surprise: dict[Place, float] = defaultdict(float)
-    for violation_holds in overlapping:
-        for place, duration_ns in _longest_by_place(violation_holds, places).items():
-            at_least_as_long = sum(1 for length_ns in lengths_ns[place] if length_ns >= duration_ns)
-            chance = min(1, at_least_as_long * len(violation_holds) / len(holds))
-            surprise[place] -= math.log(chance)
-    return sorted(surprise, key=lambda place: -surprise[place])
+    in_majority = [place.function for place in ranked_places if violation_counts[place.function] > total / 2]
+    by_count = [function for function, _ in violation_counts.most_common()]
+    distinct = list(dict.fromkeys(in_majority + by_count))
+    return distinct[:FUNCTIONS_NAMED]
+
+
+def _least_coincidental_first(
+    holds_by_violation: Sequence[Sequence[Hold]], all_holds: Sequence[Hold], places: Places
+) -> list[Place]:
+    """Rank the places in the code at which threads were held during violations, the least likely coincidence first.
+
+    A hold during a violation means little if the run is full of equally long holds at the same place.
+    """
+    durations_by_place: dict[Place, list[int]] = defaultdict(list)
+    for hold in all_holds:
+        durations_by_place[places[hold.block]].append(hold.duration_ns)
+    # Summing logarithms multiplies a place's chances over all violations.
+    log_chance: dict[Place, float] = defaultdict(float)
+    for violation_holds in holds_by_violation:
+        for place, longest_ns in _longest_by_place(violation_holds, places).items():
+            similar_holds = sum(1 for duration_ns in durations_by_place[place] if duration_ns >= longest_ns)
+            # Estimate the chance of getting a similar hold if the violation's holds were picked from all at random.
+            chance = min(1, similar_holds * len(violation_holds) / len(all_holds))
+            log_chance[place] += math.log(chance)
+    return sorted(log_chance, key=lambda place: log_chance[place])
 
 
 def _longest_by_place(holds: Sequence[Hold], places: Places) -> dict[Place, int]:
@@ -275,12 +301,8 @@ def _functions(holds: Sequence[Hold], places: Places) -> list[str]:
     return [places[hold.block].function for hold in holds]
 
 
-def _any_in(functions: Sequence[str], holds: Sequence[Hold], places: Places) -> bool:
-    return not set(functions).isdisjoint(_functions(holds, places))
-
-
-def _count_separate(violations: Sequence[Sequence[Window]]) -> int:
-    """Count the violations. Those at the same time meet the same holds, so they count once."""
+def _count_occasions(violations: Sequence[Sequence[Window]]) -> int:
+    """Count the separate times at which violations occurred. Those that one hold could overlap count as one."""
     spans = [_span_of(windows) for windows in violations]
     spans.sort(key=lambda span: (span.end_ns, span.begin_ns))
     count = 0

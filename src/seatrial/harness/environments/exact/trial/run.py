@@ -195,7 +195,7 @@ class ExactRun:
         """Store the recording and the bundle of a run that has no verdict, so that it can be debugged."""
         if not execution.has_begun or (self.run.root / RECORDING).exists():
             return
-        # The checkpoints from before the run began were dropped, so the time of the first serves as the origin.
+        # A checkpoint is a time and a digest. They are kept only once the run has begun, so the first marks its start.
         origin_ns, _ = execution.checkpoints[0]
         recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=origin_ns)
         with writing(self.run.root / RECORDING):

@@ -45,7 +45,8 @@ def _settings(path: Path) -> Trial:
     """
     trial = Trial(**upgraded(Trial.read_fields(path), {}))
     trial = trial.renamed(lambda name: Path(name).name if file_of(name) else name)
-    return msgspec.structs.replace(trial, format=None, planner=trial.planner or 1, recording=None, bundle=None)
+    planner = trial.planner or 1  # A trial that names no planner has used the first one.
+    return msgspec.structs.replace(trial, format=None, planner=planner, recording=None, bundle=None)
 
 
 def read_trial(path: Path, changes: dict[str, Any], *, allow_code: bool) -> dict[str, Any]:
