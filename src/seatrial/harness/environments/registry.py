@@ -134,6 +134,7 @@ class Simulated(Environment):
         from seatrial.harness.environments.simulated.hosts import TrialHosts
 
         hosts = TrialHosts(seed=seed, nodes=nodes, duration_s=duration_s, options=options)
+        # Only the built-in server, whose system name is "own", can be simulated.
         driver = systems.by_name("own", None, {**options, "test_hooks": "true"})
         return SimulatedCluster(hosts, driver, Rng(seed).child("simulated"))
 

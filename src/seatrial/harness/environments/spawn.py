@@ -172,17 +172,20 @@ async def _start_in_order(cluster: ProcessCluster) -> None:
 async def _joins(cluster: ProcessCluster, node: int, start: asyncio.Future[None]) -> bool:
     """Return whether a starting node becomes ready, and knows a leader if the system reports one, within `JOIN_S`."""
     now = asyncio.get_running_loop().time
-    # A node that is ready only with its peers must still have time for that before its start fails.
-    patience_s = min(JOIN_S, (cluster.driver.start_timeout or cluster.spec.start_timeout) / 4)
     deadline = now() + JOIN_S
-    await asyncio.wait([start], timeout=patience_s)
-    while start.done() and now() < deadline:
-        start.result()
+    start_timeout_s = cluster.driver.start_timeout or cluster.spec.start_timeout
+    # Some nodes become ready only once their peers run. Give up early, so that those start before this start times out.
+    await asyncio.wait([start], timeout=min(JOIN_S, start_timeout_s / 4))
+    if not start.done():
+        return False
+    is_first_node = node == cluster.nodes[0]
+    while now() < deadline:
+        start.result()  # This raises if the start has failed.
         if not cluster.driver.tells_leader:
             return True
         statuses = await cluster.status(node)
-        # A replica reports only its own role, so it shows no leader even when it has joined.
-        if any(status.leader or (status.role == REPLICA and node != cluster.nodes[0]) for status in statuses):
+        # A replica reports its role but no leader. It counts as joined if an earlier node exists that it can follow.
+        if any(status.leader or (status.role == REPLICA and not is_first_node) for status in statuses):
             return True
         await asyncio.sleep(0.1)
     return False

@@ -93,7 +93,7 @@ class Bench(ABC):
 
     def copy_more_of_home(self) -> bool:
         """From now on, copy the files in the user's home that the node tried to change. Return whether any is new."""
-        copies = {*self.subject.home_copies, *private_home.wanted(self.observed)}
+        copies = {*self.subject.home_copies, *private_home.entries_to_copy(self.observed)}
         if len(copies) == len(self.subject.home_copies):
             return False
         self.learn(home_copies=tuple(sorted(copies)))
@@ -111,9 +111,13 @@ class Bench(ABC):
     async def confine(self, node: int, *, only_home: bool = False) -> None:
         """Keep a stopped node from changing the user's files, until `release`."""
         if self._is_confined:
-            directory, own = self.cluster.data_directory(node), self.cluster.run.root
-            calls = self.cluster.disk_calls()
-            await calls.confine(node, directory, own=own, user_home=private_home.user_home(), only_home=only_home)
+            await self.cluster.disk_calls().confine(
+                node,
+                self.cluster.data_directory(node),
+                exploration_directory=self.cluster.run.root,
+                user_home=private_home.user_home(),
+                only_home=only_home,
+            )
 
     async def release(self, node: int) -> None:
         self.observed.update(await self.cluster.disk_calls().release(node))
@@ -137,7 +141,7 @@ class Bench(ABC):
     def lay_out(self, node: int, state: State | None) -> None:
         """Replace a node's directory with the files after a crash, or remove it for a first boot."""
         directory = self.cluster.data_directory(node)
-        home_and_tmpdir = private_home.places(directory) if self._is_confined else ()
+        home_and_tmpdir = private_home.home_and_tmpdir(directory) if self._is_confined else ()
         for old in filter(Path.exists, (directory, *home_and_tmpdir)):
             shutil.rmtree(old)
         if state is not None:
@@ -236,9 +240,11 @@ class Bench(ABC):
 
 def _is_lasting_change(operation: Operation) -> bool:
     """Return whether an operation of the node itself changes a file that must survive a restart."""
-    if operation.external or operation.kind in NOT_SITES:  # The latter only inspect or close a file.
+    is_by_node = not operation.external
+    only_inspects_or_closes = operation.kind in NOT_SITES
+    if not is_by_node or only_inspects_or_closes:
         return False
-    path = operation.target or operation.path
+    path = operation.target or operation.path  # A rename or link changes its target.
     # Paths are relative to the node's directory. Only those in a shared directory such as /tmp are absolute.
     is_temporary = path.startswith((TEMPORARY, "/"))
     return not is_temporary

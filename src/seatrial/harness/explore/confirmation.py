@@ -98,17 +98,21 @@ class Confirmer:
         If so, return that control experiment and its result.
         """
         failure, experiment = self._failure, self._failure.entry.experiment
-        if failure.fault.mode not in MODE_GROUPS["power-failure"] or self._bench.subject.nodes > 1:
+        is_cluster = self._bench.subject.nodes > 1
+        if failure.fault.mode not in MODE_GROUPS["power-failure"] or is_cluster:
             return None
         kill = msgspec.structs.replace(failure.fault, mode="kill", lost=())
         # A kill loses nothing, so all operations before the crash survive.
-        intact = replace(failure.state, operations=failure.state.before, unsynced_remain=True)
-        control = replace(experiment, trail=(*experiment.trail[:-1], kill), state=intact, pending=())
+        state_after_kill = replace(failure.state, operations=failure.state.before, unsynced_remain=True)
+        earlier_faults = experiment.trail[:-1]
+        # With no pending faults, the node only has to recover from that state.
+        control = replace(experiment, trail=(*earlier_faults, kill), state=state_after_kill, pending=())
         if not await self._recurs(control):
             return None
-        # `_recurs` has left its result in `last`. The kill must affect every client operation that the original did.
-        explains_all = failure.symptom.facts <= self.last.symptom(failure.symptom.kind).facts
-        return (control, self.last) if explains_all else None
+        result = self.last  # `_recurs` has stored it.
+        # A symptom's facts are the client operations that it affects. The kill must explain all of the original ones.
+        affected_by_kill = result.symptom(failure.symptom.kind).facts
+        return (control, result) if failure.symptom.facts <= affected_by_kill else None
 
     async def confirm(self, plan: Plan) -> Confirmation | None:
         """Return how the failure was reproduced, or None if it was not. Raises Contradicted."""
@@ -217,8 +221,9 @@ class Confirmer:
         assert outcome.state is not None
         state, fault = outcome.state, experiment.trail[-1]
         files = damage.damaged_files(state)
-        # `fault.file` is set for a corruption, which damages only that file.
-        if len(files) < 2 or fault.file or self._bench.subject.nodes > 1:
+        corrupts_one_file = bool(fault.file)
+        is_cluster = self._bench.subject.nodes > 1
+        if len(files) < 2 or corrupts_one_file or is_cluster:
             return None
         least_damaged: State | None = None
         repaired: set[int] = set()

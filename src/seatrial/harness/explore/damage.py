@@ -65,16 +65,16 @@ def without(state: State, fault: Injection, files: Collection[int]) -> State | N
 
     Return None if that kind of crash is then impossible, such as a torn write to one of these files.
     """
-    # An external operation is always durable, so the spared files' operations are marked as such for the model.
+    # The crash model never loses an operation that is marked as external, so that mark protects these files.
     marked = [operation._replace(external=True) if operation.file in files else operation for operation in state.before]
-    # An I/O error loses data only through the plain power failure that follows it.
+    # An injected I/O error is followed by a plain power failure, and only that loses data.
     mode = Mode.POWER if fault.is_error else Mode(fault.mode)
-    kept = surviving(marked, mode, lost=fault.lost)
-    if kept is None:
+    survivors = surviving(marked, mode, lost=fault.lost)
+    if survivors is None:
         return None
-    # Remove the marks again. An operation that the model has altered, such as a torn write, is a new object and stays.
-    original_by_id = dict(zip(map(id, marked), state.before, strict=True))
-    return replace(state, operations=[original_by_id.get(id(operation), operation) for operation in kept])
+    # Replace each survivor with its unmarked original. One that the model has altered, such as a torn write, has none.
+    original_by_id = {id(copy): original for copy, original in zip(marked, state.before, strict=True)}
+    return replace(state, operations=[original_by_id.get(id(survivor), survivor) for survivor in survivors])
 
 
 def kinds_of_file(operations: Sequence[Operation]) -> dict[str, tuple[str, int, File]]:

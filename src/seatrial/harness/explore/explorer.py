@@ -225,7 +225,7 @@ async def _record(bench: Bench, limits: Limits, *, probes: bool) -> Sequence[Inc
 
 
 def _likely_cause(bench: Bench) -> str:
-    """Return the limit of explorations that probably made a recording fail, or ""."""
+    """Return a hint if a recording probably failed because of a restriction that Seatrial imposes, or else ""."""
     if paths := ledger.outside_paths(bench.observed):
         return f"the program may not change {paths}, so keep such files in its directory, HOME or TMPDIR"
     size = sum(map(bench.bytes_stored, bench.cluster.nodes))
@@ -356,9 +356,9 @@ class _Explorer:
         return self._stops_at_failure and self._has_failure()
 
     async def _confirm_hangs(self, benches: Sequence[Bench]) -> bool:
-        """Repeat the experiments whose command seemed to hang with the full timeout, until one hangs again.
+        """Check whether the commands that timed out really hang, by repeating their experiments with the full timeout.
 
-        Return whether any experiment was repeated.
+        Stop at the first that hangs again. Return whether any experiment was repeated.
         """
         hung = [entry for entry, outcome in self._plan.outcomes() if outcome.hung_s]
         if not hung or self._hang_is_confirmed or self._is_decided():
@@ -378,11 +378,11 @@ class _Explorer:
         """Record what an experiment left untested: diverted or refused actions, and damage that the check missed."""
         self._result.observed |= outcome.observed
         fault = entry.experiment.trail[-1]
-        # The mode "posix" is only theoretical, and a fault with a `file` corrupts that file on purpose.
-        is_ordinary_crash = fault.mode != "posix" and not fault.file
-        if outcome.state is None or outcome.symptoms or not is_ordinary_crash:
+        is_theoretical = fault.mode == "posix"
+        corrupts_on_purpose = bool(fault.file)
+        if outcome.state is None or outcome.symptoms or is_theoretical or corrupts_on_purpose:
             return
-        # The experiment has passed, so the check has missed any damage to the copies of the user's files.
+        # There are no symptoms. If a copy of one of the user's files is damaged anyway, the check does not cover it.
         for damaged in self._user_files.damaged(fault, outcome.state.operations):
             self._result.unchecked.setdefault(damaged.kind, damaged)
 

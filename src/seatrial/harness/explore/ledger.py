@@ -39,15 +39,17 @@ class Untested(msgspec.Struct, frozen=True, kw_only=True):
 def of_observations(
     observed: Collection[Observation], faultless: Collection[Observation], subject: Subject
 ) -> Iterator[Untested]:
-    """Yield one ledger entry for each kind of observation. `faultless` are those of the run without faults.
+    """Yield one entry for each kind of action that could not be tested, and decide whether it prevents a VALID verdict.
 
-    Two actions on a file outside the exploration prevent VALID, unless the file is a cache:
-    - Changing it.
-    - Creating it in the run without faults, if the subject is a command, whose check may ignore the file. A store that
-      recovers without the file does not need it, and a file that appears only after a fault is taken for a report.
+    `observed` holds the actions of all runs, and `faultless` those of the run without faults.
     """
+    # A change to a file outside the exploration could lose data.
     at_risk = [action for action in observed if action.kind is Seen.CHANGED]
-    at_risk += [action for action in faultless if action.kind is Seen.CREATED and subject.program]
+    # A new file there matters only for a command, whose check may ignore it. A store that passes has recovered without
+    # the file. One that appears only after a fault is probably a crash report.
+    is_command = bool(subject.program)
+    if is_command:
+        at_risk += [action for action in faultless if action.kind is Seen.CREATED]
     kinds_preventing_valid = {action.kind for action in at_risk if not private_home.is_cache(action.name)}
     for kind, text in TEXTS.items():
         if names := [action.name for action in observed if action.kind == kind]:

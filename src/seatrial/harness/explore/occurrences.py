@@ -34,12 +34,31 @@ class Shape(NamedTuple):
 def other_places(
     found: Mapping[int, Point], chosen: Collection[int], shapes: Mapping[int, Shape]
 ) -> tuple[dict[int, Point], int]:
-    """Pick more occurrences of an operation to fail: one for each place in the program that `chosen` does not cover.
+    """Choose more occurrences of a file operation at which to inject an error: one for each place in the program.
 
-    `found` holds all occurrences, by their index in the run. Near the start or the end of a request, each position
-    counts as a place. The occurrences between are taken for a loop, in which only the rarest shapes count as places.
+    `found` holds all occurrences by their index in the run, and `chosen` those that already get an error. No stack
+    traces are available, so the place is guessed from an occurrence's position in its request and from its neighbours.
 
-    Return the picked occurrences, and the number of occurrences that are omitted as repetitions in loops.
+    Return the new occurrences, and the number of those that are skipped as mere repetitions in a loop.
+    """
+    distinct_places, loops = _group_by_place(found, shapes)
+    smallest_loops = sorted(loops, key=len)[:SHAPES_MAX]
+    # One occurrence represents each of the smallest loops. All other occurrences in loops are skipped.
+    repetitions = sum(len(indexes) for indexes in loops) - len(smallest_loops)
+    picked = {}
+    for indexes in (*distinct_places, *smallest_loops):
+        if set(indexes).isdisjoint(chosen):
+            # Take the middle occurrence, unless that takes too long to reach.
+            middle = indexes[min(len(indexes) // 2, ERROR_NTH_MAX)]
+            picked[middle] = found[middle]
+    return picked, repetitions
+
+
+def _group_by_place(found: Mapping[int, Point], shapes: Mapping[int, Shape]) -> tuple[list[list[int]], list[list[int]]]:
+    """Group the indexes of an operation's occurrences that probably come from the same place in the program.
+
+    Return two lists of groups. The first has the occurrences near the start or the end of a request, where each
+    position counts as a place. The second has those in between, which are assumed to be iterations of loops.
     """
     first = next(iter(found.values()))
     margin = ENDS_OF_COMMAND if first.phase == Phase.COMMAND else ENDS_OF_REQUEST
@@ -53,40 +72,41 @@ def other_places(
             near_ends[shape.request, shape.previous, "from the end", shape.remaining].append(index)
         else:
             in_loops[shape.request, shape.previous, shape.following, shape.size].append(index)
-    rare = sorted(in_loops.values(), key=len)[:SHAPES_MAX]
-    # One occurrence stands for each rare shape. All other occurrences in loops are repetitions.
-    repetitions = sum(len(indexes) for indexes in in_loops.values()) - len(rare)
-    picked = {}
-    for indexes in (*near_ends.values(), *rare):
-        if set(indexes).isdisjoint(chosen):
-            # Take the middle occurrence, unless that takes too long to reach.
-            middle = indexes[min(len(indexes) // 2, ERROR_NTH_MAX)]
-            picked[middle] = found[middle]
-    return picked, repetitions
+    return list(near_ends.values()), list(in_loops.values())
 
 
 def shapes_of(run: Incarnation) -> dict[int, Shape]:
     """Return the `Shape` of each operation of a run, by its index: its position in its request, and its neighbours."""
     points = run.points()
-    starts = sorted([*(step.sent for step in run.steps), *(position for position, _, _ in run.maintenance)])
-    # A sequence consists of the operations with one label during one request.
-    sequences: dict[tuple[object, ...], list[int]] = {}
-    for index, point in points.items():
-        request_number = bisect_right(starts, index)
-        sequences.setdefault((point.phase, point.label, request_number), []).append(index)
-    changes = [index for index, point in points.items() if point.kind not in NOT_SITES]  # no inspections or closes
-    # The empty labels stand for no change before or after. Because of the first, `changes[n]` has `labels[n + 1]`.
-    labels = ["", *(points[index].label for index in changes), ""]
+    # A change is any operation that does more than inspect or close a file.
+    changes = [index for index, point in points.items() if point.kind not in NOT_SITES]
     shapes = {}
-    for indexes in sequences.values():
+    for indexes in _sequences_of(run, points):
         request, _ = request_at(run, indexes[0])
         for position, index in enumerate(indexes):
-            previous = labels[bisect_left(changes, index)]  # the last change before this operation
-            following = labels[bisect_right(changes, index) + 1]  # the first change after it
-            remaining = len(indexes) - 1 - position
-            size = len(run.operations[index].data)
-            shapes[index] = Shape(request, position, remaining, previous, following, size)
+            last_before = bisect_left(changes, index) - 1
+            first_after = bisect_right(changes, index)
+            shapes[index] = Shape(
+                request=request,
+                position=position,
+                remaining=len(indexes) - 1 - position,
+                previous=points[changes[last_before]].label if last_before >= 0 else "",
+                following=points[changes[first_after]].label if first_after < len(changes) else "",
+                size=len(run.operations[index].data),
+            )
     return shapes
+
+
+def _sequences_of(run: Incarnation, points: Mapping[int, Point]) -> list[list[int]]:
+    """Group the indexes of the operations that have the same phase and label, and belong to the same request."""
+    client_starts = [step.sent for step in run.steps]
+    maintenance_starts = [index for index, _, _ in run.maintenance]
+    request_starts = sorted(client_starts + maintenance_starts)  # as indexes of operations
+    sequences: dict[tuple[object, ...], list[int]] = {}
+    for index, point in points.items():
+        request_number = bisect_right(request_starts, index)
+        sequences.setdefault((point.phase, point.label, request_number), []).append(index)
+    return list(sequences.values())
 
 
 def first_to_fail(first: Point, total: int) -> list[int]:

@@ -183,15 +183,14 @@ class Plan:
         return list(dict.fromkeys((*untried.values(), *self.uncrashed().values(), *self.unfailed())))
 
     def unfailed(self) -> list[PlannedExperiment]:
-        """Return one experiment for each place in the program that changes a file and has not been made to fail yet."""
-        failed_places = {entry.fails_place for entry, _ in self.outcomes()}
-        # In reverse, an earlier entry overwrites a later one. The place is None unless the entry fails a change.
-        first_by_place = {
-            planned.fails_place: planned
-            for planned in reversed(self.entries)
-            if planned.fails_place not in failed_places
-        }
-        return [entry for place, entry in reversed(first_by_place.items()) if place is not None]
+        """Return an experiment for each place in the program that changes a file and has not had an error injected."""
+        tested_places = {entry.fails_place for entry, _ in self.outcomes()}
+        earliest_by_place = {}
+        for entry in reversed(self.entries):  # An earlier entry overwrites a later one.
+            place = entry.fails_place  # This is None unless the experiment injects an error into a change.
+            if place is not None and place not in tested_places:
+                earliest_by_place[place] = entry
+        return list(reversed(earliest_by_place.values()))
 
     def _urgency(self, name: tuple[Lane, str]) -> tuple[float, ...]:
         (lane, mode), (priority, arrival, _) = name, self._queues[name][0]
@@ -416,7 +415,7 @@ class NodePlan(Plan):
             priority = 0
         identity = state.identity()
         twin = self._by_state.get(identity)
-        if twin is None or _understates(twin, mode):
+        if twin is None or _is_worth_repeating(twin, mode):
             twin = self._by_state[identity] = entry
             if lane is Lane.POWER and has_data and (site.phase, mode) not in self._sampled:
                 self._sampled.add((site.phase, mode))  # Each mode is tried early in each phase.
@@ -489,13 +488,15 @@ def _unsynced_size(run: Incarnation, index: int) -> int:
     return min(PIECES_ENOUGH, len(unsynced_pieces(run.operations[: index + 1])))
 
 
-def _understates(twin: PlannedExperiment, mode: str) -> bool:
-    """Return whether `twin`, an experiment that leaves the same files, has a less likely kind of crash than `mode`.
+def _is_worth_repeating(twin: PlannedExperiment, mode: str) -> bool:
+    """Return whether to test a crash in `mode`, although the experiment `twin` already leaves the same files.
 
-    The files are then tested under `mode` too, so that a failure does not seem rarer than it is.
+    That is so if only some file systems allow the twin's kind of crash, and `mode` is likelier. A failure would
+    otherwise be reported as rarer than it is.
     """
-    is_twin_unlikely = twin.experiment.mode in ("zeros", "reorder", "posix")  # Only some file systems allow these.
-    return is_twin_unlikely and RANK[mode] < RANK[twin.experiment.mode]  # A likelier mode has a lower rank.
+    twin_mode = twin.experiment.mode
+    depends_on_file_system = twin_mode in ("zeros", "reorder", "posix")
+    return depends_on_file_system and RANK[mode] < RANK[twin_mode]  # A likelier mode has a lower rank.
 
 
 def _error_lane(fault: Injection) -> Lane:

@@ -29,14 +29,14 @@ def is_cache(path: str) -> bool:
     return Path(path).is_relative_to(cache.resolve())
 
 
-def places(directory: Path) -> tuple[Path, Path]:
+def home_and_tmpdir(directory: Path) -> tuple[Path, Path]:
     """Return HOME and TMPDIR for the node with this data directory."""
     return Path(os.path.normpath(directory.resolve() / HOME)), Path(os.path.normpath(directory.resolve() / TEMPORARY))
 
 
 def variables(directory: Path) -> dict[str, str]:
     """Return the environment variables that lead a node to its private directories."""
-    home, temporary = places(directory)
+    home, temporary = home_and_tmpdir(directory)
     private = {"HOME": str(home), "TMPDIR": str(temporary)}
     # A variable such as XDG_CONFIG_HOME that points into the user's home must point into the private one instead.
     for name in filter(os.environ.get, BASE_DIRECTORIES):
@@ -45,7 +45,7 @@ def variables(directory: Path) -> dict[str, str]:
     return private
 
 
-def wanted(observed: Iterable[Observation]) -> set[str]:
+def entries_to_copy(observed: Iterable[Observation]) -> set[str]:
     """Return the entries of the user's home, relative to it, that a node tried to change and so needs copies of."""
     home = user_home()
     names: set[str] = set()
@@ -54,7 +54,8 @@ def wanted(observed: Iterable[Observation]) -> set[str]:
         if action.kind not in OUTSIDE or home not in path.parents:
             continue
         name = path.relative_to(home)
-        names.update(str(directory) for directory in name.parents if directory.name)  # "." has no name.
+        # The directories above the entry must be copies too, because a link would lead back into the user's home.
+        names.update(str(directory) for directory in name.parents if directory != Path())
         if path.is_dir() or (path.is_file() and path.stat().st_size <= COPY_BYTES_MAX):
             names.add(str(name))
     return names
@@ -62,7 +63,7 @@ def wanted(observed: Iterable[Observation]) -> set[str]:
 
 def create(directory: Path, copied: Collection[str]) -> None:
     """Create the private directories of a first start, with copies of these entries of the user's home."""
-    home, temporary = places(directory)
+    home, temporary = home_and_tmpdir(directory)
     home.mkdir(parents=True)
     temporary.mkdir()
     temporary.chmod(0o1777)  # The node may run as another user.
@@ -79,12 +80,15 @@ def create(directory: Path, copied: Collection[str]) -> None:
 
 def link_the_rest(directory: Path, copied: Collection[str]) -> None:
     """In a node's private home, create a link to each entry of the user's home that has no copy."""
-    home, real = places(directory)[0], user_home()
-    for parent in map(Path, (".", *copied)):
-        if (home / parent).resolve() != home / parent:  # The node has replaced the directory with a link.
+    private_home, _ = home_and_tmpdir(directory)
+    real_home = user_home()
+    for parent in map(Path, (".", *copied)):  # the home itself, and each copied directory
+        is_replaced_by_link = (private_home / parent).resolve() != private_home / parent
+        if is_replaced_by_link:  # The node did that. New links would end up wherever it leads.
             continue
         # Skip a copied entry that is a file, that no longer exists, or that is not accessible.
         with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
-            for name in (str(parent / entry.name) for entry in (real / parent).iterdir()):
-                if name not in copied and not os.path.lexists(home / name):
-                    (home / name).symlink_to(real / name)
+            for entry in (real_home / parent).iterdir():
+                name = str(parent / entry.name)
+                if name not in copied and not os.path.lexists(private_home / name):
+                    (private_home / name).symlink_to(real_home / name)

@@ -66,7 +66,7 @@ mkdir "$HOME" "$TMPDIR" || exit 2"""
 # A fault that strace injects shows a bug in the current program. The saved files show only that it once had one.
 VERIFY: Final = """)
 shown=$?
-case $shown in {open}) ;; *) exit $shown ;; esac
+case $shown in {statuses_to_verify}) ;; *) exit $shown ;; esac
 if [ -z "$seatrial" ]; then
   echo 'To verify a fix, install Seatrial and run: seatrial explore --replay . --allow-code'
   [ $shown = 1 ] && exit 1
@@ -131,10 +131,12 @@ class Script:
             base_directories=" ".join(private_home.BASE_DIRECTORIES),
         )
         ending = [] if self._commands else [TAIL]
-        # The steps exit with 1 if the failure shows. With strace, that proves a bug in the current program. Saved files
-        # prove only that it once had one, so the script then goes on to explore the current program, as it does for 0.
-        statuses_to_verify = "0" if how == WITH_STRACE else "0|1"
-        verify = VERIFY.format(open=statuses_to_verify)
+        # After the steps, the script may go on to explore the current program. That depends on their exit status:
+        # - 0: The failure did not show. Go on, to verify the fix.
+        # - 1, with strace: The failure showed in the current program. Stop.
+        # - 1, from saved files: The program that wrote them had the bug, but may have been fixed since. Go on.
+        statuses_to_verify = "0" if how == WITH_STRACE else "0|1"  # a pattern for the shell's `case`
+        verify = VERIFY.format(statuses_to_verify=statuses_to_verify)
         return "\n".join([head, *self._control(), *steps, *ending, "echo 'the failure did not show'", verify])
 
     def _may_show_failure(self, directory: Path) -> bool:

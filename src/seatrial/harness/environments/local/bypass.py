@@ -93,7 +93,9 @@ class Sockets:
         self._nodes = {pid: node for node, family in pids.items() for pid in family}
         # The host may have tens of thousands of closed connections, so only the rows that matter are parsed.
         rows = list(_read_rows())
-        self._closed_ends = Counter(end for row in rows if row.state == TIME_WAIT for end in (row.local, row.remote))
+        self._closed_connections_by_address = Counter(
+            address for row in rows if row.state == TIME_WAIT for address in (row.local, row.remote)
+        )
         self._held = [(self._owners[row.inode][0], row.parsed()) for row in rows if row.inode in self._owners]
         self._listeners = {one.local: node for node, one in self._held if one.protocol == "tcp" and one.state == LISTEN}
 
@@ -103,7 +105,7 @@ class Sockets:
         receivers = {one.local for _, one in self._held if one.protocol == "udp"}
         for node, one in self._held:
             if one.protocol == "tcp":
-                if (target := self._listener_at(one.remote)) not in (None, node):
+                if (target := self._node_listening_at(one.remote)) not in (None, node):
                     found.append(Bypass("tcp", node, target or 0, one.remote.port))
             elif (not one.remote.port or one.remote in receivers) and _has_received(*self._owners[one.inode][1:]):
                 found.append(Bypass("udp", None, node, one.local.port))
@@ -114,15 +116,23 @@ class Sockets:
         return found
 
     def with_brief_connections(self) -> set[int]:
-        """Return the nodes that have recently accepted many connections that are closed, so their caller is unknown."""
-        port_suffixes = tuple(f":{listener.port:04X}" for listener in self._listeners)
-        counts: Counter[int | None] = Counter()
-        for end, count in self._closed_ends.items():
-            if end.endswith(port_suffixes):
-                counts[self._listener_at(_address(end))] += count
-        return {node for node, count in counts.items() if node is not None and count >= BRIEF_CONNECTIONS_MIN}
+        """Return the nodes that have recently accepted many short-lived connections.
 
-    def _listener_at(self, address: Address) -> int | None:
+        These connections are already closed (in TIME_WAIT), so the process that opened them is unknown.
+        """
+        # The addresses are in the notation of /proc/net/tcp, such as "0100007F:1F90" for 127.0.0.1:8080. There may be
+        # very many, so only those that end in the port of a listener are parsed.
+        listening_ports_in_hex = tuple(f":{listener.port:04X}" for listener in self._listeners)
+        closed_by_node: Counter[int] = Counter()
+        for raw_address, count in self._closed_connections_by_address.items():
+            if not raw_address.endswith(listening_ports_in_hex):
+                continue
+            node = self._node_listening_at(_address(raw_address))
+            if node is not None:
+                closed_by_node[node] += count
+        return {node for node, count in closed_by_node.items() if count >= BRIEF_CONNECTIONS_MIN}
+
+    def _node_listening_at(self, address: Address) -> int | None:
         if not address.host.startswith(("127.", "::1")):
             return None
         return self._listeners.get(address) or self._listeners.get(Address(ANY_HOST, address.port))

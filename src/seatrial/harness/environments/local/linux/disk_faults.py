@@ -342,19 +342,22 @@ class DiskCalls:
             del self._hit[number]
             found.update(await self.ask(node, "remove", rule=number))
 
-    async def confine(self, node: int, directory: Path, *, own: Path, user_home: Path, only_home: bool) -> None:
-        """Keep a stopped node from changing files outside `own`, until `release`. Call it before `record`.
+    async def confine(
+        self, node: int, directory: Path, *, exploration_directory: Path, user_home: Path, only_home: bool
+    ) -> None:
+        """Until `release`, keep a node from changing files outside `exploration_directory`.
 
-        The arguments are those of `seccomp_confinement.Confinement`.
+        Call it while the node is stopped, and before `record`. `directory` holds the node's data. With `only_home`,
+        only the configuration in `user_home` is protected.
         """
-        paths = {"directory": directory, "own": own, "user_home": user_home}
+        paths = {"directory": directory, "own": exploration_directory, "user_home": user_home}
         await self.ask(
             node, "confine", only_home=only_home, **{key: str(path.resolve()) for key, path in paths.items()}
         )
         self._scopes[node] = "confinement"
 
     async def release(self, node: int) -> list[Observation]:
-        """End the confinement of a stopped node, and return its actions that were kept out."""
+        """End the confinement of a stopped node, and return what was observed, such as changes to outside files."""
         self._scopes.pop(node, None)
         return [Observation(Seen(kind), name) for kind, name in (await self.ask(node, "release"))["observed"]]
 

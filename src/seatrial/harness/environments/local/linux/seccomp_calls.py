@@ -171,19 +171,28 @@ class Call:
         return [self._change_to_one_file()]
 
     def _change_to_one_file(self) -> Change:
-        """Return the change of a call such as chmod, which takes a path, fchmod (a descriptor) or fchmodat (both)."""
+        """Return the change that a call such as chmod, chown or mknod would make.
+
+        The call's name shows how it identifies the file: chmod takes a path, fchmod a descriptor, and fchmodat a
+        directory's descriptor and a path.
+        """
         name = self.name
-        is_relative = name.endswith(("at", "at2"))
-        directory, address, *rest = self.arguments if is_relative else [CURRENT_DIRECTORY, *self.arguments]
-        if name.startswith("f") and not is_relative:
-            directory, address = address, 0  # The first argument is a descriptor, and there is no name.
+        takes_directory = name.endswith(("at", "at2"))
+        if takes_directory:
+            descriptor, path_address, *rest = self.arguments
+        elif name.startswith("f"):
+            descriptor, *rest = self.arguments
+            path_address = 0  # There is no path.
+        else:
+            descriptor = CURRENT_DIRECTORY
+            path_address, *rest = self.arguments
         if name.startswith("mknod"):
-            return self._change(Intent.CREATE, directory, address)
+            return self._change(Intent.CREATE, descriptor, path_address)
         # Only these calls take flags, each at its own position among the remaining arguments.
         flags = {"utimensat": rest[1], "fchmodat2": rest[1], "fchownat": rest[2]}.get(name, 0)
         # A call whose name begins with "l", such as lchown, changes a symbolic link itself.
         follow = not name.startswith("l") and not flags & AT_SYMLINK_NOFOLLOW
-        return self._change(Intent.ALTER, directory, address, follow=follow)
+        return self._change(Intent.ALTER, descriptor, path_address, follow=follow)
 
     def _changed_names(self) -> list[Change]:
         """Return the paths that a call such as rename, link or unlink would change."""

@@ -66,6 +66,9 @@ class Ruling(NamedTuple):
     copy: int | None = None  # A descriptor to return in place of the file that the call opens.
 
 
+ALLOW: Final = Ruling()
+
+
 def is_view(path: str, user_home: str) -> bool:
     """Return whether a name in a private home directory is a link to the user's own file."""
     if not os.path.islink(path):
@@ -78,24 +81,29 @@ def is_view(path: str, user_home: str) -> bool:
 
 
 class Confinement:
-    """The limits of one run of a node. `own` is the exploration's directory, and `directory` is the node's data.
+    """The limits of one run of a node. `directory` holds the node's data, and is inside `exploration_directory`.
 
     If `only_home` is true, the process is a command of the user's, and only the configuration in `user_home` is
     protected from it.
     """
 
-    def __init__(self, own: str, directory: str, user_home: str, *, only_home: bool) -> None:
+    def __init__(self, exploration_directory: str, directory: str, user_home: str, *, only_home: bool) -> None:
         self.user_home = user_home
+        self._only_home = only_home  # If true, only the user's home is protected. Otherwise all outside files are.
+        self.ruling_if_path_unreadable = ALLOW if only_home else Ruling(errno.EROFS)
         self.observed: list[Observation] = []
-        self.on_unexamined = Ruling() if only_home else Ruling(errno.EROFS)  # For a call whose path cannot be read.
-        self._own = own + "/"  # The exploration's directory, which holds the node's data and its private home.
-        # The node's private home, which stands in for `user_home`.
-        self._home = os.path.normpath(os.path.join(directory, HOME)) + "/"
+
+        # The node may change files below these two. Its private home stands in for `user_home`.
+        self._exploration_prefix = exploration_directory + "/"
+        self._private_home_prefix = os.path.normpath(os.path.join(directory, HOME)) + "/"
+
+        # It may also create files in shared directories such as /tmp. The dict serves as an ordered set.
+        self._created_in_shared: dict[str, None] = {}
+
+        # If it opens a protected file for writing, it gets a copy instead. Both collections use the original's path.
         self._copies_directory = os.path.join(os.path.dirname(directory), "copies")
-        self._only_home = only_home
-        self._created: dict[str, None] = {}  # The names in shared temporary directories, in order.
-        self._copies: dict[str, str] = {}  # The path of each private copy, by the path of the original.
-        self._without_content: set[str] = set()  # The originals whose copies have zeros in place of their bytes.
+        self._copies: dict[str, str] = {}
+        self._copied_as_zeros: set[str] = set()
 
     def observe(self, kind: Seen, name: str) -> None:
         """Record an action of the node, unless it is known or there are already many of its kind."""
@@ -106,13 +114,13 @@ class Confinement:
             self.observed.append(observation)
 
     def is_temporary(self, path: str) -> bool:
-        """Return whether the node was allowed to create this file in a shared directory, other than /dev/shm."""
-        return path in self._created and not path.startswith(SHARED_MEMORY)
+        """Return whether the node has created this file in a directory such as /tmp. Shared memory does not count."""
+        return path in self._created_in_shared and not path.startswith(SHARED_MEMORY)
 
     def release(self) -> None:
         """Remove the copies, and the names that the node created in shared directories."""
         shutil.rmtree(self._copies_directory, ignore_errors=True)
-        for path in reversed(self._created):  # A directory's entries are removed before the directory.
+        for path in reversed(self._created_in_shared):  # A directory's entries are removed before the directory.
             with contextlib.suppress(OSError):  # The node has removed it, or another program uses the directory.
                 is_directory = stat.S_ISDIR(os.lstat(path).st_mode)
                 remove = os.rmdir if is_directory else os.unlink
@@ -120,53 +128,52 @@ class Confinement:
 
     def rule(self, changes: Sequence[Change]) -> Ruling:
         """Decide whether a call that makes these changes is executed, diverted to a copy or refused. Raises OSError."""
-        rulings = [self._rule(change) for change in changes if self._is_foreign(change)]
-        allowed = Ruling()
-        objections = [ruling for ruling in rulings if ruling != allowed]
-        return objections[0] if objections else allowed
+        rulings = [self._rule(change) for change in changes if self._is_protected(change)]
+        return next((ruling for ruling in rulings if ruling != ALLOW), ALLOW)
 
-    def _is_foreign(self, change: Change) -> bool:
+    def _is_protected(self, change: Change) -> bool:
         """Return whether a change would reach a file that is protected from the node, and so needs a ruling."""
         path = change.path
-        if (path + "/").startswith(self._own):
+        if (path + "/").startswith(self._exploration_prefix):
             # The exploration's files are free to change, except the private home's links to the user's files.
-            return path.startswith(self._home) and is_view(path, self.user_home)
+            return path.startswith(self._private_home_prefix) and is_view(path, self.user_home)
         if path.startswith(KERNEL_DIRECTORIES) and not path.startswith(SHARED_MEMORY):
             return False
         if self._only_home:
             # Only the user's configuration is protected: the dotfiles, and all paths through the private home.
             # `named` is the path as the program gave it, before its symbolic links are resolved.
-            return change.named.startswith(self._home) or path.startswith(self.user_home + "/.")
-        return path not in self._created
+            return change.named.startswith(self._private_home_prefix) or path.startswith(self.user_home + "/.")
+        return path not in self._created_in_shared
 
     def _rule(self, change: Change) -> Ruling:
-        """Decide about one change outside the node's files. `Ruling()` lets the kernel execute the call.
-
-        Opening a regular file for writing is diverted to a private copy. Most other changes are refused.
-        """
+        """Decide about one change to a protected path. A call that can do no harm is allowed."""
         if change.flags & os.O_PATH:  # The kernel ignores the flags that would change the file.
-            return Ruling()
+            return ALLOW
         try:
             status = os.lstat(change.path)
         except (FileNotFoundError, NotADirectoryError):
             return self._rule_on_new(change)
         if not is_modelled(status):  # A device, pipe or socket has no stored content to protect.
-            return Ruling()
+            return ALLOW
         if change.intent is Intent.CREATE:  # The name exists, so the kernel will fail the call.
-            return Ruling()
+            return ALLOW
         if change.intent is Intent.LINK:  # Writes to the new name would reach the user's file.
             return Ruling(errno.EXDEV)
-        if change.intent is not Intent.OPEN:
-            return self._refuse(Seen.CHANGED, change)
+        if change.intent is Intent.OPEN:
+            return self._rule_on_open(change, status)
+        return self._refuse(Seen.CHANGED, change)
+
+    def _rule_on_open(self, change: Change, status: os.stat_result) -> Ruling:
+        """Decide about opening a protected file that exists. An open for writing is diverted to a private copy."""
         is_exclusive = change.flags & os.O_CREAT and change.flags & os.O_EXCL
         if is_exclusive or change.flags & os.O_DIRECTORY or not stat.S_ISREG(status.st_mode):
-            return Ruling()  # Such an open fails or changes nothing.
+            return ALLOW  # Such an open fails or changes nothing.
         is_read_only = not change.flags & (os.O_ACCMODE | os.O_TRUNC)
-        if is_read_only and change.path not in self._copies:
-            return Ruling()
+        if is_read_only and change.path not in self._copies:  # If there is a copy, the node must read that instead.
+            return ALLOW
         is_write_only = (change.flags & os.O_ACCMODE) == os.O_WRONLY
-        # A copy would hide the error that the kernel reports.
-        if not os.access(change.path, os.W_OK if is_write_only else os.R_OK | os.W_OK):
+        needed_access = os.W_OK if is_write_only else os.R_OK | os.W_OK
+        if not os.access(change.path, needed_access):  # Opening a copy would succeed, and so hide this error.
             return Ruling(errno.EACCES)
         # An empty file, such as a lock, has no content to lose, so a write to it counts as an append.
         may_lose_content = status.st_size > 0 and not is_read_only
@@ -179,14 +186,14 @@ class Confinement:
         parent = os.path.dirname(change.path)
         creates = change.intent in (Intent.CREATE, Intent.REPLACE) or change.flags & os.O_CREAT
         if not creates or not os.path.isdir(parent):
-            return Ruling()  # The kernel will fail the call, because the path or its parent is missing.
+            return ALLOW  # The kernel will fail the call, because the path or its parent is missing.
         if RUNTIME_CACHE.search(change.path):  # Runtimes work without a cache such as __pycache__, even in /tmp.
             return Ruling(errno.EROFS)
-        if parent in self._created or _is_shared(parent):
-            self._created[change.path] = None
+        if parent in self._created_in_shared or _is_shared(parent):
+            self._created_in_shared[change.path] = None
             if self.is_temporary(change.path):
                 self.observe(Seen.TEMPORARY, change.path)
-            return Ruling()
+            return ALLOW
         if not os.access(parent, os.W_OK):
             return Ruling(errno.EACCES)
         if change.intent is Intent.OPEN:
@@ -200,30 +207,34 @@ class Confinement:
         return Ruling(errno.EROFS)
 
     def _divert(self, kind: Seen, change: Change, size: int | None) -> Ruling:
-        """Open the private copy of the user's file, which has `size` bytes, or does not exist if that is None.
+        """Open a private copy in place of the user's file, and record that as an action of this `kind`.
 
-        A node may write to a file that cannot be copied, but not read it.
+        `size` is the size of the user's file, or None if it does not exist.
         """
         is_write_only = (change.flags & os.O_ACCMODE) == os.O_WRONLY
         truncates = bool(change.flags & os.O_TRUNC)
         if change.path not in self._copies:
             self._make_copy(change.path, size, with_content=not truncates)
-        if change.path in self._without_content and not (is_write_only or truncates):
+        may_read_old_content = not (is_write_only or truncates)
+        if change.path in self._copied_as_zeros and may_read_old_content:  # The node would read wrong data.
             return self._refuse(Seen.CHANGED, change)
         try:
             copy = os.open(self._copies[change.path], change.flags, 0o600)
         except OSError as error:
-            if error.errno in ERRORS_OF_FLAGS:
+            if error.errno in ERRORS_OF_FLAGS:  # Opening the user's file with these flags would fail too.
                 return Ruling(error.errno)
             raise
-        if truncates:
-            self._without_content.discard(change.path)
+        if truncates:  # The zeros are gone, so the copy may be read from now on.
+            self._copied_as_zeros.discard(change.path)
         only_appends = is_write_only and bool(change.flags & os.O_APPEND) and not truncates
         self.observe(Seen.APPENDED if only_appends else kind, self._users_path(change))
         return Ruling(copy=copy)
 
     def _make_copy(self, path: str, size: int | None, *, with_content: bool) -> None:
-        """Choose the place of a file's copy, and create the copy if the file exists."""
+        """Assign a path to a file's copy, and create the copy unless `size` is None, which means a missing file.
+
+        If the content is not needed, too large or unreadable, the copy has the same size but holds only zeros.
+        """
         os.makedirs(self._copies_directory, exist_ok=True)
         copy = os.path.join(self._copies_directory, str(len(self._copies)))
         if size is not None:
@@ -232,14 +243,14 @@ class Confinement:
             else:
                 with open(copy, "wb") as sparse:
                     sparse.truncate(size)
-                self._without_content.add(path)
+                self._copied_as_zeros.add(path)
         self._copies[path] = copy
 
     def _users_path(self, change: Change) -> str:
         """Return the path that the node would have used outside an exploration."""
         for path in (change.named, change.path):  # As the program gave it, and with its links resolved.
-            if path.startswith(self._home):
-                return os.path.join(self.user_home, path.removeprefix(self._home))
+            if path.startswith(self._private_home_prefix):
+                return os.path.join(self.user_home, path.removeprefix(self._private_home_prefix))
         return change.path
 
 

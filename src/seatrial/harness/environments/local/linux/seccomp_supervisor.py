@@ -36,7 +36,7 @@ from typing import Any, Final
 from seatrial.harness.environments.local.linux import seccomp_exec
 from seatrial.harness.environments.local.linux.io_uring import only_polls
 from seatrial.harness.environments.local.linux.seccomp_calls import Call, RequestedOperation, copy_descriptor, read_proc
-from seatrial.harness.environments.local.linux.seccomp_confinement import Confinement, Ruling, Seen
+from seatrial.harness.environments.local.linux.seccomp_confinement import ALLOW, Confinement, Seen
 from seatrial.harness.environments.local.linux.seccomp_tracking import LoggingTracker, Tracker, UnsyncedWrites, relative
 from seatrial.harness.environments.local.persistence import INSPECTIONS, Operation, label_of
 from seatrial.harness.environments.local.unsynced import open_regardless
@@ -322,9 +322,10 @@ class Supervisor:
         node.asynchronous = ""
         return response
 
-    def _do_confine(self, node: SupervisedNode, **fields: Any) -> None:
+    def _do_confine(self, node: SupervisedNode, *, own: str, **fields: Any) -> None:
+        """Replace a node's confinement. The request's field `own` is the directory in which it may change files."""
         node.release()
-        node.confinement = Confinement(**fields)
+        node.confinement = Confinement(exploration_directory=own, **fields)
 
     def _do_release(self, node: SupervisedNode) -> dict[str, Any]:
         """End a node's confinement, and return its observations, such as the paths that the node tried to change."""
@@ -397,7 +398,7 @@ class Supervisor:
                 node.track_submitted(call)
             elif call.name == "io_uring_enter" and not (node.asynchronous or only_polls(call.thread)):
                 node.asynchronous = "io_uring"
-        elif node.confinement is not None and _is_kept_out(node, node.confinement, notification):
+        elif node.confinement is not None and _divert_or_reject(node, node.confinement, notification):
             return
         elif node.rules or node.tracker or node.interrupted:
             with node.examining(f"a call of {call.name}"):
@@ -482,19 +483,19 @@ class Supervisor:
         heapq.heappush(self._waiting, (time.monotonic() + seconds, self._arrivals, rule, notification))
 
 
-def _is_kept_out(node: SupervisedNode, confinement: Confinement, notification: Notification) -> bool:
-    """Divert or reject a call that would change a file outside the exploration. Return False for any other call."""
+def _divert_or_reject(node: SupervisedNode, confinement: Confinement, notification: Notification) -> bool:
+    """If a call would change a protected file, respond with a copy of it or an error. Return whether that was done."""
     call = notification.call
-    # `examining` records and swallows any exception. This fallback ruling, which never has a copy, then applies.
-    ruling = confinement.on_unexamined
+    # If the block below raises, `examining` records and swallows the exception, and this ruling stays in force.
+    ruling = confinement.ruling_if_path_unreadable
     with node.examining(f"a call of {call.name}"):
         changes = call.changes(node.directory)
         ruling = confinement.rule(changes)
-    if ruling.copy is not None:  # Only an open is diverted, and the node receives the copy's descriptor.
+    if ruling.copy is not None:  # The call is an open, which has one change. It returns the copy's descriptor.
         notification.respond_with(ruling.copy, changes[0].flags)
     elif ruling.error:
         notification.respond(error=ruling.error)
-    return ruling != Ruling()  # The default ruling leaves the call to the kernel.
+    return ruling != ALLOW
 
 
 def _write_half(node: SupervisedNode, notification: Notification, request: RequestedOperation) -> bool:

@@ -60,14 +60,16 @@ OPERATION_BYTES: Final = 300
 def relative(path: str, directory: str) -> str:
     """Return a path relative to the node's directory, if it is in that or in the node's HOME or TMPDIR.
 
-    Those two (`PRIVATE`) are "../home" and "../tmp". Any other path is returned unchanged.
+    For the directory /n/data, /n/data/wal gives "wal" and /n/home/.rc gives "../home/.rc". Other paths are unchanged.
     """
     if (path + "/").startswith(directory + "/"):
         return path[len(directory) + 1 :] or "."
     parent = directory.rpartition("/")[0]
-    via_parent = "../" + path.removeprefix(parent + "/")  # A path outside the parent gives "..//", and so no match.
-    sibling = "/".join(via_parent.split("/")[:2])  # such as ../home
-    return via_parent if sibling in PRIVATE else path
+    via_parent = "../" + path.removeprefix(parent + "/")
+    # This is "../home" for a path in HOME. For a path outside `parent`, it is "../", which matches nothing.
+    sibling = "/".join(via_parent.split("/")[:2])
+    is_in_home_or_tmpdir = sibling in PRIVATE
+    return via_parent if is_in_home_or_tmpdir else path
 
 
 class Tracker(ABC):
