@@ -104,9 +104,11 @@ class Injection:
         effect = self._effect
         if effect is None:  # A fault that collects no evidence is assumed to work, because it raised no error.
             return True
-        if any(effect.counted.values()):
+        if any(effect.counted.values()):  # It has counted something that it affected, such as a failed call.
             return True
-        return None if effect.has_taken_effect is None else await effect.has_taken_effect()
+        if effect.has_taken_effect is None:  # It offers no check that works while it is active.
+            return None
+        return await effect.has_taken_effect()
 
     def complete(self, effect: Effect | None) -> None:
         """Copy the evidence from `effect` after the fault has been undone.
@@ -395,9 +397,9 @@ async def choose_group(cluster: Cluster, rng: Rng, timeout: float) -> tuple[str 
 
 
 def log_uniform(limits: tuple[float, float], rng: Rng) -> float:
-    """Return a number between the limits, with each order of magnitude equally likely. From 0, it is uniform."""
+    """Return a random number between the limits, with each order of magnitude equally likely."""
     low, high = limits
-    if low == 0:
+    if low == 0:  # A logarithmic scale cannot start at 0.
         return rng.uniform(0, high)
     return low * math.pow(high / low, rng.random())
 

@@ -66,7 +66,7 @@ class Catalogue:
         return storm_kinds(self.choices, self.setting)
 
     def storm(self, rng: Rng, longest_us: float = math.inf) -> Episode:
-        """Return a random storm. There must be `storm_kinds`."""
+        """Return a random storm. Call this only if `storm_kinds` is not empty."""
         return draw_storm(self.storm_kinds, self.setting, rng, longest_us)
 
     def random_episode(self, choice: Choice, rng: Rng) -> Episode:
@@ -82,13 +82,7 @@ class Catalogue:
             of_group = Catalogue(service_faults, alone(setting, group))
             return moved(of_group.random_episode(choice, rng), group, rng)
         may_hit_all = is_abrupt_crash(choice) and setting.may_crash_all(choice.kind)
-        used = [choice, rng.choice(self.choices)] if rng.chance(PARTNER_CHANCE) else [choice]
-        # With a power failure, also offer a requested kill, which is the cheaper way to crash at a system call.
-        if untargeted(used, lambda other: other.is_a(PowerFailure)):
-            kills = untargeted(self.choices, lambda other: other.is_a(Kill))
-            if kills:
-                used.append(Choice(kills[0]))
-        composer = Composer(used, setting, rng)
+        composer = Composer(self._with_partners(choice, rng), setting, rng)
         if may_hit_all and rng.chance(CRASH_OF_ALL_CHANCE):
             name = f"{by_name(choice.kind).name} of all nodes"
             return with_power_cuts(composer.episode([composer.crash_of_all(choice.kind)], name))
@@ -97,8 +91,19 @@ class Catalogue:
             if any(fault.kind == choice.kind for fault in episode.faults):
                 return with_power_cuts(episode)
 
+    def _with_partners(self, choice: Choice, rng: Rng) -> list[Choice]:
+        """Return the faults that an episode may use: this one, and sometimes another of the requested faults."""
+        usable = [choice, rng.choice(self.choices)] if rng.chance(PARTNER_CHANCE) else [choice]
+        has_power_failure = bool(untargeted(usable, lambda other: other.is_a(PowerFailure)))
+        if has_power_failure:
+            # If kills were requested too, add one. It is the cheaper way to crash a node at a system call.
+            kills = untargeted(self.choices, lambda other: other.is_a(Kill))
+            if kills:
+                usable.append(Choice(kills[0]))
+        return usable
+
     def _random_service_group(self, rng: Rng) -> list[int]:
-        """Return the nodes of a random group of services, or with the same chance [], which means the main nodes."""
+        """Return the nodes of a random group of services, or [] if the main nodes are drawn instead."""
         groups = [list(group) for group in self.setting.service_groups]
         return rng.choice([[], *groups])
 

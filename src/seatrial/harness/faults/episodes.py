@@ -43,6 +43,7 @@ SLOW_CUTS_MAX: Final = 3
 MISSED_WRITES_US: Final = 1_500_000  # A node that is unavailable for this long has writes to catch up on.
 COMPOUND_CHANCE: Final = 0.75
 RESTART_US_MAX: Final = 4 * SECOND_US  # The estimated time of a restart. It is used only to fit the plan into the run.
+KILL_ALL_RESTARTS: Final = 4  # An estimate: the nodes may return in turns, with another kill in between.
 # How long a cluster may be left without a majority. This must be well below a node's start timeout.
 WITHOUT_MAJORITY_US: Final = 3 * SECOND_US
 TRIGGER_US_MIN: Final = 5 * SECOND_US
@@ -169,13 +170,13 @@ def without_delivery(fault: PlannedFault) -> PlannedFault:
     return replace(fault, settings={"mode": "reset"}) if has_mode else fault
 
 
-def _restarts(fault: PlannedFault) -> int:
-    """Return how many starts of nodes, one after another, the fault is expected to take."""
+def _expected_restarts(fault: PlannedFault) -> int:
+    """Estimate how many times a fault has to wait for nodes to restart. This is part of an episode's duration."""
     if built_in_of(fault.kind) is KillAll:
-        return 4  # This is an estimate: the nodes may return in turns, with another kill in between.
-    # Besides the crashes, this covers a plain restart, which stops its targets without keeping them down.
-    restarts_once = is_crash(fault) or (fault.has(Trait.STOPS_PROCESS) and fault.has(Trait.WORKS_WHEN_IDLE))
-    return 1 if restarts_once else 0
+        return KILL_ALL_RESTARTS
+    # The fault `restart` is no crash, because its targets do not stay down. These two traits identify it.
+    is_immediate_restart = fault.has(Trait.STOPS_PROCESS) and fault.has(Trait.WORKS_WHEN_IDLE)
+    return 1 if is_crash(fault) or is_immediate_restart else 0
 
 
 class Composer:
@@ -278,7 +279,7 @@ class Composer:
                 cost_us -= max(0, fault.duration_us - self._failover * 5 // 4 - fault.until.delay_us)
             if fault.when is not None:
                 cost_us += fault.when.within_us // 4
-            cost_us += _restarts(fault) * min(self._failover // 2, RESTART_US_MAX)
+            cost_us += _expected_restarts(fault) * min(self._failover // 2, RESTART_US_MAX)
         return Episode(name=name, faults=faults, calm_us=calm_us, cost_us=max(cost_us, calm_us))
 
     # -- episodes

@@ -164,12 +164,13 @@ class _Healed:
 
     turn: _Turn
     end_ns: int
-    bit: bool
+    took_effect: bool
 
     def repetition(self) -> PlannedFault:
-        """Return the same fault without its triggers, whose events may not occur again."""
+        """Return a plan to repeat this fault. It has no triggers, because their events may not occur again."""
         planned = self.turn.planned
-        duration_us = min(planned.duration_us, (self.end_ns - self.turn.began_ns) // 1000)
+        actual_duration_us = (self.end_ns - self.turn.began_ns) // 1000  # A trigger may have ended it early.
+        duration_us = min(planned.duration_us, actual_duration_us)
         return replace(planned, target=self.turn.target, when=None, until=None, duration_us=duration_us)
 
 
@@ -232,17 +233,21 @@ class _Nemesis:
         return [] if self._stop.is_set() else [replace(fault, at_us=now_us, ordered=False) for fault in found.values()]
 
     def _missed_by_idle_clients(self) -> dict[str, PlannedFault]:
-        """Return a repetition for each kind of fault that met idle clients, and never took effect under load."""
-        missed: dict[str, PlannedFault] = {}
-        tested: set[str] = set()
-        for past in self._past:
-            turn = past.turn
-            if not self._observer.were_clients_idle(turn.began_ns, past.end_ns):
-                if past.bit:  # It took effect.
-                    tested.add(turn.planned.kind)
-            elif turn.strike is None:  # A storm's faults have no plan that could be repeated.
-                missed[turn.planned.kind] = past.repetition()
-        return {kind: planned for kind, planned in missed.items() if kind not in tested}
+        """Return the faults to repeat, by kind, because the clients were idle while they were active.
+
+        A kind needs no repetition if it has taken effect at another time, while the clients were busy.
+        """
+        repetitions: dict[str, PlannedFault] = {}
+        tested_kinds: set[str] = set()
+        for healed in self._past:
+            turn = healed.turn
+            if self._observer.were_clients_idle(turn.began_ns, healed.end_ns):
+                is_from_storm = turn.strike is not None
+                if not is_from_storm:  # A storm's faults have no plan that could be repeated.
+                    repetitions[turn.planned.kind] = healed.repetition()
+            elif healed.took_effect:
+                tested_kinds.add(turn.planned.kind)
+        return {kind: planned for kind, planned in repetitions.items() if kind not in tested_kinds}
 
     @asynccontextmanager
     async def episode(self, number: int, first: PlannedFault) -> AsyncIterator[None]:

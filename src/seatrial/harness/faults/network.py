@@ -78,11 +78,13 @@ class Cut(_Resuming):
 
     @classmethod
     def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
+        """Return random settings for a storm. Unlike in `draw`, both modes are equally likely."""
         mode = rng.choice(("reset", "hold"))
         return {**cls.draw(rng), "mode": mode, "resume_ms": storm_delay_ms(STORM_RESUME, failover_ms, rng)}
 
     def _cut(self, cluster: Cluster, links: Sequence[Link]) -> LinkContext:
-        if self.mode == "hold" and self.resume_ms:
+        """Return a context manager that cuts the links while it is entered."""
+        if self.mode == "hold" and self.resume_ms:  # After the cut, the held traffic is delivered gradually.
             return cluster.links.applied("hold", {RESUME: self.resume_ms}, links)
         return cluster.cut_links(links, mode=self.mode)
 
@@ -103,8 +105,10 @@ class Partition(Cut):
         return unknown_service(self.peer, cluster.driver) if self.peer else super().unavailable(cluster)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        if peers := (cluster.driver.named_nodes[self.peer],) if self.peer else self.peers:
-            links = with_peers(permutations(dict.fromkeys((*targets, *peers)), 2), targets, peers)
+        peers = (cluster.driver.named_nodes[self.peer],) if self.peer else self.peers
+        if peers:  # The targets are cut off from these nodes only.
+            involved_nodes = dict.fromkeys((*targets, *peers))
+            links = with_peers(permutations(involved_nodes, 2), targets, peers)
             description = f"partition {node_names(targets)} from {self.peer or node_names(peers)} ({self.mode})"
             return description, self._cut(cluster, links)
         rest = node_names(cluster.others(*targets))
@@ -141,15 +145,15 @@ class OneWayCut(Cut):
 
     @classmethod
     def draw_for_storm(cls, rng: Rng, failover_ms: float) -> dict[str, Any]:
-        # A reset affects both directions, so it would only repeat `isolate`.
-        direction = rng.choice(("out", "in", "in"))
-        return {**super().draw_for_storm(rng, failover_ms), "direction": direction, "mode": "hold"}
+        direction = rng.choice(("out", "in", "in"))  # "in" is twice as likely.
+        mode = "hold"  # The mode "reset" affects both directions, so it would only repeat the fault `isolate`.
+        return {**super().draw_for_storm(rng, failover_ms), "direction": direction, "mode": mode}
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         end = 0 if self.direction == "out" else 1
         links = [link for link in cluster.links_between(*([node] for node in targets)) if link[end] in targets]
         what = "the traffic from" if self.direction == "out" else "the traffic to"
-        description = f"cut {what} {_ends(targets, self.peers)} ({self.mode})"
+        description = f"cut {what} {_describe_nodes(targets, self.peers)} ({self.mode})"
         return description, self._cut(cluster, with_peers(links, targets, self.peers))
 
 
@@ -174,7 +178,8 @@ class Latency(NetworkFault):
         return {"latency_ms": latency_ms, "jitter_ms": latency_ms}
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        description = f"delay the links of {_ends(targets, self.peers)} by {self.latency_ms} ± {self.jitter_ms} ms"
+        nodes = _describe_nodes(targets, self.peers)
+        description = f"delay the links of {nodes} by {self.latency_ms} ± {self.jitter_ms} ms"
         links = with_peers(links_touching(cluster, targets), targets, self.peers)
         return description, cluster.latency(links, self.latency_ms, self.jitter_ms)
 
@@ -205,9 +210,9 @@ class Reorder(NetworkFault):
         return {"percent": round(log_uniform(STORM_REORDER_PERCENT, rng)), "delay_ms": delay_ms}
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        whose = _ends(targets, self.peers)
+        nodes = _describe_nodes(targets, self.peers)
         links = with_peers(links_touching(cluster, targets), targets, self.peers)
-        description = f"delay {self.percent:g} % of the messages of {whose} by up to {self.delay_ms} ms"
+        description = f"delay {self.percent:g} % of the messages of {nodes} by up to {self.delay_ms} ms"
         return description, cluster.delay_some(links, self.percent, self.delay_ms)
 
 
@@ -367,7 +372,7 @@ def with_peers(links: Iterable[Link], targets: Sequence[int], peers: Sequence[in
     return tuple(link for link in links if frozenset(link) in undirected_links)
 
 
-def _ends(targets: Sequence[int], peers: Sequence[int]) -> str:
+def _describe_nodes(targets: Sequence[int], peers: Sequence[int]) -> str:
     return f"{node_names(targets)} with {node_names(peers)}" if peers else node_names(targets)
 
 

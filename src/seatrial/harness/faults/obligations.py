@@ -8,14 +8,13 @@ Invariant: a fault that was requested with a target always has that target.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
-from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.episodes import Composer, Episode, Setting, is_crash, is_cut, untargeted
 from seatrial.harness.faults.machine import DiskError, DiskFull, PowerFailure
 from seatrial.harness.faults.network import Latency
@@ -72,9 +71,9 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
 
 
 def _closing_choice(choices: Sequence[Choice]) -> Choice | None:
-    """Return the fault of the plan's last outage.
+    """Choose the fault for the plan's last outage, which tests that a node catches up while the clients are quiet.
 
-    A pause is the last resort, because the node would afterwards receive the messages that it has missed.
+    A pause is the last resort. A paused node still receives its messages afterwards, so it need not catch up.
     """
     kinds = untargeted(choices, lambda choice: choice.has(Trait.OUTAGE) and choice.has(Trait.WORKS_WHEN_IDLE))
     outages = [Choice(kind) for kind in kinds]
@@ -94,26 +93,30 @@ def _idle_power_failure(kind: str, composer: Composer) -> Obligation:
 def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Iterator[Obligation]:
     """Yield the required episodes that combine several faults, such as a crash during a disk error."""
 
-    def like(fault: type[Fault]) -> list[str]:
-        """Return a list of at most one requested kind that is or extends this fault."""
-        return untargeted(choices, lambda choice: choice.is_a(fault))[:1]
+    def preferred(is_wanted: Callable[[Choice], bool]) -> str | None:
+        """Return the preferred kind among the requested faults that satisfy `is_wanted`, if there is any."""
+        return next(iter(untargeted(choices, is_wanted)), None)
+
+    crash = preferred(is_abrupt_crash)
+    kill = preferred(lambda choice: choice.is_a(Kill))
+    disk_full = preferred(lambda choice: choice.is_a(DiskFull))
+    disk_error = preferred(lambda choice: choice.is_a(DiskError))
+    cut = preferred(is_cut)
+    latency = preferred(lambda choice: choice.is_a(Latency))
 
     composer = Composer(choices, setting, Rng(seed).child("obligations/combinations"))
-    for crash in untargeted(choices, is_abrupt_crash)[:1]:  # Only the preferred crash, if there is one.
-        for error in (*like(DiskFull), *like(DiskError)):
-            name = f"{by_name(crash).name} during {by_name(error).name}"
-            yield _obligation(name, Rank.OTHER, composer.crash_during(error, crash), composer)
-    if setting.nodes < 3:  # The others need a cluster that can continue without one node.
+    for disk_fault in (disk_full, disk_error):
+        if crash and disk_fault:
+            name = f"{by_name(crash).name} during {by_name(disk_fault).name}"
+            yield _obligation(name, Rank.OTHER, composer.crash_during(disk_fault, crash), composer)
+    if setting.nodes < 3:  # The remaining episodes need a cluster that can continue without one node.
         return
-    cuts = untargeted(choices, is_cut)
-    absences = [*cuts, *like(Kill)]
+    outage = cut or kill
     # This episode may briefly leave no majority, so the system must survive a crash of all nodes.
-    if absences and setting.tells_leader and setting.may_crash_all(Kill.name):
-        faults = composer.failover_with_stale_follower(absences[0])
+    if outage and setting.tells_leader and setting.may_crash_all(Kill.name):
+        faults = composer.failover_with_stale_follower(outage)
         yield _obligation("failover with a stale follower", Rank.OTHER, faults, composer)
-    latencies = like(Latency)
-    if cuts and latencies:
-        cut, latency = cuts[0], latencies[0]
+    if cut and latency:
         name = f"{by_name(cut).name} under {by_name(latency).name}"
         yield _obligation(name, Rank.OTHER, composer.cuts_of_slow_links(cut, latency), composer, Load.SINGLE_WRITES)
 
@@ -121,7 +124,9 @@ def _combinations(choices: Sequence[Choice], setting: Setting, seed: int) -> Ite
 def _obligation(
     name: str, rank: Rank, faults: Sequence[PlannedFault], composer: Composer, load: Load = Load.STEADY
 ) -> Obligation:
-    return Obligation(rank, replace(with_power_cuts(composer.episode(faults, name)), load=load, required=True))
+    """Return an obligation whose episode consists of these faults, and runs under this load."""
+    episode = with_power_cuts(composer.episode(faults, name))
+    return Obligation(rank, replace(episode, load=load, required=True))
 
 
 def _of_services(

@@ -187,7 +187,7 @@ class FaultPlan:
 
     @property
     def is_from_catalogue(self) -> bool:
-        """Whether the plan has episodes of the catalogue. The workloads then probe what a failover can break."""
+        """Whether the plan includes episodes from the catalogue. Only their faults have an episode name."""
         return any(fault.episode_name for fault in self.faults)
 
     def require_nodes(self, count: int) -> None:
@@ -363,10 +363,11 @@ def without_obligations(data: Sequence[Mapping[str, Any]]) -> Iterable[Mapping[s
     for raw in data:
         fault = dict(raw)
         if name := fault.pop("obligation", ""):
-            # The plan's last fault was the outage whose node recovers without load, unless it hit the leader or all.
-            is_closing = raw is data[-1] and raw.get("target") not in (Target.LEADER, Target.ALL)
-            usual = Load.QUIET_RECOVERY if is_closing else Load.STEADY
-            load = next((load for suffix, load in load_by_suffix.items() if str(name).endswith(suffix)), usual)
+            # The plan ended with an outage whose node recovered without load, unless that hit the leader or all nodes.
+            is_closing_outage = raw is data[-1] and raw.get("target") not in (Target.LEADER, Target.ALL)
+            load_by_position = Load.QUIET_RECOVERY if is_closing_outage else Load.STEADY
+            loads_by_name = [load for suffix, load in load_by_suffix.items() if str(name).endswith(suffix)]
+            load = loads_by_name[0] if loads_by_name else load_by_position
             fault |= {"episode_name": name, "load": load, "required": True}
         yield fault
 
