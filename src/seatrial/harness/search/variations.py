@@ -25,13 +25,17 @@ Rule = Mapping[str, Any]
 
 
 def vary(episode: Episode, fresh: Sequence[Episode], rng: Rng) -> Episode:
-    """Return the round with one random change, or with none, since another seed already gives another execution."""
+    """Return a random variation of the episode, which may borrow a part of one of the newly generated `fresh` ones.
+
+    In a storm (a fault whose rules react to the cluster's events), the rules are varied. Otherwise the faults are. The
+    episode may also stay unchanged, since another seed already gives another execution.
+    """
     if not has_storm([episode]):
         return replace(episode, faults=_varied_faults(episode.faults, fresh, rng))
+    storm = next(fault for fault in episode.faults if reactions_of(fault))  # Only a storm has reactions (rules).
     fresh_faults = [fault for other in fresh for fault in other.faults]
-    spare_rules = [rule for fault in fresh_faults for rule in reactions_of(fault)]
-    storm = next(fault for fault in episode.faults if reactions_of(fault))
-    rules = _varied_rules(reactions_of(storm), spare_rules, rng)
+    fresh_rules = [rule for fault in fresh_faults for rule in reactions_of(fault)]
+    rules = _varied_rules(reactions_of(storm), fresh_rules, rng)
     return replace(episode, faults=[with_reactions(storm, rules)])
 
 
@@ -63,8 +67,10 @@ def _rescaled(rule: Rule, rng: Rng) -> Rule:
 
 
 def _varied_faults(faults: Sequence[PlannedFault], fresh: Sequence[Episode], rng: Rng) -> Sequence[PlannedFault]:
-    """Return a round's faults unchanged, rescaled, without one of them, or followed by a round from `fresh`."""
-    if rng.chance(ANY_SITE_CHANCE):  # The site may belong to an earlier build.
+    """Return an episode's faults unchanged, rescaled, without one of them, or followed by an episode from `fresh`."""
+    # A fault's trigger may name a call site by its id, which changes when the program is rebuilt. So the triggers are
+    # sometimes widened to any call site of the same kind.
+    if rng.chance(ANY_SITE_CHANCE):
         faults = [at_any_site(fault) for fault in faults]
     scale = log_uniform(ROUND_SCALE, rng)
     rescaled = [

@@ -41,7 +41,7 @@ HOST = "host"
 # An exit by one of these signals was caused from outside the process.
 FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 # These checkers pass a history in which no read returns a written value.
-PASS_EMPTY_READS = (Linearizability, MultiRegister, StringKv, Bank)
+CHECKERS_THAT_ACCEPT_EMPTY_READS = (Linearizability, MultiRegister, StringKv, Bank)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,15 +91,16 @@ class Result:
 
 
 def judge(record: RunRecord, checks: Checks) -> Result:
-    """Run the checkers, discount what the harness may have caused, and apply the conditions for VALID."""
+    """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
     history_verdicts = run_checkers(checks.history, evidence)
     verdicts = [*history_verdicts, *run_checkers(checks.cluster, evidence), *_verdicts_of_observations(record)]
     verdicts = discount_harness_outages(verdicts, evidence)
-    if observed.wait is not None:
+    if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
         verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
-    if conditions := _verdict_of_conditions(record, _unproven_stores(checks.history, history_verdicts)):
-        verdicts.append(conditions)
+    unproven_stores = _unproven_stores(checks.history, history_verdicts)
+    if assumptions_verdict := _verdict_of_assumptions(record, unproven_stores):
+        verdicts.append(assumptions_verdict)
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
@@ -126,39 +127,50 @@ def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -
     stores = {}
     for checker, verdict in zip(checkers, verdicts, strict=True):
         has_passed = verdict.validity is Validity.VALID and not verdict.not_checked
-        if has_passed and isinstance(checker, ScopedChecker) and isinstance(checker.checker, PASS_EMPTY_READS):
+        if not has_passed or not isinstance(checker, ScopedChecker):  # A scoped checker wraps that of one workload.
+            continue
+        if isinstance(checker.checker, CHECKERS_THAT_ACCEPT_EMPTY_READS):
             stores[checker.workload] = checker.prefix
     return stores
 
 
-def _verdict_of_conditions(record: RunRecord, stores: Mapping[str, str]) -> Verdict | None:
+def _verdict_of_assumptions(record: RunRecord, unproven_stores: Mapping[str, str]) -> Verdict | None:
     """Return the verdict on whether the run tested enough to be VALID, for example that its faults took effect.
 
-    The record's `claims` list the things that the run set out to test. Without them, return None unless there is a
-    problem. `stores` maps the workloads that must still show that they stored something to their key prefixes.
+    A record with `claims` (the things that the run set out to test) always gets a verdict. Any other record gets None
+    unless there is a problem.
+
+    Args:
+        unproven_stores: The key prefix of each workload that has yet to show that it stored anything, by its name.
     """
     evidence, claims = record.evidence, record.observed.claims
-    unfinished = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
-    has_something_to_judge = claims is not None or stores or unfinished or unparsable_reads(evidence.history)
+    problems = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
+    has_something_to_judge = claims is not None or unproven_stores or problems or unparsable_reads(evidence.history)
     if not has_something_to_judge:
         return None
     remarks = [text for text in (untested_failover(evidence), assisted_recovery(evidence)) if text]
-    verdict = check_assumptions(replace(claims or Claims(), stores=stores), evidence, unfinished, remarks)
-    is_worth_reporting = claims is not None or verdict.validity is not Validity.VALID
-    return verdict if is_worth_reporting else None
+    claims_to_check = replace(claims or Claims(), stores=unproven_stores)
+    verdict = check_assumptions(claims_to_check, evidence, unfinished=problems, remarks=remarks)
+    if claims is None and verdict.validity is Validity.VALID:
+        return None
+    return verdict
 
 
 def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> list[Checker]:
-    """Return the checkers of terms, indexes and digests that apply to these statuses."""
+    """Return the checkers of the nodes' terms, applied indexes and state digests that these statuses allow.
+
+    `traits` are the driver's declarations about its statuses. A field is available if it is declared or was sampled.
+    """
     # An atomic status is one consistent snapshot of a node, and is expected to include the applied index.
     has_indexes = traits.is_atomic or any(sample.last_applied is not None for sample in statuses)
     has_digests = traits.gives_digests or any(sample.digest is not None for sample in statuses)
     checkers: list[Checker] = [raft_invariants(traits)] if traits.tells_leader else []
     if has_indexes and has_digests:
         checkers.append(ReplicaEquality())
-    if traits.is_atomic and traits.gives_digests:  # ReplicaEquality then also reports a replica that is behind.
-        return checkers
-    if (has_indexes or has_digests) and len({sample.node for sample in statuses}) > 1:
+    # CatchUp finds a replica that stays behind. Given atomic statuses with digests, ReplicaEquality already does that.
+    is_catch_up_redundant = traits.is_atomic and traits.gives_digests
+    has_several_nodes = len({sample.node for sample in statuses}) > 1
+    if (has_indexes or has_digests) and has_several_nodes and not is_catch_up_redundant:
         checkers.append(CatchUp(rolls_back=traits.rolls_back))
     return checkers
 

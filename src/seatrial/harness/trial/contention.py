@@ -34,20 +34,24 @@ class Contention:
         self._collected = collected
         self._timeout = timeout
         self._report = report
-        self._planned: dict[int, PlannedFault] = {}  # the faults that have volleys, by their ids
-        self._begun: asyncio.Queue[FaultEvent] = asyncio.Queue()
-        self._is_disturbed = False
+        # The faults during which volleys (groups of simultaneous requests) are sent, by their ids.
+        self._volley_faults: dict[int, PlannedFault] = {}
+        self._injections: asyncio.Queue[FaultEvent] = asyncio.Queue()  # of those faults, until `run` handles them
+        self._is_disturbed = False  # whether another fault or an election may delay the volley that is in flight
 
     def on_fault(self, event: FaultEvent) -> None:
-        """Queue the start of a fault that has volleys. Any other fault disturbs the volley that is in flight."""
-        if event.id not in self._planned:
+        """Queue the injection of a fault during which `run` sends volleys (groups of simultaneous requests).
+
+        An event of any other fault marks the volley in flight as disturbed, so a missing response is not reported.
+        """
+        if event.id not in self._volley_faults:
             self._is_disturbed = True
         elif event.type == "inject":
-            self._begun.put_nowait(event)
+            self._injections.put_nowait(event)
 
-    async def ended(self) -> None:
-        """Wait for the last volley of an episode."""
-        await self._begun.join()
+    async def wait_for_volleys(self) -> None:
+        """Wait until `run` has finished sending the volleys of every fault that was injected so far."""
+        await self._injections.join()
 
     async def run(
         self, plan: FaultPlan, workloads: Sequence[Workload], endpoints: Sequence[Endpoint], rng: Rng
@@ -56,27 +60,28 @@ class Contention:
 
         If no workload has linearizable registers, the ordinary load sends a burst instead.
         """
-        for number, fault in enumerate(plan.faults):
+        for fault_id, fault in enumerate(plan.faults):
+            # An episode with volleys may end with a crash, which has the same `load` but gets no volleys of its own.
             if fault.load in (Load.VOLLEYS, Load.OVERWRITING_VOLLEYS) and not fault.has(Trait.OUTAGE):
-                self._planned[number] = fault
-        registers = [workload for workload in auditable(workloads) if not workload.needs_quiet]  # linearizable ones
+                self._volley_faults[fault_id] = fault
+        linearizable_workloads = [workload for workload in auditable(workloads) if not workload.needs_quiet]
         while True:
-            event = await self._begun.get()
-            planned = self._planned[event.id]
+            event = await self._injections.get()
+            planned = self._volley_faults[event.id]
             try:
-                if registers:
+                if linearizable_workloads:
                     # The clients must wait longer than the timeout after which a missing response is reported.
-                    workload = registers[0].with_timeout(2 * self._timeout)
+                    workload = linearizable_workloads[0].with_timeout(2 * self._timeout)
                     fault_rng = rng.child(str(event.id))
                     overwrites = planned.load is Load.OVERWRITING_VOLLEYS
                     volleys = Volleys(workload, endpoints, self._collected.recorder, fault_rng, overwrites=overwrites)
                     await self._send(volleys, event)
                 else:
                     self._collected.shape.burst_for(planned.duration_us / 1e6)
-            except Exception as error:  # The later episodes must not wait for this task.
+            except Exception as error:  # If this task died, `wait_for_volleys` would block forever in a later episode.
                 self._collected.give_up(f"the volleys failed: {plugins.where(error)}")
             finally:
-                self._begun.task_done()
+                self._injections.task_done()
 
     async def _send(self, volleys: Volleys, event: FaultEvent) -> None:
         collected = self._collected
@@ -95,7 +100,7 @@ class Contention:
     async def _is_answered(self, volleys: Volleys) -> bool:
         """Send one volley, and return whether it has ended in time."""
         now = asyncio.get_running_loop().time
-        self._is_disturbed = not self._collected.active.keys() <= self._planned.keys()
+        self._is_disturbed = not self._collected.active.keys() <= self._volley_faults.keys()
         sending = asyncio.ensure_future(volleys.send())
         events, since = self._collected.recorder.events, now()
         try:

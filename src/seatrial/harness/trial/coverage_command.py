@@ -36,7 +36,8 @@ SEARCH_CODE_BYTES_MAX: Final = 2_000_000
 
 def coverage_command(directory: Path, lcov: Path | None) -> int:
     """Print the coverage of a run or search, write it to `lcov`, and return the exit status. Raises BadTrial."""
-    return _show(*_examine(directory, math.inf), lcov)
+    source, summary = _load_source_coverage(directory)
+    return _print_summary_and_write_lcov(source, summary, lcov)
 
 
 def require_coverage(lcov: Path | None, environment: str) -> None:
@@ -50,13 +51,17 @@ def require_coverage(lcov: Path | None, environment: str) -> None:
 
 
 def write_lcov(directory: Path, lcov: Path | None) -> CoverageSummary | None:
-    """Write the coverage of a command that has ended, with a summary on stderr. A failure leaves its verdict alone."""
+    """Write the coverage that is stored in `directory` to the file `lcov`, and print its summary to stderr.
+
+    Return the summary, or None if `lcov` is None or the coverage cannot be loaded. Errors are only printed, so that
+    they do not change the exit status of the run or search that has just ended.
+    """
     if lcov is None:
         return None
     try:
         with redirect_stdout(sys.stderr):
-            source, summary = _examine(directory, math.inf)
-            _show(source, summary, lcov)
+            source, summary = _load_source_coverage(directory)
+            _print_summary_and_write_lcov(source, summary, lcov)
     except BadTrial as error:
         print_error(f"{lcov} was not written: {error}")
         return None
@@ -69,15 +74,21 @@ def coverage_field(directory: Path, trial: Trial, lcov: Path | None, *, code_byt
     Without `lcov`, only the user's own programs are examined, and only those with at most `code_bytes_max` of code.
     """
     summary = write_lcov(directory, lcov)
-    is_users = trial.system not in (*DRIVERS, *BUILT_IN) or PROGRAM_OPTION in trial.options
-    if lcov is None and is_users and (directory / COVERAGE).exists():
-        _, summary = _examine(directory, code_bytes_max)
+    is_users_program = trial.system not in (*DRIVERS, *BUILT_IN) or PROGRAM_OPTION in trial.options
+    if lcov is None and is_users_program and (directory / COVERAGE).exists():
+        _, summary = _load_source_coverage(directory, code_bytes_max=code_bytes_max)
     has_content = summary is not None and bool(summary.ran or summary.skipped)
     return {"source_coverage": msgspec.to_builtins(summary)} if has_content else {}
 
 
-def _examine(directory: Path, code_bytes_max: float) -> tuple[SourceCoverage, CoverageSummary]:
-    """Map the stored coverage to the lines of the source. Raises BadTrial."""
+def _load_source_coverage(
+    directory: Path, *, code_bytes_max: float = math.inf
+) -> tuple[SourceCoverage, CoverageSummary]:
+    """Load the coverage of the runs in `directory`, and map it to source lines. Raises BadTrial.
+
+    The summary lists the code that was skipped: programs that are unreadable or have more than `code_bytes_max` of
+    machine code, and interpreted code.
+    """
     coverage = functools.reduce(Coverage.merged, _stored_in(directory))
     try:
         from seatrial.harness.environments.exact.blocks.lines import SourceCoverage
@@ -88,7 +99,8 @@ def _examine(directory: Path, code_bytes_max: float) -> tuple[SourceCoverage, Co
     source, skipped = SourceCoverage(), []
     for program in coverage.programs:
         try:
-            if program.blocks and program.reached:
+            has_executed_blocks = program.blocks and program.reached
+            if has_executed_blocks:
                 source.add_program(program, Path(program.path), code_bytes_max=code_bytes_max)
         except (OSError, *MALFORMED) as error:
             skipped.append(f"{program.path}: {error}")
@@ -97,7 +109,7 @@ def _examine(directory: Path, code_bytes_max: float) -> tuple[SourceCoverage, Co
     return source, _summarize(source, skipped)
 
 
-def _show(source: SourceCoverage, summary: CoverageSummary, lcov: Path | None) -> int:
+def _print_summary_and_write_lcov(source: SourceCoverage, summary: CoverageSummary, lcov: Path | None) -> int:
     """Print the summary, write `lcov`, and return the exit status."""
     for skipped in summary.skipped:
         print(printable_line(f"skipped   {skipped}"))
@@ -126,8 +138,9 @@ def _stored_in(directory: Path) -> list[Coverage]:
 
 
 def _summarize(source: SourceCoverage, skipped: Sequence[str]) -> CoverageSummary:
-    has_line_run = [ran for file in source.files.values() for ran in file.values()]
-    lines, lines_run = len(has_line_run), has_line_run.count(True)
+    """Count the lines and functions that were executed, and describe the first few functions that were not."""
+    executed_flags = [was_executed for file in source.files.values() for was_executed in file.values()]  # one per line
+    lines, lines_run = len(executed_flags), executed_flags.count(True)
     unused = source.never_run()
     functions = len(source.functions)
     functions_run = functions - len(unused)

@@ -20,9 +20,10 @@ STORED_KEYS = {"system", "nodes", "environment", "workloads", "faults", "duratio
 
 
 def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of a trial file in the current format, with those that an earlier release left implicit.
+    """Convert the fields of a trial file that an earlier release stored to the current format. Raises ValueError.
 
-    A handwritten or current file is unchanged. A system that `options` replace is not loaded. Raises ValueError.
+    The values that the release left implicit are filled in. A handwritten or current file is returned unchanged.
+    `options` are the command-line options, which the caller applies afterwards.
     """
     trial = Trial(**file)
     if trial.format is not None or not _was_stored(file):
@@ -33,11 +34,13 @@ def upgraded(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, A
     if trial.generated is not None:  # The stored plan may have the obsolete key `obligation`.
         plan = tuple(map(dict, without_obligations(trial.generated.plan)))
         return fields | {"generated": replace(trial.generated, plan=plan)}
-    if options.get("system", trial.system) != trial.system:
+    options_replace_system = options.get("system", trial.system) != trial.system
+    if options_replace_system:  # The remaining fields are specific to the file's system, which will not run.
         return fields
-    if trial.version is None and PROGRAM_OPTION not in trial.options:
+    is_users_build = PROGRAM_OPTION in trial.options
+    if trial.version is None and not is_users_build:
         fields["version"] = FORMER_DEFAULTS.get(trial.system)
-    if trial.planner == 2 and trial.faults:  # Release 0.2 planned episodes, but stored no plan.
+    if trial.planner == 2 and trial.faults:  # Release 0.2 had this planner but stored no plan, so generate it again.
         driver = systems.by_name(trial.system, fields.get("version"), trial.options)
         plan = tuple(unstored_plan(trial, driver).to_data())
         fields["generated"] = Generated(inputs=trial.plan_inputs, plan=plan)

@@ -109,31 +109,33 @@ def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
 
 
 def writes_were_applied(claims: Claims, evidence: Evidence) -> Iterator[str]:
-    """The committed entries that stay unapplied may be a library's own, such as no-ops, but not those of clients.
+    """Yield a problem if the replicas stopped applying entries while writes were still being acknowledged.
 
-    An acknowledged write is among them if it began after the last change of any applied index.
+    A committed entry that stays unapplied is not enough, because it may be internal to the system, such as a no-op.
+    There must also be an acknowledged write that began after the last change of any replica's applied index.
     """
-    last: dict[tuple[str, int], StatusSample] = {}
-    changed_ns = 0
+    last_samples: dict[tuple[str, int], StatusSample] = {}  # by group and node
+    last_change_ns = 0
     for sample in evidence.statuses:
         if sample.last_applied is not None:
-            before = last.get((sample.group, sample.node))
-            if before is None or before.last_applied != sample.last_applied:
-                changed_ns = max(changed_ns, sample.time_ns)
-            last[sample.group, sample.node] = sample
-    behind = next((sample for sample in last.values() if _has_unapplied_entries(sample)), None)
+            previous = last_samples.get((sample.group, sample.node))
+            if previous is None or previous.last_applied != sample.last_applied:
+                last_change_ns = max(last_change_ns, sample.time_ns)
+            last_samples[sample.group, sample.node] = sample
+    behind = next((sample for sample in last_samples.values() if _has_unapplied_entries(sample)), None)
     if behind is None:
         return
-    due_ns = min(sample.time_ns for sample in last.values()) - APPLY_NS_MAX
+    # A write that was acknowledged after this time may have been applied too late to show in the last samples.
+    cutoff_ns = min(sample.time_ns for sample in last_samples.values()) - APPLY_NS_MAX
     acknowledged = (
         request
         for response, request in evidence.history.answered()
-        if request is not None and response.type is OpType.OK and not response.error and response.time_ns <= due_ns
+        if request is not None and response.type is OpType.OK and not response.error and response.time_ns <= cutoff_ns
     )
-    if any(request.time_ns > changed_ns and access_of(request) == "write" for request in acknowledged):
+    if any(request.time_ns > last_change_ns and access_of(request) == "write" for request in acknowledged):
         yield (
-            f"no replica has applied anything since {changed_ns / 1e9:.1f} s, although later writes were acknowledged "
-            f"(node {behind.node} ended with the applied index {behind.last_applied} and the commit index "
+            f"no replica has applied anything since {last_change_ns / 1e9:.1f} s, although later writes were "
+            f"acknowledged (node {behind.node} ended with the applied index {behind.last_applied} and the commit index "
             f"{behind.commit_index}): see the system's logs, and check the applied index in its status"
         )
 
@@ -239,12 +241,15 @@ def check_assumptions(
 
 
 def reasons_apart_from_faults(checker: Mapping[str, Json]) -> Sequence[str]:
-    """Return why an entry of `checkers` in verdict.json is UNKNOWN, apart from the faults that had no effect."""
+    """Return the reasons why a checker's verdict is UNKNOWN, except the reason that a fault had no effect.
+
+    `checker` is an entry of `checkers` in verdict.json.
+    """
     if checker["validity"] != Validity.UNKNOWN.name:
         return ()
     reasons = [checker["reason"]]
     if checker["checker"] == ASSUMPTIONS:
-        # This checker lists its other reasons separately if a fault had no effect.
+        # If its `reason` mentions a fault without effect, its statistics hold a list of just the other reasons.
         reasons = checker.get("stats", {}).get(OTHER_REASONS, reasons)
     return reasons
 

@@ -23,10 +23,11 @@ SINGLE_WRITES: Final = 3000
 
 
 def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
-    """Return the trial's load shape, within which each episode gets the load that it states."""
+    """Return the load shape, which decides how fast the clients send requests around each fault of the plan."""
     shape = _shape_of(trial, plan, failover_s, rng)
-    faults = enumerate(planned.build() for planned in plan.faults)
-    shape.storm_loads = {number: fault.load for number, fault in faults if isinstance(fault, Storm)}
+    faults = [planned.build() for planned in plan.faults]
+    # A storm's `load` is the factor by which it multiplies the request rate.
+    shape.storm_loads = {number: fault.load for number, fault in enumerate(faults) if isinstance(fault, Storm)}
     shape.failover_s = failover_s
     return shape
 
@@ -45,18 +46,18 @@ def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> Loa
     its target recovers.
     """
     faults = dict(enumerate(plan.faults))
-    loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}
+    loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}  # These ask for a certain load.
     if trial.load_shape == "bursts" and faults:
         loaded |= {number for number, fault in faults.items() if fault.has(Trait.NEEDS_LOAD)}
         long_faults = {number for number, fault in faults.items() if _outlasts(fault, failover_s)}
         return Bursts(rng, failover_s, loaded=loaded, backlogged=long_faults)
     backlogged = {number for number in loaded if _leaves_a_node_behind(faults[number])}
-    quiet_fault = None
-    if (quiet := _quiet_fault(trial, plan)) is not None:
-        quiet_duration_s = faults[quiet].duration_us / 1e6
-        quiet_fault = quiet, quiet_duration_s
-        loaded.discard(quiet)
-    return LoadShape(rng if trial.load_shape == "varied" else None, quiet_fault, loaded, backlogged)
+    quiet_number_and_duration_s = None
+    if (quiet_number := _quiet_fault(trial, plan)) is not None:
+        quiet_number_and_duration_s = quiet_number, faults[quiet_number].duration_us / 1e6
+        loaded.discard(quiet_number)
+    pace_rng = rng if trial.load_shape == "varied" else None  # Without one, there are no random bursts or pauses.
+    return LoadShape(pace_rng, last=quiet_number_and_duration_s, loaded=loaded, backlogged=backlogged)
 
 
 def _quiet_fault(trial: Trial, plan: FaultPlan) -> int | None:

@@ -41,7 +41,11 @@ def missing_effect(
 
 
 def objection_to(event: FaultEvent) -> str:
-    """Return what a fault did not test because the system is not known to survive it, and why, or ""."""
+    """Return the event's note on a failure that was not tested, or "" if it has none.
+
+    The harness avoids a failure that the system is not known to survive, such as the loss of a majority. The note names
+    that failure and gives the reason.
+    """
     return str((event.evidence or {}).get(NOT_TESTED, ""))
 
 

@@ -35,10 +35,11 @@ class Idleness:
 
     def covers_most_of(self, begin_ns: int, end_ns: int) -> bool:
         """Return whether idle periods cover more than half of this interval."""
-        ended_before = bisect_right(self._periods, begin_ns, key=lambda period: period.end_ns)
-        later = self._periods[ended_before:]
-        if not self._in_flight:  # A period may still be open. It counts from the end of the clients' usual pause.
-            later.append(_Period(self._last_ns + IDLE_NS_MIN, end_ns))
-        overlapping = [period for period in later if period.begin_ns < end_ns]
+        first_relevant = bisect_right(self._periods, begin_ns, key=lambda period: period.end_ns)
+        periods = self._periods[first_relevant:]  # those that end after the interval begins
+        if not self._in_flight:
+            # The clients may still be idle. The first IDLE_NS_MIN do not count, because such a pause is normal.
+            periods.append(_Period(self._last_ns + IDLE_NS_MIN, end_ns))
+        overlapping = [period for period in periods if period.begin_ns < end_ns]
         idle_ns = sum(min(period.end_ns, end_ns) - max(period.begin_ns, begin_ns) for period in overlapping)
         return 2 * idle_ns > end_ns - begin_ns

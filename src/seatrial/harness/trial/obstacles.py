@@ -33,10 +33,12 @@ def _impossible_faults(prepared: Prepared) -> Iterator[str]:
         kind = by_name(fault.kind)
         if fault.target in (Target.FOLLOWER, Target.FOLLOWERS) and not has_followers:
             yield f"{fault.kind}:{fault.target}: a cluster of one node has no follower"
-        # A fault on single messages requires the built-in server's test hooks. Some also work on a SQL database.
-        if kind.needs != "messages" or driver.test_hooks:
+        # A fault that acts on single messages requires test hooks, which only the built-in server has.
+        lacks_test_hooks = kind.needs == "messages" and not driver.test_hooks
+        if not lacks_test_hooks:
             continue
-        if not getattr(kind, "on_sql", False):
+        also_works_on_databases = getattr(kind, "on_sql", False)
+        if not also_works_on_databases:
             yield f"{fault.kind} requires the built-in server (--system builtin)"
         elif not is_database:
             yield f"{fault.kind} requires the built-in server (--system builtin) or a database"
@@ -45,9 +47,9 @@ def _impossible_faults(prepared: Prepared) -> Iterator[str]:
 def _missing_clients(trial: Trial, driver: Driver) -> Iterator[str]:
     """Yield a reason for each workload that has no client for this system."""
     settings = Settings(client=trial.client, clients=driver.clients)
-    given = settings.client_of("kv") if trial.client else None
-    if given and issubclass(given, ProgramClient) and shutil.which(given.command[0]) is None:
-        yield f"--client {trial.client}: there is no executable program {given.command[0]}"
+    users_client = settings.client_of("kv") if trial.client else None  # the class that --client names
+    if users_client and issubclass(users_client, ProgramClient) and shutil.which(users_client.command[0]) is None:
+        yield f"--client {trial.client}: there is no executable program {users_client.command[0]}"
     for workload in trial.workloads:
         protocol = protocol_of(workload, settings)
         if protocol == "kafka" and not _may_speak(driver, trial.nodes, protocol):

@@ -62,16 +62,20 @@ class Prepared:
         return cls(trial=trial, driver=driver, workloads=workloads, generated=generated, plan=plan)
 
     def majority_assumed_by(self) -> str:
-        """Return the name of a check that may rely on a surviving majority, or "" if there is none."""
+        """Return the name of a check that might fail wrongly if a majority of the nodes is down, or "" if none might.
+
+        Such checks are the limit on outages, and the user's checkers, whose assumptions are unknown.
+        """
         is_users_system = self.trial.system not in (*systems.DRIVERS, *systems.BUILT_IN)
-        if is_users_system and declares_survival(self.driver):  # The user has stated which faults all nodes survive.
-            return ""
+        if is_users_system and declares_survival(self.driver):
+            return ""  # The user has declared which faults may hit all nodes, so the checks must allow for them.
         if self.trial.unavailability_max_s is not None:
             return "--unavailability-max"
-        names = [name for name in self.trial.checkers if plugins.is_reference(name)]
+        users_checkers = [name for name in self.trial.checkers if plugins.is_reference(name)]  # as in FILE.py:NAME
         for workload in self.workloads:
-            names += workload.own_checkers() if isinstance(workload, UserWorkload) else ()
-        return f"the checker {names[-1]}" if names else ""
+            if isinstance(workload, UserWorkload):
+                users_checkers += workload.own_checkers()
+        return f"the checker {users_checkers[-1]}" if users_checkers else ""
 
 
 def _require_simulated_system(trial: Trial) -> None:

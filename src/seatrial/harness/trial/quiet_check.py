@@ -93,7 +93,7 @@ class QuietCheck(Observer):
         return self.collected.activity.idleness.covers_most_of(begin_ns, end_ns)
 
     def before_retry(self, number: int) -> None:
-        self.collected.shape.load_fault(number)
+        self.collected.shape.keep_sending_during(number)
 
     async def before_episode(self, first: PlannedFault) -> None:
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
@@ -154,7 +154,7 @@ class QuietCheck(Observer):
             self.collected.enough.set()
 
     async def after_episode(self) -> None:
-        await self.contention.ended()
+        await self.contention.wait_for_volleys()
         healed_ns = self.collected.recorder.now_ns()
         self._retire_keys()
         # Clients that are sending continue until the outage is over, because it could not be measured without them.
@@ -185,13 +185,14 @@ class QuietCheck(Observer):
                 f"{self._last_fault()} (last error: {error})"
             )
             self.collected.give_up(f"{outage}: see the system's logs, and {LONGER_WAIT}")
-            if self._has_worked(part):
+            if self._has_acknowledged_write(part):
                 self._note_outage(outage)
 
-    def _has_worked(self, part: Part) -> bool:
-        """Return whether this part of the load has ever had a write acknowledged."""
-        of_service = [workload for workload in auditable(self.workloads) if workload.name == part.service]
-        if any(workload.registers.writers for workload in of_service):  # the nodes that have accepted a write
+    def _has_acknowledged_write(self, part: Part) -> bool:
+        """Return whether a write of this part of the load (a workload or a topic partition) was ever acknowledged."""
+        register_workloads = [workload for workload in auditable(self.workloads) if workload.name == part.service]
+        # `writers` is the set of nodes that have accepted a write.
+        if any(workload.registers.writers for workload in register_workloads):
             return True
         return self.collected.recovery.parts[part].acknowledged_ns >= 0  # It is -1 until the first acknowledgement.
 
@@ -204,13 +205,18 @@ class QuietCheck(Observer):
     def _stop_at_outage(self, outage: str) -> None:
         """End the run early, because the healed cluster does not serve requests. `outage` describes that."""
         self.collected.unfinished.append(outage)
-        self.collected.enough.set()
+        self.collected.enough.set()  # This ends the phase in which faults are injected.
         self._note_outage(outage)
 
     async def await_final_recovery(self) -> None:
-        """Wait for the load to succeed after the last fault. The judge reports the parts that do not."""
-        for part, error in (await self.await_recovery()).items():
-            if part.access == "write" and part.node is None and self._has_worked(part):
+        """Wait for requests to succeed again after the last fault, and record an outage if writes no longer do.
+
+        Other requests that still fail are not recorded here, because the final checks find them in the history.
+        """
+        still_failing = await self.await_recovery()
+        for part, error in still_failing.items():
+            writes_fail_everywhere = part.access == "write" and part.node is None  # not just at one node
+            if writes_fail_everywhere and self._has_acknowledged_write(part):
                 within = f"within {self.timeout:g} s after {self._last_fault()}"
                 self._note_outage(f"no write of {part.service} was acknowledged {within} (last error: {error})")
 

@@ -79,30 +79,37 @@ def _with_absolute_path(trial: Trial) -> Trial:
     return replace(trial, system=str(Path(trial.system).expanduser().absolute()))
 
 
-def _with_defaults(trial: Trial, request: Mapping[str, Any], file: Trial) -> Trial:
-    """Fill in what `request` leaves open. `file` is the trial before the options were applied."""
+def _with_defaults(trial: Trial, request: Mapping[str, Any], from_file: Trial) -> Trial:
+    """Return the trial with defaults for the fields that the user did not set.
+
+    Args:
+        request: The fields that were set, in the trial file or on the command line.
+        from_file: The trial as the file alone describes it. It has a `format` if an earlier run stored the file.
+    """
     driver = systems.by_name(trial.system, trial.version, trial.options)
     trial = _with_defaults_of(driver, trial, request)
-    # A trial that was stored by a run under the engine keeps its rate, even if that is None.
-    has_stored_rate = file.format is not None and file.runs_in.has_engine
+    # `--env exact` (the engine) has its own default rate. A trial that such a run stored keeps its rate, even None.
+    has_stored_rate = from_file.format is not None and from_file.runs_in.has_engine
     if trial.runs_in.has_engine and trial.rate is None and not has_stored_rate:
         trial = replace(trial, rate=EXACT_RATE)
-    if not _is_sized(trial, file):
-        trial = _with_load_shape(sized(trial, driver, may_grow="duration_s" not in request))
-    # The tunables are picked from the system's options by the seed, so they are picked again if either has changed.
-    if trial.tunables is None or (file.seed, file.system) != (trial.seed, trial.system):
+    if not _has_stored_fault_durations(trial, from_file):
+        with_fault_durations = sized(trial, driver, may_grow="duration_s" not in request)
+        trial = _with_load_shape(with_fault_durations)
+    # The seed picks values for the system's tunable options, so they are picked again for another seed or system.
+    if trial.tunables is None or (from_file.seed, from_file.system) != (trial.seed, trial.system):
         trial = tuned(trial, driver)
     return replace(trial, format=FORMAT)
 
 
-def _is_sized(trial: Trial, file: Trial) -> bool:
-    """Return whether `file` was stored by a run that already fitted the faults' durations to the trial's settings.
+def _has_stored_fault_durations(trial: Trial, from_file: Trial) -> bool:
+    """Return whether the trial file holds fault durations that an earlier run chose, and that still suit `trial`.
 
-    The seed may differ, because the durations also serve other seeds.
+    They do if the settings from which the faults are planned are unchanged, apart from the seed.
     """
-    if file.format is None or file.planner is None:
+    was_planned_by_a_run = from_file.format is not None and from_file.planner is not None
+    if not was_planned_by_a_run:
         return False
-    return replace(file, seed=trial.seed).plan_inputs == trial.plan_inputs
+    return replace(from_file, seed=trial.seed).plan_inputs == trial.plan_inputs
 
 
 def _with_load_shape(trial: Trial) -> Trial:

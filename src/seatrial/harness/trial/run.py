@@ -137,17 +137,20 @@ def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
         version=trial.version,
         options=options_of(trial, plan),
         clients="clients" in needs or ("messages" in needs and trial.system != "own"),
-        forwards_clients=trial.runs_in.has_engine and not any(map(_reads_requests, plan.faults)),
+        forwards_clients=trial.runs_in.has_engine and not any(map(_needs_client_proxy, plan.faults)),
         needs=() if trial.runs_in.has_engine else needed_at_start(needs) | tracked,
         seed=trial.seed,
         directory=run.root,
     )
 
 
-def _reads_requests(fault: PlannedFault) -> bool:
-    """Return whether the fault may do more to the clients' connections than cut or delay them."""
-    kinds = {by_name(kind) for kind in fault.kinds} - {CutClients, SlowClients}
-    return any(kind.needs in ("clients", "messages") for kind in kinds)
+def _needs_client_proxy(fault: PlannedFault) -> bool:
+    """Return whether the fault needs a proxy between the clients and the nodes, even with `--env exact`.
+
+    That environment can cut and delay the clients' connections itself. Any other fault on them requires a proxy.
+    """
+    other_kinds = {by_name(kind) for kind in fault.kinds} - {CutClients, SlowClients}
+    return any(kind.needs in ("clients", "messages") for kind in other_kinds)
 
 
 class Tested(Protocol):

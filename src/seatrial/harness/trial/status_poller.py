@@ -45,30 +45,31 @@ class StatusPoll:
         # The responses to concurrent requests could be recorded in the wrong order, as if an index had decreased.
         self._asking: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
-        self._watched_until_ns: dict[int, float] = {}
-        self._cued: defaultdict[int, asyncio.Event] = defaultdict(asyncio.Event)
+        self._poll_often_until_ns: dict[int, float] = {}
+        self._poll_now: defaultdict[int, asyncio.Event] = defaultdict(asyncio.Event)
         self._logging_nodes: set[int] = set()
-        self._spoke_ns: dict[int, int] = {}  # by each node that logs nothing: the time of its last unusual message
+        self._message_cue_ns: dict[int, int] = {}  # for a node that logs nothing: the time of its last unusual message
 
     def on_fault(self, event: FaultEvent) -> None:
-        """Watch the nodes that a fault stops closely, until shortly after their restart."""
+        """If a fault stops nodes, poll them more often from its injection until shortly after their restart."""
         if event.has(Trait.STOPS_PROCESS):
             until_ns = math.inf if event.type == "inject" else event.time_ns + CLOSE_WATCH_NS
-            self._watched_until_ns |= dict.fromkeys(event.targets, until_ns)
+            self._poll_often_until_ns |= dict.fromkeys(event.targets, until_ns)
 
     def _on_cue(self, cue: Cue) -> None:
-        """Poll a node at once if it shows a sign of an election.
+        """Poll a node at once if a cue (an event that was observed at it) suggests that an election is in progress.
 
-        The sign is a rare log line. For a node that has never logged one, it is an unusual message.
+        A LOG cue (a log line after a silence) always counts. A MESSAGE cue (a network message after a silence) counts
+        only for a node that has never had a LOG cue.
         """
         if cue.node is None:
             return
         if cue.kind is CueKind.LOG:
             self._logging_nodes.add(cue.node)
-            self._cued[cue.node].set()
+            self._poll_now[cue.node].set()
         elif cue.kind is CueKind.MESSAGE and cue.node not in self._logging_nodes:
-            self._spoke_ns[cue.node] = self._now_ns()
-            self._cued[cue.node].set()
+            self._message_cue_ns[cue.node] = self._now_ns()
+            self._poll_now[cue.node].set()
 
     async def run(self) -> None:
         """Poll until cancelled.
@@ -83,23 +84,23 @@ class StatusPoll:
         while True:
             began_ns = self._now_ns()
             statuses = await self.ask(node)
-            pause_s = INTERVAL_S if began_ns < self._watched_until_ns.get(node, 0) else interval_s
-            if node in self._spoke_ns and any(status.leader is None for status in statuses):
+            pause_s = INTERVAL_S if began_ns < self._poll_often_until_ns.get(node, 0) else interval_s
+            if node in self._message_cue_ns and any(status.leader is None for status in statuses):
                 # The node may be about to win an election. The pauses begin short, and double.
-                pause_s = min(pause_s, (self._now_ns() - self._spoke_ns[node]) / 1e9)
+                pause_s = min(pause_s, (self._now_ns() - self._message_cue_ns[node]) / 1e9)
             # On an overloaded host, slow responses make the polls rarer, which leaves more time for the clients.
             await self._pause(node, min(max(pause_s, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
 
     async def _pause(self, node: int, seconds: float) -> None:
         """Wait for `seconds`, or until `_on_cue` asks for a poll of the node, but at least for CUED_INTERVAL_S."""
         await asyncio.sleep(CUED_INTERVAL_S)
-        cued = self._cued[node]
-        timer = asyncio.get_running_loop().call_later(max(0, seconds - CUED_INTERVAL_S), cued.set)
+        poll_now = self._poll_now[node]
+        timer = asyncio.get_running_loop().call_later(max(0, seconds - CUED_INTERVAL_S), poll_now.set)
         try:
-            await cued.wait()
+            await poll_now.wait()
         finally:
             timer.cancel()
-        cued.clear()
+        poll_now.clear()
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:
         """Poll one node once, and record and return its statuses.

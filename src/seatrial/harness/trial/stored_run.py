@@ -6,7 +6,7 @@ check that requires such code is UNKNOWN, and its reason names the option.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Final
@@ -88,23 +88,37 @@ def _judge_without_observations(
 ) -> list[Verdict]:
     """Judge a run that was cut short or is older than release 0.5.0.
 
-    The results that depend on the live cluster are copied from the stored verdict, if there is one.
+    The results that depend on the live cluster are copied from the stored verdict, if there is one. `problems` are the
+    reasons why the run's records are incomplete.
     """
-    # A stored verdict already has the result for the exits, which is copied below.
-    exits = None if run.verdict.exists() else load_crashes(run) or None
+    exits = None  # A stored verdict already has the result for the exits, which is copied below.
+    if not run.verdict.exists():
+        exits = load_crashes(run) or None
     observed = Observations(claims=_claims(trial, is_complete=not problems), unfinished=problems)
     # Because there are claims, the last verdict is the one on the assumptions: whether the run tested enough.
-    *verdicts, assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
-    checked_again = {verdict.checker for verdict in verdicts}
-    # A workload's checker is named "checker (workload)".
-    cluster_checks = [stored for stored in load_summary(run.verdict).checkers if not stored.checker.endswith(")")]
-    verdicts += [_copied(stored) for stored in cluster_checks if stored.checker not in checked_again]
-    failed = {verdict.checker for verdict in verdicts if verdict.validity is not Validity.VALID}
-    # A stored failure of the assumptions stands, unless the records have problems. Otherwise the new verdict counts.
-    if problems or ASSUMPTIONS not in failed:
-        verdicts = [*(verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS), assumptions]
-    # If the engine refused a call, it may have caused the violations, so INVALID becomes UNKNOWN.
-    return [*map(departures.excuse, verdicts)] if departures.ENGINE in failed else verdicts
+    *verdicts, new_assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
+    verdicts += _stored_cluster_verdicts(run, except_checkers={verdict.checker for verdict in verdicts})
+    failed_checkers = {verdict.checker for verdict in verdicts if verdict.validity is not Validity.VALID}
+    # The live run saw more than its records show, so its finding that it tested too little is kept. But if the records
+    # have `problems`, only the new verdict reports those.
+    keeps_stored_assumptions = ASSUMPTIONS in failed_checkers and not problems
+    if not keeps_stored_assumptions:
+        verdicts = [verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS]
+        verdicts.append(new_assumptions)
+    if departures.ENGINE in failed_checkers:
+        # The engine of `--env exact` refused a syscall, which may have caused the violations. INVALID becomes UNKNOWN.
+        return [departures.excuse(verdict) for verdict in verdicts]
+    return verdicts
+
+
+def _stored_cluster_verdicts(run: RunDirectory, *, except_checkers: Collection[str]) -> list[Verdict]:
+    """Return the verdicts in the run's verdict.json that are about the whole cluster, and not about one workload."""
+    verdicts = []
+    for stored in load_summary(run.verdict).checkers:
+        is_about_a_workload = stored.checker.endswith(")")  # Such a checker is named "checker (workload)".
+        if not is_about_a_workload and stored.checker not in except_checkers:
+            verdicts.append(_copied(stored))
+    return verdicts
 
 
 def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Checker]:

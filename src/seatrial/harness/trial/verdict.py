@@ -136,33 +136,41 @@ def _plain(value: object) -> Json:
 
 
 def amended(verdict: dict[str, Json], what: str, step: Callable[[], Mapping[str, Json] | None]) -> dict[str, Json]:
-    """Return the verdict with the fields that `step` returns, or else with its error under `report_errors`."""
+    """Call `step`, and return a copy of the verdict with the fields that it returns.
+
+    If `step` raises, the copy instead has an entry in `report_errors`, which says that `what` could not be produced.
+    """
     try:
         return verdict | dict(step() or {})
-    except Exception as error:  # No description may prevent or change a verdict.
+    except Exception as error:  # A bug in an explanation or a report must not lose or change the run's result.
         problem = f"{what} could not be produced: {type(error).__name__}: {error}"
         return verdict | {"report_errors": [*verdict.get("report_errors", ()), problem]}
 
 
 def described(verdict: dict[str, Json], verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
-    """Add the explanations, the clients' errors and what the run reached to the fields of `decided`."""
-    steps: dict[str, Callable[[], object]] = {
+    """Return the content of verdict.json with the fields that describe the result, which `decided` leaves empty.
+
+    These are the explanations of the anomalies, the clients' errors, and the situations that the run reached. Each is
+    computed separately, so that an error in one loses only that field.
+    """
+    compute_by_field: dict[str, Callable[[], object]] = {
         "explanations": lambda: explanations(verdicts, evidence),
         "client_errors": lambda: most_common_errors(evidence.history),
         "reached": lambda: reached(evidence, verdicts),
     }
-    for key, step in steps.items():
-        verdict = amended(verdict, f"the field `{key}`", partial(_field, key, step))
+    for key, compute in compute_by_field.items():
+        verdict = amended(verdict, f"the field `{key}`", partial(_compute_field, key, compute))
     return verdict
 
 
-def _field(key: str, step: Callable[[], object]) -> dict[str, Json]:
-    return {key: msgspec.to_builtins(step())}
+def _compute_field(key: str, compute: Callable[[], object]) -> dict[str, Json]:
+    return {key: msgspec.to_builtins(compute())}
 
 
 def results(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
     """Return the fields of verdict.json that come from the records and the verdicts."""
-    return described(decided(verdicts, evidence), verdicts, evidence)
+    result_fields = decided(verdicts, evidence)
+    return described(result_fields, verdicts, evidence)  # This adds the explanations to the bare result.
 
 
 def document(
@@ -231,15 +239,19 @@ def write(run: RunDirectory, verdict: Mapping[str, Json]) -> None:
 
 
 def write_with_report(run: RunDirectory, verdict: dict[str, Json]) -> dict[str, Json]:
-    """Write verdict.json and then the report. Return the verdict, which notes a report that failed."""
+    """Write verdict.json and then the HTML report, and return the verdict.
+
+    If the report fails, the returned verdict has the error and no report, and verdict.json is written again.
+    """
     from seatrial.harness.output.report.html import render  # It is imported late, because few pytest tests need it.
 
     write(run, verdict)
-    noted = amended(verdict, "the report", lambda: {"report": str(render(run))})
-    has_failed = noted.get("report_errors") != verdict.get("report_errors")  # `amended` appends any error there.
-    if not has_failed:
+    # `amended` catches an exception from `render`, and appends it to `report_errors`.
+    after_report = amended(verdict, "the report", lambda: {"report": str(render(run))})
+    has_report_failed = after_report.get("report_errors") != verdict.get("report_errors")
+    if not has_report_failed:
         return verdict
-    noted["report"] = None
-    with suppress(OSError):  # The stored verdict stands.
-        write(run, noted)
-    return noted
+    after_report["report"] = None
+    with suppress(OSError):  # The verdict.json that was written above already has the result.
+        write(run, after_report)
+    return after_report

@@ -55,28 +55,29 @@ class Arrivals:
         self._sending: set[asyncio.Task[None]] = set()
 
     async def run(self, missed_rate: Callable[[], float], stop: asyncio.Event) -> None:
-        """Send requests until `stop` is set, and wait for their outcomes.
+        """Send the requests that blocked clients fail to send, until `stop` is set. Then wait for their outcomes.
 
-        `missed_rate` returns the requests per second that the ordinary clients are currently missing.
+        `missed_rate` returns the requests per second that the ordinary clients currently fail to send, because they are
+        waiting for responses. Spare clients send them instead, to each node in turn. A lane holds those of one node.
         """
         tick_s = 1 / (RATE_PER_NODE * len(self._lanes))
         lanes = cycle(self._lanes)
-        missed = 0.0  # the missed requests that have not been made up for, as a fraction of one
+        requests_due = 0.0  # This grows by a fraction in each tick, and a request is sent whenever it reaches 1.
         try:
             while not stop.is_set():
                 rate = missed_rate()
-                missed += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
-                if missed >= 1:
-                    missed -= 1
+                requests_due += min(1.0, rate * tick_s)  # At most one request is sent per tick, which limits the rate.
+                if requests_due >= 1:
+                    requests_due -= 1
                     self._send_to(next(lanes))
-                self._collect()
+                self._reap_finished()
                 await asyncio.sleep(tick_s if rate else STALLED_S)
             await asyncio.gather(*self._sending)
         finally:
             await cancel_and_wait(list(self._sending))
             await asyncio.gather(*(client.close() for client in self._opened))
 
-    def _collect(self) -> None:
+    def _reap_finished(self) -> None:
         """Forget the finished requests, and raise the exception of a client that has failed."""
         for task in [task for task in self._sending if task.done()]:
             self._sending.remove(task)
@@ -87,10 +88,10 @@ class Arrivals:
         if lane.pending >= self._pending_max:
             return
         lane.pending += 1
-        client = lane.idle.pop() if lane.idle else self._open()
+        client = lane.idle.pop() if lane.idle else self._new_spare_client()
         self._sending.add(asyncio.ensure_future(self._send(lane, client)))
 
-    def _open(self) -> Client:
+    def _new_spare_client(self) -> Client:
         """Create another spare client, with a number that no ordinary client has."""
         # The number is odd, because only clients with even numbers get a session and so retry their writes.
         number = 2 * (self._workload.clients + len(self._opened)) + 1
@@ -98,11 +99,11 @@ class Arrivals:
         return self._opened[-1]
 
     async def _send(self, lane: _Lane, client: Client) -> None:
-        """Perform one probing request, and then return the client to its lane."""
+        """Send one read or write to the lane's node, and then put the client back among the lane's idle clients."""
         request = self._workload.registers.probe(lane.node)
         completion = await self._perform(client, request)
         self._workload.registers.completed(request, completion)
-        if completion.type is OpType.INFO:
+        if completion.type is OpType.INFO:  # The outcome is unknown, so the connection may be broken.
             await client.reconnect()
         lane.pending -= 1
         lane.idle.append(client)

@@ -133,11 +133,12 @@ class RegisterGenerator:
         return self.single_write(node)
 
     def _key_at_risk(self) -> _Key | None:
-        """Sometimes return the key of the last acknowledged write, and otherwise None.
+        """Sometimes return the key of the last acknowledged write, as the target of a read. Otherwise return None.
 
-        An outdated node is most likely to lack that key. Without `single_writes`, the result is always None.
+        A node that is out of date is most likely to lack that write, so reading its key exposes stale reads.
         """
-        return self._written if self.single_writes and self.rng.chance(READ_AT_RISK_CHANCE) else None
+        probes_for_lost_writes = bool(self.single_writes)  # Only such a run gives some writes a key of their own.
+        return self._written if probes_for_lost_writes and self.rng.chance(READ_AT_RISK_CHANCE) else None
 
     def _single_key(self) -> _Key | None:
         """Sometimes return a key for one write. The chance falls as they run out, so that late faults get some too."""

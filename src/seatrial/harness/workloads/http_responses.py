@@ -44,12 +44,20 @@ class Response:
 
 
 async def read_response(reader: Reader, method: str, *, is_reused: bool) -> Response:
-    """Read the final response to a request. Raises OSError, httpx.RemoteProtocolError or httpx.DecodingError."""
+    """Read the response to a request, skipping any interim (1xx) responses.
+
+    Args:
+        is_reused: Whether the connection has carried an earlier response.
+
+    Raises:
+        OSError, httpx.RemoteProtocolError, httpx.DecodingError: The response cannot be read.
+    """
     data = await reader.read(READ_BYTES)
-    while is_reused and data.isspace():  # Some servers send a line end after a body.
-        data = await reader.read(READ_BYTES)
-    if is_reused:
+    if is_reused:  # Skip the extra line end that some servers send after the body of the previous response.
+        while data.isspace():
+            data = await reader.read(READ_BYTES)
         data = data.lstrip(b"\r\n")
+    # Try the fast path first. It would wait for the body that a response to HEAD declares but does not have.
     if method != "HEAD" and (response := await _read_plain(reader, data)):
         return response
     try:
@@ -81,7 +89,7 @@ async def _read_plain(reader: Reader, data: bytes) -> Response | None:
         return None
     status, after_head = int(status_code), data[head.end() :]
     if "transfer-encoding" not in headers:
-        body = await _split_by_length(reader, after_head, status, headers)
+        body = await _read_body_by_length(reader, after_head, status, headers)
     elif headers["transfer-encoding"] == "chunked" and "content-length" not in headers and status not in _WITHOUT_BODY:
         body = _split_chunked(after_head)
     else:
@@ -102,8 +110,11 @@ def _parse_distinct_headers(header_lines: bytes) -> dict[str, str] | None:
     return headers if len(headers) == len(lines) else None
 
 
-async def _split_by_length(reader: Reader, data: bytes, status: int, headers: dict[str, str]) -> _Body | None:
-    """Read the body that begins with `data`. Return it and the surplus, or None if it has no plain Content-Length."""
+async def _read_body_by_length(reader: Reader, data: bytes, status: int, headers: dict[str, str]) -> _Body | None:
+    """Read the body that begins with `data`, up to its Content-Length. Any bytes after it are returned as `surplus`.
+
+    Return None, without reading, if the length is missing or is not a number of reasonable size.
+    """
     declared = headers.get("content-length", "0" if status in _WITHOUT_BODY else "")
     if not declared.isdigit() or len(declared) > _LENGTH_DIGITS_MAX:
         return None

@@ -97,16 +97,22 @@ class KvWorkload:
         self._generator: RegisterGenerator | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
-        """Prepare the store, and find out whether sessions span nodes and whether only the leader serves clients."""
-        places = self._places(endpoints)
-        self._nodes = [endpoint.node for endpoint in places]
-        await self._prepare(places, timeout)
-        client_chooses_node = self.kind is not None and self.kind.any_node
-        client_spans_nodes = self.kind is not None and self.kind.sessions_span_nodes
-        self.sessions_span_nodes = client_chooses_node or client_spans_nodes or places[0].sessions_span_nodes
-        if not client_chooses_node:
-            new_client = partial(self._plain_client, places, 1, Rng(0))  # An odd number means no session or retries.
-            self.is_leader_only = await is_leader_only(places, new_client, f"{self.prefix}first")
+        """Prepare the store, and set `sessions_span_nodes` and `is_leader_only`.
+
+        The first is whether session guarantees still hold when a client changes nodes. The second is whether only the
+        leader serves clients.
+        """
+        usable = self._usable_endpoints(endpoints)
+        self._nodes = [endpoint.node for endpoint in usable]
+        await self._prepare(usable, timeout)
+        client_class = self.kind  # It is None if the nodes' HTTP API is used directly.
+        client_chooses_node = client_class is not None and client_class.any_node
+        client_keeps_session = client_class is not None and client_class.sessions_span_nodes
+        self.sessions_span_nodes = client_chooses_node or client_keeps_session or usable[0].sessions_span_nodes
+        if not client_chooses_node:  # Otherwise a read cannot be sent to each node, to see which ones serve it.
+            number = 1  # A client with an odd number has no session, and does not retry.
+            new_client = partial(self._plain_client, usable, number, Rng(0))
+            self.is_leader_only = await is_leader_only(usable, new_client, key=f"{self.prefix}first")
 
     async def _prepare(self, endpoints: Sequence[Endpoint], timeout: float) -> None:
         if self.kind is not None:
@@ -137,7 +143,10 @@ class KvWorkload:
         return self._generator
 
     def _session(self, kind: type[UserClient], endpoints: Sequence[Endpoint], rng: Rng) -> Session:
-        """Create a session of a client class. One from a system file gets the fast HTTP client if possible."""
+        """Create a session, which performs requests through instances of the client class `kind`.
+
+        A `DescribedClient`, which a system's TOML file defines, gets the fast HTTP client if the endpoints allow it.
+        """
         open_http = self.open_http
         if issubclass(kind, DescribedClient) and (open_fast := self._fast_opener(endpoints)):
             open_http = partial(open_fast, answer_s=kind.timeout)
@@ -146,36 +155,47 @@ class KvWorkload:
         )
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
-        """Create the client with this number. The last of several may tour: it reads from each node in turn."""
-        places = self._places(endpoints)
-        client = self._plain_client(places, number, rng)
-        if self.is_leader_only:
-            client = LeaderSeekingClient(client, places, reads=("read",))
+        """Create the client with this number.
+
+        The last of several clients may be a touring one, which reads from each node in turn to find stale reads.
+        """
+        usable = self._usable_endpoints(endpoints)
+        client = self._plain_client(usable, number, rng)
+        if self.is_leader_only:  # A read that a follower refuses is passed on to the other nodes.
+            client = LeaderSeekingClient(client, usable, reads=("read",))
         is_last_of_several = self.clients > 1 and number == self.clients - 1
-        # A tour looks for stale reads, which eventual consistency allows.
-        may_tour = self.tours and self.may_change_nodes and self.consistency != "eventual"
-        return TouringClient(client, places) if may_tour and is_last_of_several else client
+        allows_stale_reads = self.consistency == "eventual"
+        may_tour = self.tours and self.may_change_nodes and not allows_stale_reads
+        return TouringClient(client, usable) if may_tour and is_last_of_several else client
 
     def with_timeout(self, seconds: float) -> KvWorkload:
         """Return a copy whose clients wait this long for a response, unless their library has a shorter limit."""
-        patient = copy(self)
-        patient._timeout_s = seconds
-        if self.kind is not None:  # A user's client class has its timeouts as class attributes, so derive a subclass.
-            limits = {"timeout": seconds, "open_timeout": self.kind.open_timeout or self.kind.timeout}
-            patient.kind = type(self.kind.__name__, (self.kind,), {"__module__": self.kind.__module__, **limits})
+        workload = copy(self)
+        workload._timeout_s = seconds
+        if (client_class := self.kind) is not None:
+            # A client class has its timeouts as class attributes, so the copy gets a subclass with the same name.
+            overrides = {
+                "__module__": client_class.__module__,
+                "timeout": seconds,
+                "open_timeout": client_class.open_timeout or client_class.timeout,  # This limit stays as it was.
+            }
+            workload.kind = type(client_class.__name__, (client_class,), overrides)
         if self.open_fast_http is not None:
-            patient.open_fast_http = partial(self.open_fast_http, answer_s=seconds)
-        return patient
+            workload.open_fast_http = partial(self.open_fast_http, answer_s=seconds)
+        return workload
 
     @property
     def may_change_nodes(self) -> bool:
-        """Whether a client may use another node although it has had no error."""
+        """Whether a client may switch to another node at any time, and not only after an error.
+
+        It may not if session guarantees are checked, and the system gives them only on a single node.
+        """
         return self.sessions_span_nodes or self.consistency not in SESSION_LEVELS
 
     def _plain_client(self, places: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         return self._http_client(places, number, rng) if self.kind is None else self._session(self.kind, places, rng)
 
-    def _places(self, endpoints: Sequence[Endpoint]) -> Sequence[Endpoint]:
+    def _usable_endpoints(self, endpoints: Sequence[Endpoint]) -> Sequence[Endpoint]:
         return endpoints if self.kind is not None else with_http(endpoints, self.name)
 
     def _fast_opener(self, endpoints: Sequence[Endpoint]) -> Callable[..., Any] | None:
@@ -205,24 +225,23 @@ class KvWorkload:
     def retries_across_failovers(self, endpoints: Sequence[Endpoint]) -> bool:
         """Return whether client 0 has a session, whose retries are meant to reach a new leader."""
         is_http = self.kind is None and self.dialect is Dialect.SEATRIAL
-        return is_http and self.retry_pause_s > 0 and all(place.sessions for place in self._places(endpoints))
+        return is_http and self.retry_pause_s > 0 and all(place.sessions for place in self._usable_endpoints(endpoints))
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Return the reads that end a run: by default, of every key from every node.
-
-        A sampled run reads only some keys, each from one node. If only the leader serves clients, just the last keys
-        of linearizable registers are read from every node.
-        """
+        """Return the reads that end a run. By default, they read every key from every node."""
         keys = self._generator.keys if self._generator is not None else ()
         if self._is_sampled:
-            written = [key for key in keys if self.registers.last_written(key) is not None] or keys
-            stride = 1 + len(written) // SAMPLE_KEYS
-            keys = tuple(written[::stride])
-        elif self.is_leader_only and not self.needs_quiet:
-            # Further reads of the older keys would also reach the leader.
-            older, last = keys[:-LAST_KEYS], keys[-LAST_KEYS:]
-            return [*self._one_read_of_each(older, endpoints), *self.reads_of(last, endpoints)]
-        return self.reads_back(keys, endpoints)
+            # Read at most SAMPLE_KEYS evenly spaced keys, each from one node. Written keys are preferred.
+            candidates = [key for key in keys if self.registers.last_written(key) is not None] or keys
+            stride = 1 + len(candidates) // SAMPLE_KEYS
+            return self._one_read_of_each(candidates[::stride], endpoints)
+        is_linearizable = not self.needs_quiet
+        if self.is_leader_only and is_linearizable:
+            # Every read ends up at the leader, so one for each key is enough. Only the newest keys are still read from
+            # every node, in case a follower does answer.
+            older, newest = keys[:-LAST_KEYS], keys[-LAST_KEYS:]
+            return [*self._one_read_of_each(older, endpoints), *self.reads_of(newest, endpoints)]
+        return self.reads_of(keys, endpoints)
 
     @property
     def _is_sampled(self) -> bool:
@@ -240,7 +259,7 @@ class KvWorkload:
 
     def reads_of(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         """Return the requests that read these keys from every node."""
-        places = self._places(endpoints)
+        places = self._usable_endpoints(endpoints)
         any_node = self.kind is not None and self.kind.any_node
         if any_node and self.needs_quiet:  # Replicas that the client hides can be compared only by reading repeatedly.
             return [Request("read", key) for key in keys for _ in range(READS_PER_HIDDEN_NODE * len(places))]

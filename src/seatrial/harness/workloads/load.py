@@ -80,17 +80,25 @@ class LoadShape:
         self._progressed_at = asyncio.get_running_loop().time()
 
     def spare_share(self, now: float) -> float:
-        """Return the share of the missed requests that spare clients send. It is small while a storm is stalled."""
+        """Return the fraction of the requests that blocked clients fail to send, which spare clients send instead.
+
+        It is 1, unless a storm of faults has stalled the cluster: there has been no election or commit for a while.
+        """
+        is_in_storm = self._storm is not None
         is_stalled = now - self._progressed_at > STALL_FAILOVERS * self.failover_s
-        return STALLED_SHARE if self._storm is not None and is_stalled else 1
+        return STALLED_SHARE if is_in_storm and is_stalled else 1
 
     def on_fault(self, event: FaultEvent) -> None:
-        """React to the injection or healing of a fault. During a storm, the load is steady."""
-        if event.id in self.storm_loads:
-            self._storm = event.id if event.type == "inject" else None
-            self.wake()
-        elif self._storm is not None:
+        """Adjust the clients' pace to the injection or healing of a fault.
+
+        A storm (a rapid series of faults) has a steady load, so the events of other faults are ignored during it.
+        """
+        is_storm_event = event.id in self.storm_loads
+        if self._storm is not None and not is_storm_event:
             return
+        if is_storm_event:
+            self._storm = event.id if event.type == "inject" else None
+            self.wake()  # A storm may use fewer clients, so the waiting ones must check again whether they may send.
         self._follow(event)
 
     def _follow(self, event: FaultEvent) -> None:
@@ -135,7 +143,7 @@ class LoadShape:
     def begin_episode(self, *, is_triggered: bool, is_loaded: bool = False) -> None:
         """React to an episode that is about to start, at once or at a trigger's event. It may require load."""
 
-    def load_fault(self, number: int) -> None:
+    def keep_sending_during(self, number: int) -> None:
         """Keep the clients sending during the fault with this id, which has not begun yet."""
         self._loaded.add(number)
 
@@ -194,8 +202,11 @@ class LoadShape:
         return self.is_eased and client >= len(self.directed) and int(now * clients / TURNS_S) % clients != client
 
     def sits_out(self, client: int, clients: int) -> bool:
-        """Return whether the client with this index sends nothing, because a storm has only a share of the load."""
-        return self._storm is not None and client >= clients * self.storm_loads[self._storm]
+        """Return whether the client with this index must send nothing, because the active storm reduces the load."""
+        if self._storm is None:
+            return False
+        load_factor = self.storm_loads[self._storm]  # For example, at 0.5 only the first half of the clients send.
+        return client >= clients * load_factor
 
     def is_quiet(self, now: float) -> bool:
         return self.is_held or self._quiet_from <= now < self._quiet_until

@@ -147,11 +147,17 @@ class UserWorkload:
         return scripts
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> base.Client:
-        if endpoints[0].serves == "leader" and not self.kind.any_node:
-            reads = {*self.kind.reads, *(request.f for request in self._script.final())}
-            return LeaderSeekingClient(self._session(endpoints, rng, leaves_on_refusal=True), endpoints, reads)
+        """Create the client with this number. If only the leader serves clients, it passes refused reads on."""
+        is_leader_only = endpoints[0].serves == "leader"
+        client_chooses_node = self.kind.any_node
+        if is_leader_only and not client_chooses_node:
+            final_operations = (request.f for request in self._script.final())  # These are assumed to be reads.
+            read_operations = {*self.kind.reads, *final_operations}
+            session = self._session(endpoints, rng, leaves_on_refusal=True)
+            return LeaderSeekingClient(session, endpoints, read_operations)
         # If the workload needs a client on every node, the client's number selects its node. Otherwise that is random.
-        return self._session(endpoints, rng, start=None if self._every_node is None else number)
+        needs_client_on_every_node = self._every_node is not None
+        return self._session(endpoints, rng, start=number if needs_client_on_every_node else None)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         wanted = [scoped(request, self._prefix) for request in self._script.final()]
@@ -165,10 +171,14 @@ class UserWorkload:
         return scoped_checkers(self._script, self.consistency)
 
     def own_checkers(self) -> list[str]:
-        """Return the names of the checkers that the user wrote. A model for `linearizable` is not one."""
-        entries = [plugins.find(checker) if _is_reference(checker) else checker for checker in self._script.checkers]
-        written = [checker for checker in entries if not isinstance(checker, str) and not _is_built_in(checker)]
-        return [as_checker(checker).name for checker in written]
+        """Return the names of the checkers that the user wrote.
+
+        A built-in checker does not count, even if the user wrote its model, as for `linearizable(step, initial)`.
+        """
+        # An entry is a checker, a reference such as "FILE.py:NAME", or the name of a built-in checker.
+        entries = [plugins.find(entry) if _is_reference(entry) else entry for entry in self._script.checkers]
+        users_checkers = [entry for entry in entries if not isinstance(entry, str) and not _is_built_in(entry)]
+        return [as_checker(checker).name for checker in users_checkers]
 
 
 def is_transactional(script: Workload) -> bool:

@@ -71,7 +71,7 @@ class Volleys:
         numbers = [2 * (workload.clients + index) + 1 for index in range(max(CLIENT_COUNTS))]
         self._clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in numbers]
         # The id under which each client appears in the history.
-        self._logical = {client: record.new_client() for client in self._clients}
+        self._history_ids = {client: record.new_client() for client in self._clients}
 
     async def close(self) -> None:
         await asyncio.gather(*(client.close() for client in self._clients))
@@ -79,26 +79,30 @@ class Volleys:
     async def send(self) -> None:
         """Send one volley, and wait for its responses.
 
-        A random mix from MIXES gives each of a few clients a series of operations, and they all start nearly at once.
+        In a volley, a few clients start nearly at once, mostly on one key and node. Each performs a short series of
+        operations from a randomly chosen mix. The first client gets the mix's first series, and the others any other.
         """
         rng = self._rng
         mix = self._choose_mix()
         key, node = self._choose_key(), self._choose_node()
-        is_spread, delay_s = rng.chance(SPREAD_CHANCE), rng.choice(DELAYS_S)
-        is_inserting = all(series[0] == INSERT for series in mix)
-        self._has_failed = False
+        has_node_per_client = rng.chance(SPREAD_CHANCE)
+        start_delay_s_max = rng.choice(DELAYS_S)
+        self._has_failed = False  # Any request below that fails sets it.
         first_series, *other_series = mix
         if first_series[0] == "cas" and self._latest.get(key) is None:  # A compare-and-set needs a known value.
-            await self._perform_all(self._clients[0], ["write"], key, node)
-        others = [rng.choice(other_series) for _ in range(rng.choice(CLIENT_COUNTS) - 1)]
+            await self._perform_series(self._clients[0], ["write"], key, node)
+        client_count = rng.choice(CLIENT_COUNTS)
+        series_of_clients = [first_series, *(rng.choice(other_series) for _ in range(client_count - 1))]
         async with asyncio.TaskGroup() as group:
-            for client, series in zip(self._clients, (first_series, *others), strict=False):
-                own_node = self._choose_node() if is_spread else node
-                group.create_task(self._perform_all(client, series, key, own_node, rng.uniform(0, delay_s)))
+            for client, series in zip(self._clients, series_of_clients, strict=False):
+                client_node = self._choose_node() if has_node_per_client else node
+                delay_s = rng.uniform(0, start_delay_s_max)
+                group.create_task(self._perform_series(client, series, key, client_node, delay_s))
+        uses_shared_key = any(series[0] != INSERT for series in mix)  # An insert moves its series to a new key.
         if self._has_failed:
             await asyncio.sleep(ERROR_PAUSE_S)
-        elif key in self._latest and not is_inserting:  # The read shows which write came last.
-            await self._perform_all(self._clients[0], ["read"], key, self._choose_node())
+        elif uses_shared_key and key in self._latest:  # A final read shows which write came last.
+            await self._perform_series(self._clients[0], ["read"], key, self._choose_node())
 
     def _choose_mix(self) -> Sequence[Series]:
         """Return a random one of the mixes that suit the workload."""
@@ -107,12 +111,15 @@ class Volleys:
         return self._rng.choice([mix for mix in MIXES if self._suits(mix)])
 
     def _suits(self, mix: Sequence[Series]) -> bool:
-        """Return whether these volleys can use a mix. That depends on the first operation of its first series."""
+        """Return whether a mix (a series of operations for each client) suits this workload and system.
+
+        The mix's very first operation shows what it tests, so only that one is examined.
+        """
         first_series = mix[0]
         operation = first_series[0]
-        if operation == INSERT:
+        if operation == INSERT:  # An insert adds a key, but overwriting volleys are meant to keep to a few keys.
             return not self._overwrites
-        if operation == RESENT:
+        if operation == RESENT:  # Sending a write twice is safe only if the system deduplicates a session's retries.
             return self._workload.retries_across_failovers(self._endpoints)
         if operation == "cas":
             return self._has_cas and self._workload.registers.has_cas
@@ -129,11 +136,16 @@ class Volleys:
         return self._key
 
     def _choose_node(self) -> int | None:
-        """Return the node that accepted the last write, or a random one: sometimes, and always after a failure."""
-        stays = self._workload.is_leader_only or not self._rng.chance(OTHER_NODE_CHANCE)
-        return self._writer if stays and not self._has_failed else self._rng.choice(self._nodes)
+        """Return the node for the next requests, which is usually the one that accepted the last write.
 
-    async def _perform_all(
+        It is a random node after a failure, and occasionally also otherwise if followers serve clients.
+        """
+        tries_any_node = not self._workload.is_leader_only and self._rng.chance(OTHER_NODE_CHANCE)
+        if tries_any_node or self._has_failed:
+            return self._rng.choice(self._nodes)
+        return self._writer
+
+    async def _perform_series(
         self, client: Client, series: Series, key: str, node: int | None, delay_s: float = 0
     ) -> None:
         """Perform a series of operations in order, after a delay. Those after an insert use the inserted key.
@@ -143,10 +155,11 @@ class Volleys:
         """
         await asyncio.sleep(delay_s)
         async with asyncio.TaskGroup() as copies:
-            for name in series:
-                request = self._request(name, key, node)
+            for operation in series:
+                request = self._request(operation, key, node)
                 key = request.key or ""
-                await self._perform(_Resending(self._session(), copies) if name == RESENT else client, request)
+                sender = _Resending(self._two_clients_of_one_session(), copies) if operation == RESENT else client
+                await self._perform(sender, request)
 
     def _request(self, name: str, key: str, node: int | None) -> Request:
         """Build the request for an operation of a series. A compare-and-set that is not possible becomes a write."""
@@ -159,11 +172,11 @@ class Volleys:
             return Request("cas", key, [self._latest[key], registers.fresh_value()], node)
         return Request("write", key, registers.fresh_value(), node)
 
-    def _session(self) -> list[Client]:
-        """Return two clients that share a new session, because they have the same random stream."""
-        name = f"session {self._record.events}"
-        # The client number is 0, because only an even one gets a session.
-        return [self._workload.client(self._endpoints, 0, self._rng.child(name)) for _ in range(2)]
+    def _two_clients_of_one_session(self) -> list[Client]:
+        """Return two clients that share a new session. They do so because they get identical random streams."""
+        stream_name = f"session {self._record.events}"  # The number of events so far makes the name a new one.
+        number = 0  # Only a client with an even number has a session.
+        return [self._workload.client(self._endpoints, number, self._rng.child(stream_name)) for _ in range(2)]
 
     async def _perform(self, client: Client, request: Request) -> None:
         """Perform a request and record it in the history.
@@ -171,27 +184,29 @@ class Volleys:
         After an unknown outcome the request may still take effect, so the client continues under a new id.
         """
         # The id is taken out, and put back only after a definite outcome. A temporary client always gets a new one.
-        logical = self._logical.pop(client) if client in self._logical else self._record.new_client()
+        history_id = self._history_ids.pop(client) if client in self._history_ids else self._record.new_client()
         self.in_flight.append(request)
         try:
-            completion = await attempt(client, request, self._record, logical)
+            completion = await attempt(client, request, self._record, history_id)
         finally:
             self.in_flight.remove(request)
         self._workload.registers.completed(request, completion)
         self._learn(request, completion)
         if completion.type is OpType.INFO:
             await client.reconnect()
-        elif client in self._clients:
-            self._logical[client] = logical
+        elif client in self._clients:  # It is not a temporary one.
+            self._history_ids[client] = history_id
 
     def _learn(self, request: Request, completion: Completion) -> None:
         """Update the state that guides later requests: the support for cas, the latest values and the node to use."""
-        if completion.error == NO_VERSION:
+        is_ok = completion.type is OpType.OK
+        is_cas_mismatch = completion.error == "mismatch"  # This is a normal response, and not a failure of the node.
+        if completion.error == NO_VERSION:  # The nodes do not report the versions that a compare-and-set needs.
             self._has_cas = False
-        elif completion.type is not OpType.OK and completion.error != "mismatch":  # A cas may rightly mismatch.
+        elif not is_ok and not is_cas_mismatch:
             self._has_failed = True
             self._writer = self._rng.choice(self._nodes)
-        elif completion.type is OpType.OK and self._workload.reads:
+        elif is_ok and self._workload.reads:  # A workload without reads only inserts, and never returns to a key.
             # The value of a cas is the pair [old, new].
             stored = completion.value[1] if request.f == "cas" else completion.value
             self._latest[request.key or ""] = stored
