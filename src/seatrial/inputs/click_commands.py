@@ -21,9 +21,9 @@ _TYPES: Final[dict[type, tuple[str, click.ParamType[Any]]]] = {
     Path: ("<path>", click.Path(path_type=Path)),
 }
 # An option that takes one value is rejected if it is repeated with another, except for these.
-_LISTS: Final = ("faults", "workload", "checker")  # The comma-separated values are joined.
+_JOINED_OPTIONS: Final = ("faults", "workload", "checker")  # The comma-separated values are joined.
 # The last value of these, and of all integers, replaces the others, with a notice. Scripts override defaults that way.
-_AMOUNTS: Final = (
+_LAST_WINS_OPTIONS: Final = (
     *("duration", "fault_duration", "budget", "rate", "value_size"),
     *("unavailability_max", "convergence_timeout", "settle", "memory_limit"),
 )
@@ -140,14 +140,18 @@ class _Option(click.Option):
 
 
 def _one_value(default: object, _context: click.Context, option: click.Parameter, values: Sequence[object]) -> object:
-    """Return what all occurrences of an option mean together. Raises click.UsageError."""
+    """Reduce the values of an option that may have been given several times to a single one.
+
+    Different values are joined if the option takes a comma-separated list. For a number or another amount, the last
+    one wins. For any other option, they raise click.UsageError.
+    """
     distinct = list(dict.fromkeys(values))
     if len(distinct) <= 1:
         return distinct[0] if distinct else default
-    if option.name in _LISTS:
+    if option.name in _JOINED_OPTIONS:
         return ",".join(map(str, distinct))
     name, last = option.opts[0], values[-1]
-    if option.name in _AMOUNTS or isinstance(last, int):
+    if option.name in _LAST_WINS_OPTIONS or isinstance(last, int):
         print(printable_line(f"seatrial: {name} was given more than once; using {last}"), file=sys.stderr)
         return last
     raise click.UsageError(f"{name} takes one value, but was given as {distinct[0]} and as {distinct[1]}")

@@ -12,7 +12,9 @@ import pytest
 
 
 def _system_name(text: str) -> str:
-    from seatrial.inputs.system_names import system_name  # A suite that does not use the plugin imports nothing more.
+    """Convert the name of a system on the command line to the name under which it is stored."""
+    # Imported here, because pytest loads this plugin for every test suite, even one that does not use Seatrial.
+    from seatrial.inputs.system_names import system_name
 
     return system_name(text)
 

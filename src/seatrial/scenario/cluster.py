@@ -218,7 +218,7 @@ class ScenarioCluster(RecordedCluster):
 
     @property
     def unexpected_exits(self) -> list[NodeExited]:  # type: ignore[override]
-        self.node_checks.note_exits_seen()
+        self.node_checks.note_exits_seen()  # The check at the end of the test ignores exits that the test has seen.
         return self._inner.unexpected_exits
 
     def check(self, *names: str | Callable[[Evidence], Any]) -> None:

@@ -43,10 +43,10 @@ class NodeChecks:
         self.have_failed = False
         self._cluster = cluster
         self._inner = inner
-        self._seen = 0  # the number of exits that the test has been shown
+        self._seen_exit_count = 0  # the number of exits that the test has been shown
 
     def note_exits_seen(self) -> None:
-        self._seen = len(self._inner.unexpected_exits)
+        self._seen_exit_count = len(self._inner.unexpected_exits)
 
     def excuse_expected(self) -> None:
         """Forget the exits that the test has announced, so that they do not fail the next test."""
@@ -82,10 +82,14 @@ class NodeChecks:
         self._demand(self._failures(self._crashes()))
 
     def demand_at_end(self) -> None:
-        """Raise CheckFailed like `demand_no_crash`, but ignore reported failures and exits that the test has seen."""
+        """Raise CheckFailed at the end of a test if a node has crashed, or an assertion in the system has failed.
+
+        This ignores failures that an earlier check has reported, and exits that the test has looked at itself.
+        """
         __tracebackhide__ = True
-        seen = self._inner.unexpected_exits[: self._seen]
-        self._demand(self._unreported([exited for exited in self._crashes() if exited not in seen]))
+        seen_exits = self._inner.unexpected_exits[: self._seen_exit_count]
+        unseen_crashes = [exited for exited in self._crashes() if exited not in seen_exits]
+        self._demand(self._unreported(unseen_crashes))
 
     def add_to_failed_test(self) -> list[Verdict]:
         """Record and return the crashes and failed assertions that may be the cause of a test's failure."""
@@ -97,40 +101,48 @@ class NodeChecks:
     async def demand_consistent_statuses(self, wait: Wait, *, idle_since_ns: int | None) -> None:
         """Raise CheckFailed if the terms, indexes or digests of the nodes show a violation, or a node has crashed.
 
-        `idle_since_ns` is the time since which the cluster is healed and the load has stopped. With it, the replicas
-        get the time of `wait` to converge, and are compared.
+        Args:
+            wait: The time that the replicas get to converge.
+            idle_since_ns: The time since which the cluster is healed and the load has stopped. If it is None, there is
+                no wait for convergence.
         """
         __tracebackhide__ = True
         cluster = self._cluster
         if idle_since_ns is not None and set(cluster.running()) >= set(cluster.nodes):
             await self._await_convergence(wait.seconds)
+        verdicts = self._judge_statuses(wait, idle_since_ns)
+        violations = [verdict for verdict in verdicts if verdict.validity is Validity.INVALID]
+        others = [verdict for verdict in verdicts if verdict.validity is not Validity.INVALID]
+        cluster.records.verdicts += [_unknown_as_skipped(verdict) for verdict in others]
+        self._demand([*self._failures(self._crashes()), *violations])
+
+    def _judge_statuses(self, wait: Wait, idle_since_ns: int | None) -> Sequence[Verdict]:
+        """Return the verdicts on the recorded statuses of the nodes that are still members of the cluster."""
+        cluster = self._cluster
         evidence = cluster.records.evidence(cluster.nodes, ())
         statuses = [sample for sample in evidence.statuses if sample.node in cluster.nodes]
-        # The check that replicas catch up uses only the statuses that were sampled from `duration_ns` on.
+        # The checkers take `duration_ns` as the end of the faults and the load. From then on, replicas must catch up.
         evidence = replace(evidence, statuses=statuses, duration_ns=idle_since_ns or evidence.duration_ns)
         checks = Checks(cluster=node_checkers(StatusTraits.of(cluster.driver), statuses))
-        verdicts = judge(RunRecord(evidence, observed=Observations(wait=wait)), checks).verdicts
-        cluster.records.verdicts += [
-            _as_note(verdict) for verdict in verdicts if verdict.validity is not Validity.INVALID
-        ]
-        invalid = [verdict for verdict in verdicts if verdict.validity is Validity.INVALID]
-        self._demand([*self._failures(self._crashes()), *invalid])
+        return judge(RunRecord(evidence, observed=Observations(wait=wait)), checks).verdicts
 
     async def _await_convergence(self, timeout: float) -> None:
-        """Wait for the replicas to converge. The wait is short, unless a replica lags and nothing moves.
+        """Wait for the replicas to converge: for up to BUSY_WAIT_S, or for the whole `timeout` if one seems stuck.
 
-        There is no result, because each poll records the statuses, and the checkers judge those.
+        Nothing is returned, because each poll records the statuses, and the checkers judge those.
         """
-        ask = partial(self._cluster.statuses, digest=True, timeout=DIGEST_TIMEOUT_S)
-        before = _positions(await self._cluster.statuses())
-        difference = await converged(ask, min(BUSY_WAIT_S, timeout), requests_follow=False)
-        if difference is None or difference.in_state:  # They agree, or their data differs at the same index.
+        poll_statuses = partial(self._cluster.statuses, digest=True, timeout=DIGEST_TIMEOUT_S)
+        indexes_before = _applied_indexes(await self._cluster.statuses())
+        difference = await converged(poll_statuses, min(BUSY_WAIT_S, timeout), requests_follow=False)
+        # If the replicas' states differ at the same index, a longer wait cannot help.
+        if difference is None or difference.in_state:
             return
-        after = _positions(await self._cluster.statuses())
-        has_lagging_replica = any(len(indexes) > 1 for indexes in after.values())
-        if after == before and has_lagging_replica:
-            # Only a long standstill shows that a replica is stuck.
-            await converged(ask, timeout - BUSY_WAIT_S, requests_follow=False)
+        indexes_after = _applied_indexes(await self._cluster.statuses())
+        has_lagging_replica = any(len(indexes) > 1 for indexes in indexes_after.values())
+        # Indexes that move may never agree, because other clients may be writing. If none has moved, the lagging
+        # replica may be stuck, and only a long wait can show that.
+        if has_lagging_replica and indexes_after == indexes_before:
+            await converged(poll_statuses, timeout - BUSY_WAIT_S, requests_follow=False)
 
     def _failures(self, exits: Sequence[NodeExited]) -> list[Verdict]:
         """Return the INVALID verdicts on these exits and on the sanitizers' reports.
@@ -139,12 +151,14 @@ class NodeChecks:
         """
         cluster = self._cluster
         assertions = cluster.assertions()
-        inner = self._inner
-        of_sanitizers = verdicts_of_sanitizers(inner.run, inner.nodes) if isinstance(inner, ProcessCluster) else []
+        sanitizer_verdicts: list[Verdict] = []
+        if isinstance(self._inner, ProcessCluster):  # Sanitizers report to the logs of real processes.
+            sanitizer_verdicts = verdicts_of_sanitizers(self._inner.run, self._inner.nodes)
         if not exits and not assertions:
-            return of_sanitizers
-        record = RunRecord(cluster.records.evidence(cluster.nodes, assertions), exits or None)
-        verdicts = [*judge(record, Checks()).verdicts, *of_sanitizers]
+            return sanitizer_verdicts
+        record = RunRecord(cluster.records.evidence(cluster.nodes, assertions), exits=exits or None)
+        no_checkers = Checks()  # `judge` examines the exits and the assertions in any case.
+        verdicts = [*judge(record, no_checkers).verdicts, *sanitizer_verdicts]
         return [
             verdict
             for verdict in verdicts
@@ -165,15 +179,15 @@ class NodeChecks:
         demand_valid(verdicts)
 
 
-def _positions(statuses: StatusByNode) -> dict[str, set[int]]:
+def _applied_indexes(statuses: StatusByNode) -> dict[str, set[int]]:
     """Return the applied indexes of each group's replicas."""
-    positions: dict[str, set[int]] = {}
+    indexes_by_group: dict[str, set[int]] = {}
     for status in chain.from_iterable(statuses.values()):
         if status.last_applied is not None:
-            positions.setdefault(status.group, set()).add(status.last_applied)
-    return positions
+            indexes_by_group.setdefault(status.group, set()).add(status.last_applied)
+    return indexes_by_group
 
 
-def _as_note(verdict: Verdict) -> Verdict:
+def _unknown_as_skipped(verdict: Verdict) -> Verdict:
     """Turn UNKNOWN into "not checked". A test may leave a node down or busy, so that it cannot be compared."""
     return Verdict.skipped(verdict.checker, verdict.reason) if verdict.validity is Validity.UNKNOWN else verdict
