@@ -56,7 +56,8 @@ class RaftInvariants:
         stats: dict[str, Json] = {"samples": len(samples), "groups": len(groups), "terms": len(terms)}
         stats["leaders"] = len(tenures)
         if not tenures and len({one.node for one in samples}) > 1:
-            stats["notes"] = [f"one leader per term was not checked: {self._why_no_leader_counts(samples)}"]
+            reason = self._why_leaders_are_unchecked(samples)
+            stats["notes"] = [f"one leader per term was not checked: {reason}"]
         return found.verdict(stats)
 
     def _confirmed_tenures(self, tenures: Sequence[Tenure], evidence: Evidence) -> list[Tenure]:
@@ -68,12 +69,14 @@ class RaftInvariants:
         terms_lag = any(tenure.was_leader_before for tenure in tenures)
         return [tenure for tenure in tenures if tenure.is_confirmed(evidence.history, terms_lag=terms_lag)]
 
-    def _why_no_leader_counts(self, samples: Sequence[StatusSample]) -> str:
+    def _why_leaders_are_unchecked(self, samples: Sequence[StatusSample]) -> str:
         """Return why these statuses cannot show whether a term had two leaders."""
         if self.leaders_share_terms:
             return "the system allows several"
         if not any(sample.role == "leader" and sample.term is not None for sample in samples):
             return "no leader reported a term"
+        # A status that is not atomic may pair a role with the wrong term. A claim to lead then counts only if the node
+        # made progress, in a system whose indexes never fall.
         reason = "the system rolls back" if self.rolls_back else "no leader was seen to make progress"
         return f"{reason}, and the driver does not set status_is_atomic"
 

@@ -212,7 +212,10 @@ class ScenarioCluster(RecordedCluster):
         self.node_checks.expected.update(nodes or self.nodes)
 
     def crashes(self) -> list[NodeExited]:
-        """Return the unexpected exits that no fault excuses. They then fail the test only if it makes a check."""
+        """Return the unexpected exits that no fault excuses.
+
+        The automatic check at the end of the test ignores exits that were returned here. An explicit check does not.
+        """
         self.node_checks.note_exits_seen()
         return self._inner.crashes()
 

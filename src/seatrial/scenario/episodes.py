@@ -10,12 +10,14 @@ from seatrial.harness.faults.episodes import in_sequence
 from seatrial.harness.faults.plan import FaultPlan, build_fault, parse_kinds
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.sizing import setting_of, sized
+from seatrial.harness.trial.sizing import setting_of, with_fitted_durations
 
 
 def plan_of_episode(name: str, faults: str, cluster: Cluster, seed: int) -> FaultPlan:
     """Return the plan of the episode, with the durations that a run would choose. Raises ValueError or NotSupported."""
-    trial = sized(Trial(nodes=len(cluster.nodes), faults=tuple(faults.split(","))), cluster.driver, may_grow=True)
+    trial = with_fitted_durations(
+        Trial(nodes=len(cluster.nodes), faults=tuple(faults.split(","))), cluster.driver, may_grow=True
+    )
     setting = replace(setting_of(trial, cluster.driver), has_engine=cluster.has_engine)
     episode = Catalogue(parse_kinds(faults), setting).episode(name, seed)
     for kind in (kind for fault in episode.faults for kind in fault.kinds):

@@ -60,7 +60,7 @@ SHORTEST_US: Final = 5000
 REACTION_US: Final = 50_000  # enough for a request to reach a node's code
 
 
-def weighted(choices: Sequence[Choice]) -> list[Choice]:
+def repeated_by_weight(choices: Sequence[Choice]) -> list[Choice]:
     """Return the faults that shapes can use, each as often as its weight."""
     repeated = []
     for choice in choices:
@@ -89,7 +89,7 @@ class Shapes:
     """Generates rounds from the faults of `STEP_WEIGHTS`. Without `has_sites`, triggers wait for file operations."""
 
     def __init__(self, choices: Sequence[Choice], setting: Setting, rng: Rng, *, has_sites: bool) -> None:
-        self._choices = weighted(choices)
+        self._choices = repeated_by_weight(choices)
         self._setting = setting
         self._rng = rng
         self._has_sites = has_sites

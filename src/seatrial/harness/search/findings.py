@@ -27,6 +27,7 @@ from seatrial.harness.search.log_lines import (
     read_logs,
     template_of,
 )
+from seatrial.harness.search.rounds import is_upgrade
 from seatrial.harness.trial.earned import NO_RECOVERY, harness_kept_up, reasons_apart_from_faults
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.run_record import Observations
@@ -368,8 +369,7 @@ def _visits(
     visits = [Visit(round=None, reached=[])]
     for number, injections in enumerate(by_round):
         episode = _round_of(injections, plan)
-        is_upgrade = episode.required
-        may_be_repeated = number < passed_rounds and not is_upgrade
+        may_be_repeated = number < passed_rounds and not is_upgrade(episode)
         visits.append(Visit(round=episode if may_be_repeated else None, reached=[]))
     starts_ns = [injections[0].time_ns for injections in by_round]
     for name, time_ns in first_times_ns.items():

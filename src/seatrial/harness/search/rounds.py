@@ -17,7 +17,7 @@ from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import Choice, FaultPlan, Load
 from seatrial.harness.faults.registry import built_in_of
-from seatrial.harness.faults.shapes import weighted
+from seatrial.harness.faults.shapes import STEP_WEIGHTS, repeated_by_weight
 from seatrial.harness.faults.targets import Target
 
 OTHER_KINDS: Final = 2  # A trial has this many of the faults that no shape uses.
@@ -41,13 +41,13 @@ def draw_rounds(
     """
     if not (choices and count):
         return []
-    usable_in_shapes = list(dict.fromkeys(weighted(choices)))  # `weighted` drops the other faults.
+    usable_in_shapes = list(dict.fromkeys(choice for choice in choices if built_in_of(choice.kind) in STEP_WEIGHTS))
     others = _others_of_turn([choice for choice in choices if choice not in usable_in_shapes], turn)
     for_shapes = _omit_some_faults(usable_in_shapes, rng)
     obligations = _obligations(Catalogue([*for_shapes, *others], setting), rng.child("obligations"))
     rounds_of_others = [Catalogue([choice], setting).random_episode(choice, rng) for choice in others]
-    late_rounds = [*obligations, *rounds_of_others][:count]
-    catalogue = Catalogue(weighted(for_shapes) or others, setting)
+    late_rounds = [*obligations, *rounds_of_others][:count]  # These run late, because a failure can end the trial.
+    catalogue = Catalogue(repeated_by_weight(for_shapes) or others, setting)
     shapes = Catalogue(for_shapes, setting, has_sites).shapes(rng)
     main_rounds = [_draw_main_round(shapes, catalogue, rng) for _ in range(count - len(late_rounds))]
     return _in_random_order(main_rounds, late_rounds, rng)
@@ -113,6 +113,11 @@ def _others_of_turn(others: Sequence[Choice], turn: int) -> list[Choice]:
     """Return up to OTHER_KINDS consecutive faults. Each turn continues after the previous one, and wraps around."""
     first = turn * OTHER_KINDS
     return list(islice(cycle(others), first, first + min(len(others), OTHER_KINDS)))
+
+
+def is_upgrade(episode: Episode) -> bool:
+    """Return whether a round of a search upgrades a node. No other round is `required`."""
+    return episode.required
 
 
 def plan_of(rounds: Sequence[Episode]) -> FaultPlan:

@@ -17,7 +17,7 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.memory import KeptRound, Memory
-from seatrial.harness.search.rounds import plan_of, rounds_of
+from seatrial.harness.search.rounds import is_upgrade, plan_of, rounds_of
 from seatrial.harness.search.shrinking import has_storm
 from seatrial.harness.search.trials import SEQUENCE, Space, Unusable, with_plan
 from seatrial.harness.search.variations import vary
@@ -107,8 +107,8 @@ class Schedule:
         # A newly drawn trial supplies the upgrades, and fresh rounds from which the variations can take faults.
         trial = self._space.trial(seed, avoided=avoided, like=first.setup, may_storm=is_storm)
         rounds = rounds_of(FaultPlan.from_data(trial.plan))
-        upgrades = [episode for episode in rounds if episode.required]
-        fresh = [episode for episode in rounds if not episode.required]
+        upgrades = [episode for episode in rounds if is_upgrade(episode)]
+        fresh = [episode for episode in rounds if not is_upgrade(episode)]
         varied = [vary(kept_round.episode, fresh, rng) for kept_round in chosen]
         for upgrade in upgrades:
             _insert_upgrade(varied, upgrade)
@@ -117,7 +117,7 @@ class Schedule:
 
 def _insert_upgrade(rounds: list[Episode], upgrade: Episode) -> None:
     """Insert an upgrade so that one round separates it from the previous upgrade. The first one follows two rounds."""
-    upgrade_indexes = [index for index, episode in enumerate(rounds) if episode.required]  # Only upgrades are required.
+    upgrade_indexes = [index for index, episode in enumerate(rounds) if is_upgrade(episode)]
     position = upgrade_indexes[-1] + 2 if upgrade_indexes else 2
     rounds.insert(position, upgrade)
 

@@ -20,6 +20,7 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.search.findings import Failure, Harm
 from seatrial.harness.search.log_lines import LogLine
+from seatrial.harness.search.rounds import is_upgrade
 from seatrial.history import FaultEvent
 from seatrial.inputs.fault_traits import Trait
 
@@ -124,7 +125,7 @@ def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
     rule_by_fault = {by_name(rule["kind"]).name: rule for rule in rules}
     injections = [event for event in events_of_last_round if event.fault in rule_by_fault]
     suspects = _suspects(injections, failure.symptom.harm, line)
-    upgrades = [episode for episode in failure.rounds if episode.required]
+    upgrades = [episode for episode in failure.rounds if is_upgrade(episode)]
     return [[*upgrades, _single_fault(rule_by_fault[fault], targets)] for fault, targets in suspects]
 
 
@@ -164,13 +165,13 @@ def _single_fault(rule: Mapping[str, Any], targets: tuple[int, ...]) -> Episode:
 
 def is_short(rounds: Rounds) -> bool:
     """Return whether the plan has few enough rounds to try it without each of its faults."""
-    without_upgrades = [episode for episode in distinct(rounds) if not episode.required]
+    without_upgrades = [episode for episode in distinct(rounds) if not is_upgrade(episode)]
     return len(without_upgrades) <= FEW_ROUNDS
 
 
 def _upgrades_and_last(rounds: Rounds, count: int) -> list[Episode]:
     """Return the last `count` rounds, preceded by the earlier upgrades, because the effect of an upgrade lasts."""
-    earlier_upgrades = [episode for episode in rounds[:-count] if episode.required]
+    earlier_upgrades = [episode for episode in rounds[:-count] if is_upgrade(episode)]
     return [*earlier_upgrades, *rounds[-count:]]
 
 

@@ -16,7 +16,7 @@ from msgspec import structs
 from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.causes import IDENTIFYING_LINES_MAX, Cause
-from seatrial.harness.search.rounds import plan_of, rounds_of
+from seatrial.harness.search.rounds import is_upgrade, plan_of, rounds_of
 from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, is_short
 from seatrial.harness.search.trials import with_plan
 from seatrial.harness.trial.model import BadTrial, Trial
@@ -62,7 +62,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         rounds = [_at_any_sites(episode) for episode in rounds_of(FaultPlan.from_data(trial.plan))]
         if is_short(rounds):
             rounds = distinct(rounds)
-            without_upgrades = [episode for episode in rounds if not episode.required]
+            without_upgrades = [episode for episode in rounds if not is_upgrade(episode)]
             rounds += without_upgrades * (REPEATS - 1)
         for step in range(1, OTHER_SEEDS + 1):
             other = structs.replace(trial, seed=trial.seed + step)

@@ -319,7 +319,8 @@ class Space:
     def _option_texts(self, drawn: Mapping[str, Any], *, has_small_limits: bool) -> dict[str, str]:
         """Return a trial's option values as text, without the options that the user has set."""
         options = dict(drawn)
-        if has_small_limits:  # The options of `explore` make snapshots and new files frequent despite few writes.
+        if has_small_limits:
+            # `explore_options` holds low thresholds, at which even a few writes cause snapshots and new log files.
             options |= self.driver.explore_options
         texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
         return {name: text for name, text in texts.items() if name not in self.base.options}

@@ -24,7 +24,7 @@ from seatrial.harness.faults.targets import qualified
 from seatrial.harness.trial.earlier_releases import upgraded
 from seatrial.harness.trial.model import FORMAT, BadTrial, Trial
 from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.sizing import setting_of, sized, tuned
+from seatrial.harness.trial.sizing import setting_of, tuned, with_fitted_durations
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_traits import Trait
 
@@ -93,8 +93,8 @@ def _with_defaults(trial: Trial, request: Mapping[str, Any], from_file: Trial) -
     if trial.runs_in.has_engine and trial.rate is None and not has_stored_rate:
         trial = replace(trial, rate=EXACT_RATE)
     if not _has_stored_fault_durations(trial, from_file):
-        with_fault_durations = sized(trial, driver, may_grow="duration_s" not in request)
-        trial = _with_load_shape(with_fault_durations)
+        trial = with_fitted_durations(trial, driver, may_grow="duration_s" not in request)
+        trial = _with_load_shape(trial)  # Its default depends on the durations, and is stored together with them.
     # The seed picks values for the system's tunable options, so they are picked again for another seed or system.
     if trial.tunables is None or (from_file.seed, from_file.system) != (trial.seed, trial.system):
         trial = tuned(trial, driver)

@@ -121,7 +121,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
     )
 
 
-def sized(trial: Trial, driver: Driver, *, may_grow: bool) -> Trial:
+def with_fitted_durations(trial: Trial, driver: Driver, *, may_grow: bool) -> Trial:
     """Return the trial with planner 2, and with faults that last long enough to cause a failover in this system.
 
     Args:

@@ -22,7 +22,7 @@ INTERVAL_S = 0.1
 EXACT_INTERVAL_S = 0.5
 # A term or an index may fall only briefly. So a restarted node is polled at the shorter interval for this long.
 CLOSE_WATCH_NS = 500_000_000
-# In a storm, a node's rare log line may show an election, so the node is polled at once, but at most this often.
+# In a storm, a log line after a silence may show an election, so the node is polled at once, but at most this often.
 CUED_INTERVAL_S = 0.005
 UNCHANGED_MAX_NS = 2_000_000_000
 ANSWER_TIMEOUT_S = 0.5

@@ -216,7 +216,8 @@ class Confinement:
         if change.path not in self._copies:
             self._make_copy(change.path, size, with_content=not truncates)
         may_read_old_content = not (is_write_only or truncates)
-        if change.path in self._copied_as_zeros and may_read_old_content:  # The node would read wrong data.
+        # The copy of a file that is too large or unreadable holds only zeros, which the node must not read.
+        if change.path in self._copied_as_zeros and may_read_old_content:
             return self._refuse(Seen.CHANGED, change)
         try:
             copy = os.open(self._copies[change.path], change.flags, 0o600)
