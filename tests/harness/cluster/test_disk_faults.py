@@ -248,3 +248,20 @@ def test_who_ignores_that_the_disk_is_full_is_caught(manner: str, verdict: str, 
     words += ["--plan", str(plan), "--out", str(tmp_path / "run")]
     done = subprocess.run(words, capture_output=True, text=True, timeout=120)
     assert json.loads(done.stdout)["validity"] == verdict, done.stderr
+
+
+def test_a_disk_fault_may_hit_a_node_that_is_just_starting_under_the_filter() -> None:
+    async def scenario(cluster: ProcessCluster) -> None:
+        await cluster.machines.track_writes([1], 0)  # From now on, the node starts under the filter.
+        for _ in range(3):
+            await cluster.kill(1)
+            starting = asyncio.ensure_future(cluster.start(1))
+            while 1 not in cluster.running() and not starting.done():
+                await asyncio.sleep(0)
+            counted: Counter[str] = Counter()
+            async with cluster.machines.slow_disk(1, 1, counted):
+                await starting
+                assert await put(cluster) == ""
+            assert any(counted.values())
+
+    with_nodes(scenario)

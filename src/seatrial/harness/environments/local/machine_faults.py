@@ -120,6 +120,7 @@ class LocalMachines(Machines):
         self._rejects_rings = NO_RINGS in needs or ("power" in self._needs and disk_faults.has_opaque_rings())
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
+        self._starts_filtered: dict[int, bool] = {}  # by node, for its latest start
         self._tracked: dict[int, int] = {}  # the process of each node whose writes are tracked for a power failure
         self.exposures: defaultdict[int, Exposure] = defaultdict(Exposure)
         self._directory = logs.parent
@@ -144,6 +145,7 @@ class LocalMachines(Machines):
         active = self._disks is not None and self._disks.is_active(node)
         filtered = bool(needed_at_start(self._needs)) or "power" in self._needs or active
         self.exposures[node].restart(filtered=filtered)
+        self._starts_filtered[node] = filtered
         if self._rejects_rings:
             argv = disk_faults.without_rings(argv)
         if not filtered:
@@ -160,8 +162,8 @@ class LocalMachines(Machines):
     async def _watch(self, node: int) -> None:
         """Attach the seccomp filter to every process of the node.
 
-        Nothing is attached on a host that cannot attach to running processes, because nodes start with the filter
-        there.
+        Nothing is attached to a node that starts with the filter, as all do on a host that cannot attach it. Its
+        launcher may be about to install the filter, and would fail if it already had one.
         """
         exposure = self.exposures[node]
         exposure.filtered = True
@@ -171,7 +173,8 @@ class LocalMachines(Machines):
                 signals = await run_shielded(asyncio.to_thread(interrupting_signals, new))
                 exposure.signals = signals.union(exposure.signals or ())
             attached: set[int] = set()
-            for _ in range(0 if disk_faults.cannot_attach() else ATTACH_ROUNDS):
+            needs_no_attach = self._starts_filtered.get(node, False) or disk_faults.cannot_attach()
+            for _ in range(0 if needs_no_attach else ATTACH_ROUNDS):
                 if not (unattached := [pid for pid in family(self._pid(node)) if pid not in attached]):
                     break
                 await self.disk_calls().watch(node, self._data(node), unattached)
