@@ -46,10 +46,11 @@ class CatchUp:
         stuck: list[Anomaly] = []
         behind: list[Anomaly] = []
         led = {sample.group for sample in evidence.statuses if sample.role == "leader"}
+        highest_applied = _highest_applied_by_group(evidence.statuses)
         for group, by_node in groups.items():
             if (reference := self._reference(list(by_node.values()), has_leaders=group in led)) is None:
                 continue
-            if not self.rolls_back and (relapse := _relapse(reference, evidence)):
+            if not self.rolls_back and (relapse := _relapse(reference, highest_applied[group], evidence)):
                 stuck.append(relapse)
             committed = committed_by_leader([samples[-1] for samples in by_node.values()])
             for samples in by_node.values():
@@ -97,14 +98,20 @@ def _motionless(replica: Sequence[StatusSample]) -> list[StatusSample]:
     return list(newest_first)[::-1]
 
 
-def _relapse(replica: Sequence[StatusSample], evidence: Evidence) -> Anomaly | None:
+def _highest_applied_by_group(statuses: Sequence[StatusSample]) -> dict[str, int]:
+    highest: dict[str, int] = {}
+    for sample in statuses:
+        highest[sample.group] = max(highest.get(sample.group, 0), sample.last_applied or 0)
+    return highest
+
+
+def _relapse(replica: Sequence[StatusSample], once_applied: int, evidence: Evidence) -> Anomaly | None:
     """Return an anomaly if the replica does not apply committed entries that its group had applied before.
 
     A commit index alone proves nothing, because some systems do not count every kind of entry as applied.
     """
     last = replica[-1]
     applied = last.last_applied
-    once_applied = max(sample.last_applied or 0 for sample in evidence.statuses if sample.group == last.group)
     if applied is None or applied >= once_applied:
         return None
     with_backlog = [sample for sample in _motionless(replica) if (sample.commit_index or 0) >= once_applied]

@@ -172,9 +172,10 @@ class LocalMachines(Machines):
                 exposure.inspected |= new
                 signals = await run_shielded(asyncio.to_thread(interrupting_signals, new))
                 exposure.signals = signals.union(exposure.signals or ())
+            if self._starts_filtered.get(node) or disk_faults.cannot_attach():
+                return
             attached: set[int] = set()
-            needs_no_attach = self._starts_filtered.get(node, False) or disk_faults.cannot_attach()
-            for _ in range(0 if needs_no_attach else ATTACH_ROUNDS):
+            for _ in range(ATTACH_ROUNDS):
                 if not (unattached := [pid for pid in family(self._pid(node)) if pid not in attached]):
                     break
                 await self.disk_calls().watch(node, self._data(node), unattached)
