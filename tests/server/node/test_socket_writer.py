@@ -82,6 +82,8 @@ class Bench:
         async def create(factory: Callable[[], Any], host: str, port: int) -> asyncio.Server:
             server = await asyncio.get_running_loop().create_server(factory, host, port)
             self.port = server.sockets[0].getsockname()[1]
+            # Connections inherit this. Otherwise Linux may grow the buffer until it holds almost a whole answer.
+            server.sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 256 << 10)
             return server
 
         await self.listener.start(Address("127.0.0.1", 0), create)
