@@ -19,7 +19,7 @@ import httpx
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux import ptrace as held
@@ -265,3 +265,35 @@ def test_a_disk_fault_may_hit_a_node_that_is_just_starting_under_the_filter() ->
             assert any(counted.values())
 
     with_nodes(scenario)
+
+
+@pytest.mark.parametrize("is_program_missing", [True, False])
+def test_a_failure_of_the_launcher_is_not_blamed_on_the_node(tmp_path: Path, is_program_missing: bool) -> None:
+    program = tmp_path / "program"
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S {NOTEBOOK.with_name("notebook_node.py")} "$@"\n')
+    program.chmod(0o755)
+    system = tmp_path / "system.py"
+    system.write_text(
+        "from seatrial.api import Driver\n"
+        "class System(Driver):\n"
+        "    ports = {'peer': 7000}\n"
+        "    def start(self, node):\n"
+        "        at = node.address('peer')\n"
+        f"        return [{str(program)!r}, node.directory, at.host, at.port, 'careful']\n"
+    )
+
+    async def exit_at_restart() -> NodeExited:
+        spec = ClusterSpec(system=f"{system}:System", nodes=1, links=False, needs=["power"])
+        async with spawn_cluster(spec) as cluster:
+            await cluster.kill(1)
+            program.write_text("#!/bin/sh\necho broken >&2; exit 125\n")
+            if is_program_missing:
+                program.unlink()
+            with pytest.raises(NodeExited):
+                await cluster.start(1)
+            (exited,) = cluster.unexpected_exits
+            return exited
+
+    exited = asyncio.run(exit_at_restart())
+    assert exited.exit_status == 125
+    assert ("the harness could not start node 1" in (exited.cause or "")) == is_program_missing

@@ -52,6 +52,7 @@ class Exposure:
     # The signals that the node catches without SA_RESTART, or None if they are unknown.
     signals: set[int] | None = None
     inspected: set[int] = field(default_factory=set)  # The processes that `signals` covers.
+    starts_filtered: bool = False  # whether its launcher installs the filter, which is otherwise attached later
     _stopping: int = 0
     _stopped_at: float = -math.inf
 
@@ -60,7 +61,8 @@ class Exposure:
 
         The known signal handlers are kept, because the node runs the same program.
         """
-        self.filtered, self._stopped_at = filtered, -math.inf
+        self.filtered = self.starts_filtered = filtered
+        self._stopped_at = -math.inf
         self.inspected.clear()
 
     @contextmanager

@@ -120,7 +120,6 @@ class LocalMachines(Machines):
         self._rejects_rings = NO_RINGS in needs or ("power" in self._needs and disk_faults.has_opaque_rings())
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
-        self._starts_filtered: dict[int, bool] = {}  # by node, for its latest start
         self._tracked: dict[int, int] = {}  # the process of each node whose writes are tracked for a power failure
         self.exposures: defaultdict[int, Exposure] = defaultdict(Exposure)
         self._directory = logs.parent
@@ -128,6 +127,8 @@ class LocalMachines(Machines):
 
     def explain_exit(self, node: int, exited: NodeExited, quiet_s: float) -> str | None:
         """Return how a fault's mechanism caused the exit of a node, or None (see `Exposure.explain`)."""
+        if disk_faults.is_launcher_failure(exited):
+            return f"the harness could not start {exited.who}: {exited.summary}"
         exposure = self.exposures[node]
         if self._disks is None:
             return exposure.explain(exited, Interruption(), quiet_s)
@@ -145,7 +146,6 @@ class LocalMachines(Machines):
         active = self._disks is not None and self._disks.is_active(node)
         filtered = bool(needed_at_start(self._needs)) or "power" in self._needs or active
         self.exposures[node].restart(filtered=filtered)
-        self._starts_filtered[node] = filtered
         if self._rejects_rings:
             argv = disk_faults.without_rings(argv)
         if not filtered:
@@ -172,7 +172,7 @@ class LocalMachines(Machines):
                 exposure.inspected |= new
                 signals = await run_shielded(asyncio.to_thread(interrupting_signals, new))
                 exposure.signals = signals.union(exposure.signals or ())
-            if self._starts_filtered.get(node) or disk_faults.cannot_attach():
+            if exposure.starts_filtered or disk_faults.cannot_attach():
                 return
             attached: set[int] = set()
             for _ in range(ATTACH_ROUNDS):

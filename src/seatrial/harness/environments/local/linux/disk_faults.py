@@ -25,7 +25,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.machine_faults import HeldCall, PowerCut
 from seatrial.harness.environments.containers.paths import mounts_of
 from seatrial.harness.environments.local.interruptions import Interruption
@@ -132,6 +132,11 @@ def has_opaque_rings() -> bool:
 def without_rings(argv: Sequence[str]) -> list[str]:
     """Return a command that runs `argv` as if the kernel had no io_uring. This does not slow the program."""
     return [*PYTHON, seccomp_exec.__file__, seccomp_exec.WITHOUT_RINGS, *argv]
+
+
+def is_launcher_failure(exited: NodeExited) -> bool:
+    """Return whether the script that installs the filter has failed, so that the node's program never ran."""
+    return exited.exit_status == seccomp_exec.FAILURE_STATUS and seccomp_exec.FAILURE_PREFIX in exited.log_tail
 
 
 def _supervisor_command(descriptors: Sequence[int]) -> list[str]:

@@ -85,6 +85,9 @@ SCOPES = {
     "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),
 }
 WITHOUT_RINGS = "without-rings"
+# If this script fails, it exits with this status and a message with this prefix, so that the program is not blamed.
+FAILURE_STATUS = 125
+FAILURE_PREFIX = "seatrial's launcher: "
 
 AUDIT_ARCH = 0xC00000B7 if IS_ARM64 else 0xC000003E
 LOAD, JUMP_IF_EQUAL, JUMP_IF_AT_LEAST, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x35, 0x45, 0x06
@@ -160,14 +163,17 @@ def _install(steps: bytes, count: int, flags: int) -> int:
 
 def main(arguments: list[str]) -> None:
     if arguments[0] == WITHOUT_RINGS:
-        _reject_rings()
+        try:
+            _reject_rings()
+        except OSError as error:
+            sys.exit(_report(f"cannot disable io_uring: {error.strerror}"))
         _execute(arguments[1:])
     descriptor, node, scope, *command = arguments
     supervisor = _socket.socket(fileno=int(descriptor))
     try:
         listener = lay(scope)
     except OSError as error:
-        sys.exit(f"cannot install a seccomp filter: {error.strerror}")
+        sys.exit(_report(f"cannot install a seccomp filter: {error.strerror}"))
     try:
         supervisor.sendmsg([node.encode()], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, struct.pack("i", listener))])
     except OSError:
@@ -189,7 +195,13 @@ def _execute(command: list[str]) -> None:
     try:
         os.execvp(command[0], command)
     except OSError as error:
-        sys.exit(f"cannot start {command[0]}: {error.strerror}")
+        sys.exit(_report(f"cannot start {command[0]}: {error.strerror}"))
+
+
+def _report(failure: str) -> int:
+    """Print a failure of this script, and return the exit status."""
+    sys.stderr.write(f"{FAILURE_PREFIX}{failure}\n")
+    return FAILURE_STATUS
 
 
 if __name__ == "__main__":
