@@ -25,6 +25,15 @@ CORRECTED = {
         "test_uncommitted_data_is_not_at_a_follower_that_is_cut_off"
     ],
 }
+# The tests that expect a wording which release 10572d9d changed, as it may. Its own versions of these tests do run.
+REWORDED = {
+    (release, file): [test]
+    for release in ("2e84b85", "aaf3af6")
+    for file, test in {
+        "tests/scenarios/test_bootstrap.py": "test_a_peer_list_that_makes_no_sense_is_refused_with_an_example[1@",
+        "tests/scenarios/test_network_layer.py": "test_nodes_of_two_transports_do_not_meet_and_say_why",
+    }.items()
+}
 
 
 def git(*arguments):
@@ -67,7 +76,7 @@ def test_the_scenarios_pass_unchanged(release, file, tmp_path):
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(tmp_path, filter="data")
     command = [sys.executable, "-m", "pytest", "-q", file]
-    command += [f"--deselect={file}::{name}" for name in CORRECTED.get((release, file), ())]
+    command += [f"--deselect={file}::{name}" for name in (CORRECTED | REWORDED).get((release, file), ())]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
     assert " passed" in done.stdout, done.stdout
