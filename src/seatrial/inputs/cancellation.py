@@ -84,6 +84,13 @@ async def cancel_and_wait(tasks: Iterable[asyncio.Future[Any]]) -> None:
             task.exception()  # otherwise asyncio logs it as never retrieved
 
 
+async def finish_all(works: Iterable[Awaitable[T]]) -> list[T]:
+    """Like `asyncio.gather`, but raise the first error only once all the works have ended."""
+    tasks = [asyncio.ensure_future(work) for work in works]
+    await asyncio.gather(*tasks, return_exceptions=True)
+    return [task.result() for task in tasks]
+
+
 async def run_shielded(work: Coroutine[Any, Any, T]) -> T:
     """Await `work` to its end, and defer any cancellation of the caller until then.
 

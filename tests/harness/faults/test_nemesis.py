@@ -15,7 +15,7 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.links import PROOF
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
@@ -238,6 +238,35 @@ def test_two_faults_can_restart_one_node_at_the_same_moment() -> None:
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("kind", ["kill", "power-failure"])
+def test_a_crash_of_several_nodes_omits_one_that_is_already_down(kind: str) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        if reason := registry.by_name(kind)().unavailable(cluster):
+            pytest.skip(reason)
+        first = planned("kill", 0, 300, (1,), over_budget=True, ordered=True)
+        second = planned(kind, 100, 100, (1, 2), over_budget=True, ordered=True)
+        events = await run(cluster, first, second)
+        assert [event.targets for event in events if event.type == "inject"] == [(1,), (2,)]
+        assert [cluster.node_state(node).incarnation for node in cluster.nodes] == [2, 2, 1]
+
+    with_cluster(scenario, needs=["power"])
+
+
+def test_a_power_failure_that_fails_halfway_leaves_no_node_down() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        fault = registry.by_name("power-failure")()
+        if reason := fault.unavailable(cluster):
+            pytest.skip(reason)
+        await cluster.kill(1)
+        with pytest.raises(ClusterError, match="node 1"):
+            async with injected(fault, cluster, (1, 2), Rng(1)):
+                pass
+        assert cluster.running() == (2, 3)
+        assert cluster.node_state(2).incarnation == 2
+
+    with_cluster(scenario, needs=["power"])
+
+
 def test_a_fault_that_takes_several_nodes_waits_until_so_many_may_be_out() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [planned("pause", duration_ms=500), planned("isolate", at_ms=50, target=Target.HALF)]

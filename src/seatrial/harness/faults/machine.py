@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Annotated, Any, ClassVar, Literal
@@ -31,6 +31,7 @@ from seatrial.harness.faults.base import (
     storm_delay_ms,
 )
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.cancellation import finish_all
 from seatrial.inputs.durations import format_ms
 from seatrial.inputs.fault_traits import Trait
 
@@ -283,6 +284,17 @@ def _require_clock_reads(effect: Effect, reads: int) -> None:
         effect.details.pop("unused", None)
 
 
+@asynccontextmanager
+async def _restarting_after_an_error(cluster: Cluster, nodes: Sequence[int]) -> AsyncIterator[None]:
+    """If the block fails to stop all the nodes, restart those that it has stopped, but none that exited by itself."""
+    exits_before = {node: cluster.exits_of(node) for node in nodes if cluster.node_state(node).state != "down"}
+    try:
+        yield
+    except ClusterError:
+        await start_again(cluster, [node for node, exits in exits_before.items() if cluster.exits_of(node) == exits])
+        raise
+
+
 class PowerFailure(Fault):
     """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
@@ -295,7 +307,8 @@ class PowerFailure(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         before = {node: cluster.node_state(node).incarnation for node in nodes}
-        cut = await cluster.machines.cut_power(nodes, self.written_back_s)
+        async with _restarting_after_an_error(cluster, nodes):
+            cut = await cluster.machines.cut_power(nodes, self.written_back_s)
         effect = Effect(counted=cut.counted, bit=... if cut.observed else False)
         if cut.saw_no_writes:
             _note_unused(effect, "the targets wrote to no file in their data directories")
@@ -318,7 +331,8 @@ class Ext4PowerFailure(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
-        effect.counted["files_changed"] = await cluster.machines.power_off_images(nodes)
+        async with _restarting_after_an_error(cluster, nodes):
+            effect.counted["files_changed"] = await cluster.machines.power_off_images(nodes)
         effect.counted["file_systems_recovered"] = len(nodes)
         yield effect
         await start_again(cluster, nodes)
@@ -337,9 +351,9 @@ class BitFlip(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"{self.name} in the files of {node_names(nodes)}")
-        await asyncio.gather(*(cluster.kill(node) for node in nodes))
         damages = {}
         try:
+            await finish_all(map(cluster.kill, nodes))
             for node in nodes:
                 damages[node] = cluster.machines.damage(node, self.files, rng, cut=self.cut)
             effect.counted["files_damaged"] = len(damages)

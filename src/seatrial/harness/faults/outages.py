@@ -11,6 +11,7 @@ from collections.abc import Callable
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Fault, NoTarget, choose_nodes
+from seatrial.harness.faults.episodes import is_crash
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.targets import budget_of
 
@@ -61,6 +62,8 @@ class Outages:
             if fault.takes_out and not planned.ordered and planned.when is None:
                 await self._others_healed(planned)
             targets = await choose_nodes(planned.target, self._cluster, rng)
+            if is_crash(planned):  # A node that is down cannot crash, and waiting for it would delay the others' crash.
+                targets = tuple(node for node in targets if not self._is_down(node)) or targets
             # Avoid nodes that are already unavailable, because the fault would have no effect. Explicitly named nodes
             # are always used.
             while isinstance(planned.target, str) and not fault.takes_out and self._lost().issuperset(targets):
@@ -136,6 +139,9 @@ class Outages:
                 raise NoTarget(f"nodes {sorted(self._lost())} were still down when the fault's wait for them timed out")
             await asyncio.sleep(POLL_S)
         return room
+
+    def _is_down(self, node: int) -> bool:
+        return self._cluster.node_state(node).state == "down"
 
     def _lost(self) -> set[int]:
         """Return the nodes that are not running or are made unavailable by an active fault."""

@@ -23,6 +23,7 @@ from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.faults.base import Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.cancellation import finish_all
 from seatrial.inputs.fault_traits import Trait
 
 FIRST_LEADER_S = 10.0
@@ -55,7 +56,7 @@ class Kill(Fault):
         ended: list[ExitReport] = []
         effect = Effect()
         try:
-            ended += await asyncio.gather(*(self.end(cluster, node) for node in nodes))
+            ended += await finish_all(self.end(cluster, node) for node in nodes)
             yield effect
         finally:
             try:
@@ -141,7 +142,7 @@ class Pause(Fault):
         effect = Effect()
         started = asyncio.get_running_loop().time()
         try:
-            await asyncio.gather(*(cluster.pause(node) for node in nodes))
+            await finish_all(map(cluster.pause, nodes))
             yield effect
         finally:
             # Read the state at the end, to show that the process stayed stopped throughout.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import math
 import os
@@ -27,6 +26,7 @@ from seatrial.harness.cluster.machine_faults import (
 from seatrial.harness.environments.exact import holds
 from seatrial.harness.environments.exact.control import DiskSetting, Request, control
 from seatrial.harness.environments.exact.power import lose_writes
+from seatrial.inputs.cancellation import finish_all
 
 SUPPORTED: Final = ("calls", "clocks", "disks", "files", "power")
 DRIFT_PPM_MIN: Final = -999_999
@@ -163,7 +163,7 @@ class ExactMachines(Machines):
 
     async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
         written_back_at_ns = control(Request.ELAPSED) - round(written_back_s * 1e9)
-        await asyncio.gather(*map(self._kill, nodes))
+        await finish_all(map(self._kill, nodes))
         counted, notes = Counter[str](), []
         for node in nodes:
             seen = control(Request.TRACK_WRITES, node) - self._writes_seen[node]

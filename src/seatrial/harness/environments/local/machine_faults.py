@@ -44,7 +44,7 @@ from seatrial.harness.environments.local.linux.signal_handlers import interrupti
 from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.environments.local.process import Processes
 from seatrial.harness.environments.local.process_tree import family
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.inputs.cancellation import finish_all, run_shielded
 
 WATCHED: Final = {"disks", "calls", "power"}  # The capabilities that need the seccomp supervisor.
 ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being attached.
@@ -260,7 +260,7 @@ class LocalMachines(Machines):
                 if (mapped := disk_faults.mapped_files(family(self._pid(node)), self._data(node)))
             ]
             written_back_at = time.monotonic() - written_back_s
-            await asyncio.gather(*(self._kill(node) for node in nodes))
+            await finish_all(map(self._kill, nodes))
         except ClusterError:
             for node in nodes if "power" not in self._needs else ():
                 await disks.lose_writes(node, None)
@@ -284,7 +284,7 @@ class LocalMachines(Machines):
     async def power_off_images(self, nodes: Sequence[int]) -> int:
         self.check("images")
         assert self.images is not None
-        await asyncio.gather(*(self._kill(node) for node in nodes))
+        await finish_all(map(self._kill, nodes))
         if self._disks:
             for node in nodes:
                 await self._disks.lose_writes(node, None)  # This closes the files, so they can be unmounted.
