@@ -1,7 +1,10 @@
 """Storms find the classic mistakes in a small Raft, and nothing in its sound variants."""
 
+import json
 import shutil
 import subprocess
+import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -77,11 +80,24 @@ def test_the_first_trial_of_a_default_search_finds_one_of_all_mistakes(raft, res
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_default_search_finds_each_mistake(raft, result_of, mistake):
-    assert result_of("search", *raft(mistake), "--repeat", 24, "--jobs", 2)["findings"]
+def test_a_default_search_finds_each_mistake(raft, tmp_path, mistake):
+    """The search is interrupted at its first finding, because shrinking and further trials take many times as long."""
+    words = ["search", *raft(mistake), "--repeat", 24, "--out", tmp_path / "out"]
+    summary = tmp_path / "out" / "search.json"
+
+    def findings():
+        return json.loads(summary.read_text())["findings"] if summary.exists() else []
+
+    with subprocess.Popen([sys.executable, "-m", "seatrial", *map(str, words)]) as search:
+        try:
+            while search.poll() is None and not findings():
+                time.sleep(0.5)
+        finally:
+            search.terminate()
+    assert findings()
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("variant", ["none", "late-noop"])
 def test_a_default_search_passes_a_sound_raft(raft, result_of, variant):
-    assert result_of("search", *raft(variant), "--repeat", 12, "--jobs", 2)["validity"] == "VALID"
+    assert result_of("search", *raft(variant), "--repeat", 12)["validity"] == "VALID"
