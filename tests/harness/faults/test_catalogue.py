@@ -23,7 +23,7 @@ def plan_of_run(kinds, seed):
 
 
 def plan_of_search(kinds, seed):
-    return plan_of(draw_rounds(parse_kinds(kinds), SETTING, Rng(seed), count=20, has_sites=True))
+    return plan_of(draw_rounds(parse_kinds(kinds), SETTING, Rng(seed), count=20))
 
 
 @pytest.mark.slow

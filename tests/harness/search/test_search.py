@@ -9,10 +9,9 @@ import pytest
 from seatrial.cli.parser import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.faults.catalogue import Catalogue
+from seatrial.harness.faults.chains import STEP_WEIGHTS, Chains
 from seatrial.harness.faults.episodes import Episode, Setting
 from seatrial.harness.faults.plan import Choice, FaultPlan, PlannedFault
-from seatrial.harness.faults.shapes import STEP_WEIGHTS
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.contention import NAME as CONTENTION
@@ -153,12 +152,14 @@ def test_a_logged_programming_error_is_shown_and_kept_but_is_no_finding(tmp_path
     assert "logged   NullPointerException (nodes/2/stderr.log:2)" in format_summary("store", result)
 
 
-def test_every_shape_is_a_valid_episode_of_the_requested_faults():
+def test_every_chain_is_a_valid_episode_of_the_requested_faults():
     for seed in range(60):
         rng = Rng(seed)
         kinds = rng.sample([fault.name for fault in STEP_WEIGHTS], rng.integer(1, len(STEP_WEIGHTS)))
-        setting = Setting(nodes=rng.integer(2, 5), duration_range_us=(1000, rng.choice((3000, 6_000_000))))
-        rounds = [entry.draw() for entry in Catalogue(list(map(Choice, kinds)), setting, seed % 2).shapes(rng)]
+        durations_us = (1000, rng.choice((3000, 6_000_000)))
+        setting = Setting(nodes=rng.integer(2, 5), duration_range_us=durations_us, has_engine=seed % 2 == 0)
+        chains = Chains(list(map(Choice, kinds)), setting, rng)
+        rounds = [chains.draw() for _ in range(10)]
         plan = FaultPlan.from_data(plan_of(rounds).to_data())
         plan.require_nodes(setting.nodes)
         assert len(plan.episodes()) == len(rounds)

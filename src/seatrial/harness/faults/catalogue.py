@@ -1,6 +1,6 @@
 """The one catalogue of episodes. `run`, `search` and pytest differ only in how they draw from it.
 
-It has the obligations, storms, the random episodes of `episodes.Composer`, and the shapes of `shapes.Shapes`.
+It has the obligations, storms, the random episodes of `episodes.Composer`, and the chains of `chains.Chains`.
 
 Invariant: an episode has only the requested faults, and a fault that was requested with a target has that target.
 """
@@ -8,20 +8,19 @@ Invariant: an episode has only the requested faults, and a fault that was reques
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.harness.faults.chains import Chains
 from seatrial.harness.faults.episodes import Composer, Episode, Setting, name_of, untargeted
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.obligations import Obligation, is_abrupt_crash, obligations_of, with_power_cuts
-from seatrial.harness.faults.plan import Choice, PlannedFault
+from seatrial.harness.faults.plan import Choice
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.service_groups import alone, moved, suits_services
-from seatrial.harness.faults.shapes import Shapes
 from seatrial.harness.faults.storm_draws import draw_storm, storm_kinds
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -30,20 +29,11 @@ CRASH_OF_ALL_CHANCE: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
-    """A kind of episode. Each call of `draw` returns another one."""
-
-    name: str
-    draw: Callable[[], Episode]
-
-
-@dataclass(frozen=True, slots=True)
 class Catalogue:
-    """The episodes that the requested faults and the cluster allow. `has_sites` is whether threads can be held."""
+    """The episodes that the requested faults and the cluster allow."""
 
     choices: Sequence[Choice]
     setting: Setting
-    has_sites: bool = False
 
     def obligations(self, seed: int) -> list[Obligation]:
         """Return the episodes that a complete plan must include, the strongest first.
@@ -51,14 +41,6 @@ class Catalogue:
         Raises ValueError if the cluster does not support a fault.
         """
         return obligations_of(self.choices, self.setting, seed)
-
-    def shapes(self, rng: Rng) -> list[Entry]:
-        """Return an entry for each possible shape, which is an episode of overlapping faults.
-
-        A shape that should be drawn more often occurs more than once.
-        """
-        shapes = Shapes(self.choices, self.setting, rng, has_sites=self.has_sites).possible()
-        return [Entry(name_of(shape), partial(_episode_of, shape)) for shape in shapes]
 
     @property
     def storm_kinds(self) -> list[str]:
@@ -115,16 +97,14 @@ class Catalogue:
         rng = Rng(seed).child("catalogue")
         episodes = {obligation.episode.name: obligation.episode for obligation in self.obligations(seed)}
         for compose in Composer(self.choices, self.setting, rng).compounds():
-            episodes[name_of(compose)] = _episode_of(compose)
-        for entry in self.shapes(rng):
-            episodes[entry.name] = entry.draw()
+            episodes[name_of(compose)] = Episode(name=name_of(compose), faults=compose())
+        chains = Chains(self.choices, self.setting, rng)
+        if chains.are_possible:
+            chain = chains.draw()
+            episodes[chain.name] = chain
         if self.storm_kinds:
             storm = self.storm(rng.child("storm"))
             episodes[storm.name] = storm
         if name not in episodes:
             raise ValueError(unknown_name_message("episode", name, episodes))
         return episodes[name]
-
-
-def _episode_of(compose: Callable[[], Sequence[PlannedFault]]) -> Episode:
-    return Episode(name=name_of(compose), faults=compose())

@@ -17,7 +17,7 @@ from msgspec import structs
 
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.faults.shapes import STEP_WEIGHTS
+from seatrial.harness.faults.chains import STEP_WEIGHTS
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.search.causes import Cause, story_of
 from seatrial.harness.search.findings import Examination, Failure, Harm, Symptom

@@ -11,45 +11,43 @@ from itertools import cycle, islice
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.catalogue import Catalogue, Entry
+from seatrial.harness.faults.catalogue import Catalogue
+from seatrial.harness.faults.chains import STEP_WEIGHTS, Chains, repeated_by_weight
 from seatrial.harness.faults.episodes import Episode, Setting, in_sequence
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import Choice, FaultPlan, Load
 from seatrial.harness.faults.registry import built_in_of
-from seatrial.harness.faults.shapes import STEP_WEIGHTS, repeated_by_weight
 from seatrial.harness.faults.targets import Target
 
-OTHER_KINDS: Final = 2  # A trial has this many of the faults that no shape uses.
+OTHER_KINDS: Final = 2  # A trial has this many of the faults that no chain uses.
 # The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
 TRIAL_SHARES: Final = {PowerFailure: 0.4, Maintenance: 0.7}
-SPECIAL_OBLIGATIONS: Final = 2  # in each trial, of those that no shape resembles
+SPECIAL_OBLIGATIONS: Final = 2  # in each trial, of those that no chain resembles
 EARLY_SHARE: Final = 0.25
 EPISODE_CHANCE: Final = 0.1
 PAUSE_US: Final = 10_000  # between two rounds
 
 
-def draw_rounds(
-    choices: Sequence[Choice], setting: Setting, rng: Rng, *, count: int, has_sites: bool, turn: int = 0
-) -> list[Episode]:
+def draw_rounds(choices: Sequence[Choice], setting: Setting, rng: Rng, *, count: int, turn: int = 0) -> list[Episode]:
     """Return `count` random rounds, which use a random subset of the requested faults.
 
     There are three sorts of round:
-    - Most are shapes: patterns in which faults overlap.
-    - A few have one of the faults that no shape can use. `turn`, the trial's number, rotates through those faults.
+    - Most are chains, in which each fault hits the system while it reacts to an earlier one.
+    - A few have one of the faults that no chain can use. `turn`, the trial's number, rotates through those faults.
     - A few are obligations: the basic tests of an ordinary run, such as a kill of the leader.
     """
     if not (choices and count):
         return []
-    usable_in_shapes = list(dict.fromkeys(choice for choice in choices if built_in_of(choice.kind) in STEP_WEIGHTS))
-    others = _others_of_turn([choice for choice in choices if choice not in usable_in_shapes], turn)
-    for_shapes = _omit_some_faults(usable_in_shapes, rng)
-    obligations = _obligations(Catalogue([*for_shapes, *others], setting), rng.child("obligations"))
+    usable_in_chains = list(dict.fromkeys(choice for choice in choices if built_in_of(choice.kind) in STEP_WEIGHTS))
+    others = _others_of_turn([choice for choice in choices if choice not in usable_in_chains], turn)
+    for_chains = _omit_some_faults(usable_in_chains, rng)
+    obligations = _obligations(Catalogue([*for_chains, *others], setting), rng.child("obligations"))
     rounds_of_others = [Catalogue([choice], setting).random_episode(choice, rng) for choice in others]
     late_rounds = [*obligations, *rounds_of_others][:count]  # These run late, because a failure can end the trial.
-    catalogue = Catalogue(repeated_by_weight(for_shapes) or others, setting)
-    shapes = Catalogue(for_shapes, setting, has_sites).shapes(rng)
-    main_rounds = [_draw_main_round(shapes, catalogue, rng) for _ in range(count - len(late_rounds))]
+    catalogue = Catalogue(repeated_by_weight(for_chains) or others, setting)
+    chains = Chains(for_chains, setting, rng)
+    main_rounds = [_draw_main_round(chains, catalogue, rng) for _ in range(count - len(late_rounds))]
     return _in_random_order(main_rounds, late_rounds, rng)
 
 
@@ -62,15 +60,15 @@ def _omit_some_faults(choices: list[Choice], rng: Rng) -> list[Choice]:
     return [choice for choice in choices if built_in_of(choice.kind) not in omitted] or choices
 
 
-def _draw_main_round(shapes: Sequence[Entry], catalogue: Catalogue, rng: Rng) -> Episode:
-    """Return a round of a random shape, or occasionally a plain episode of the catalogue."""
+def _draw_main_round(chains: Chains, catalogue: Catalogue, rng: Rng) -> Episode:
+    """Return a chain, or occasionally a plain episode of the catalogue."""
     plain = catalogue.random_episode(rng.choice(catalogue.choices), rng)
-    if not shapes:
+    if not chains.are_possible:
         return plain
     # A series of faults that each await a syscall would spend most of its time waiting, because the clients are idle.
     if rng.chance(EPISODE_CHANCE) and not _has_several_syscall_triggers(plain):
         return plain
-    return rng.choice(shapes).draw()
+    return chains.draw()
 
 
 def _has_several_syscall_triggers(episode: Episode) -> bool:

@@ -230,8 +230,7 @@ class Space:
         if has_storms:
             main = [catalogue.storm(rng.child(f"storm {n}")) for n in range(STORMS)]
         else:
-            has_sites = trial.runs_in.has_engine
-            main = draw_rounds(choices, setting, rng.child("rounds"), count=ROUNDS, has_sites=has_sites, turn=number)
+            main = draw_rounds(choices, setting, rng.child("rounds"), count=ROUNDS, turn=number)
         extreme = absence(settings.extreme, catalogue, RATE, rng.child("extreme"))
         has_large_values = trial.value_size != self.base.value_size
         if extreme and (has_large_values or settings.extreme is Extreme.BACKLOG):
