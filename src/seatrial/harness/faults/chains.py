@@ -210,7 +210,8 @@ class Chains:
         others = tuple(node for node in running if node not in same) or running
         another = (rng.choice(others),)
         if has_trigger:
-            return rng.choice((another, Target.TRIGGER, Target.TRIGGER))
+            triggered_targets: list[Aim] = [another, Target.TRIGGER, Target.TRIGGER]
+            return rng.choice(triggered_targets)
         targets: list[Aim] = [another, others, tuple(sorted({*another, *same}))]
         if self._setting.tells_leader:
             targets.append(Target.LEADER)
