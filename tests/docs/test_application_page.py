@@ -27,4 +27,6 @@ def test_an_application_that_commits_before_it_has_processed_is_found(tmp_path: 
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_shop.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200)
     assert done.returncode == 1 and "CheckFailed: application: INVALID" in done.stdout, done.stdout[-3000:]
-    assert "has no output, although the application has moved past it" in done.stdout
+    # An order is lost only if a kill falls inside a batch. Otherwise the early commit is reported.
+    symptoms = ("has no output, although the application has moved past it", "was committed before it had its output")
+    assert any(symptom in done.stdout for symptom in symptoms), done.stdout[-3000:]

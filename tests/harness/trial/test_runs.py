@@ -205,6 +205,8 @@ def test_an_etcd_without_the_bug_is_valid(tmp_path: Path) -> None:
     if shutil.which("etcd") is None:
         pytest.skip("no etcd on PATH: install Debian's etcd-server")
     version = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout.split()[2]
+    if version in ("3.5.0", "3.5.1", "3.5.2"):
+        pytest.skip(f"the etcd on PATH is {version}, which has the bug")
     status, verdict = run(
         tmp_path / "run", "--system", "etcd", "--etcd-version", version, "--workload", "kv-txn", "--faults", "kill",
         "--duration", "6s", "--seed", "5", "--clients", "6",
