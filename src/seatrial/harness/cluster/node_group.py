@@ -5,16 +5,14 @@ Invariant: a call returns only when its effect has been observed, or raises with
 
 from __future__ import annotations
 
-import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Iterable
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.node import Node
+from seatrial.inputs.cancellation import finish_all
 
-T = TypeVar("T")
 TERMINATE_TIMEOUT_S = 10.0
 
 
@@ -166,20 +164,20 @@ class NodeGroup(ABC):
             NodeExited: The node exited during startup. The error includes the end of its log.
             DeadlineExceeded: The node was not ready in time.
         """
-        await _each(self.start(node, timeout) for node in self.all_nodes if self.node_state(node).state == "down")
+        await finish_all(self.start(node, timeout) for node in self.all_nodes if self.node_state(node).state == "down")
 
     async def kill_all(self) -> tuple[ExitReport, ...]:
         """Kill all nodes that are up, concurrently."""
-        return await _each(self.kill(node) for node in self._up())
+        return tuple(await finish_all(self.kill(node) for node in self._up()))
 
     async def terminate_all(self, timeout: float = TERMINATE_TIMEOUT_S) -> tuple[ExitReport, ...]:
-        return await _each(self.terminate(node, timeout) for node in self._up())
+        return tuple(await finish_all(self.terminate(node, timeout) for node in self._up()))
 
     async def pause_all(self) -> None:
-        await _each(self.pause(node) for node in self.running())
+        await finish_all(self.pause(node) for node in self.running())
 
     async def resume_all(self) -> None:
-        await _each(self.resume(node) for node in self.all_nodes if self.node_state(node).state == "paused")
+        await finish_all(self.resume(node) for node in self.all_nodes if self.node_state(node).state == "paused")
 
     async def restart_all(self, timeout: float | None = None) -> None:
         """Terminate all nodes, then start all.
@@ -199,12 +197,3 @@ class NodeGroup(ABC):
 
     def _last_seen(self) -> dict[int, str]:
         return {node: self._seen(node) for node in self.all_nodes}
-
-
-async def _each(actions: Iterable[Awaitable[T]]) -> tuple[T, ...]:
-    """Run the actions concurrently to completion, then raise the first error, if any."""
-    results = await asyncio.gather(*actions, return_exceptions=True)
-    for result in results:
-        if isinstance(result, BaseException):
-            raise result
-    return tuple(result for result in results if not isinstance(result, BaseException))
