@@ -166,6 +166,14 @@ def test_every_chain_is_a_valid_episode_of_the_requested_faults():
         assert {fault.build().name for fault in plan.faults} <= set(kinds)
 
 
+def test_chains_open_with_each_maintenance_operation_and_name_it():
+    setting = Setting(nodes=3, duration_range_us=(1000, 6_000_000), has_engine=True, maintenance=("compact", "flush"))
+    chains = Chains([Choice("kill"), Choice("maintenance")], setting, Rng(1))
+    faults = [fault for _ in range(100) for fault in chains.draw().faults if fault.kind == "maintenance"]
+    assert {fault.build().operation for fault in faults} == {"compact", "flush"}
+    assert {fault.build().operation for fault in faults if fault.duration_us == 1} == {"compact", "flush"}
+
+
 def test_documented_behavior_is_skipped_but_does_not_earn_valid(tmp_path):
     campaign = Campaign(kinds=["kill"])
     assert add(campaign, tmp_path, documented=["by design"])["validity"] == "UNKNOWN"

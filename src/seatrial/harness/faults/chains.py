@@ -56,6 +56,7 @@ STEP_WEIGHTS: Final[Mapping[type[Fault], int]] = {
     TransferLeadership: 1,
 }
 OPERATIONS: Final = (Maintenance, TransferLeadership)
+OPERATION_OPENINGS_MAX: Final = 3  # Otherwise a system with many operations would rarely get the other openings.
 STEP_COUNTS: Final = (1, 2, 2, 3, 3)  # after the opening
 SITES: Final = ("file", "file", "file", "file", "clock", "clock", "send", "receive", "log")
 FILE_CALLS: Final[Sequence[FileCall]] = ("sync", "write", "any")
@@ -132,23 +133,31 @@ class Chains:
         return Episode(name=NAME, faults=[replace(fault, at_us=fault.at_us - first_us) for fault in faults])
 
     def _openings(self) -> list[Callable[[], PlannedFault]]:
-        """Return the openings that the faults and the cluster allow."""
+        """Return the openings that the faults and the cluster allow. Each operation has one, since its code differs."""
         has_outages = self._setting.nodes > 1 and bool(self._choices_that(_is_outage))
         is_possible = {
             self._disturbed_requests: True,
-            self._operation: bool(self._choices_that(_is_operation)),
             self._restart: bool(self._choices_that(is_crash)),
             self._absence_of_any_node: has_outages,
             self._absence_of_the_leader: has_outages and self._setting.tells_leader,
         }
-        return [opening for opening, possible in is_possible.items() if possible]
+        openings: list[Callable[[], PlannedFault]] = [opening for opening, possible in is_possible.items() if possible]
+        return openings + [self._operation] * min(len(self._operations()), OPERATION_OPENINGS_MAX)
+
+    def _operations(self) -> list[Choice]:
+        """Return the requested operations. `maintenance` occurs once for each of the system's operations."""
+        operations = []
+        for choice in dict.fromkeys(self._choices_that(_is_operation)):
+            variants = len(self._setting.maintenance) if choice.is_a(Maintenance) else 1
+            operations += [choice] * max(variants, 1)
+        return operations
 
     def _disturbed_requests(self) -> PlannedFault:
         choice = self._rng.choice(self._choices)
         return self._triggered(self._planned(choice, self._any_node(), self._short_us()))
 
     def _operation(self) -> PlannedFault:
-        choice = self._rng.choice(self._choices_that(_is_operation))
+        choice = self._rng.choice(self._operations())
         return self._planned(choice, self._any_node(), duration_us=1)  # It ends when the system has responded.
 
     def _restart(self) -> PlannedFault:
@@ -233,6 +242,9 @@ class Chains:
             target = target[:1]
         has_fixed_target = choice.target is not None or by_name(choice.kind).targets == (Target.ALL,)
         fault = replace(fault, duration_us=duration_us, target=fault.target if has_fixed_target else target)
+        if by_name(choice.kind) is Maintenance and self._setting.maintenance:  # A finding then names the operation.
+            operation = self._rng.choice(self._setting.maintenance)
+            fault = replace(fault, settings={**fault.settings, "operation": operation})
         return without_delivery(fault) if self._rng.chance(DROP_CHANCE) else fault
 
     def _triggered(self, fault: PlannedFault) -> PlannedFault:

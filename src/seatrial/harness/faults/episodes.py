@@ -62,6 +62,7 @@ class Setting:
         survives_on_all_nodes: Those of `TOTAL_CRASHES` that may hit a majority or all of the nodes at once.
         service_groups: The further groups of a Compose project. Each has the names of its services by their nodes.
         has_engine: Whether the trial runs under the engine, which sees the nodes' messages and syncs.
+        maintenance: The names of the system's maintenance operations.
     """
 
     nodes: int
@@ -71,6 +72,7 @@ class Setting:
     survives_on_all_nodes: Collection[str] = TOTAL_CRASHES
     service_groups: Sequence[Mapping[int, str]] = ()
     has_engine: bool = False
+    maintenance: Sequence[str] = ()
 
     @property
     def failover_us(self) -> int:

@@ -118,6 +118,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         survives_on_all_nodes=driver.survives_on_all_nodes,
         service_groups=driver.service_groups() if isinstance(driver, ProjectDriver) else (),
         has_engine=trial.runs_in.has_engine,
+        maintenance=tuple(driver.maintenance),
     )
 
 
