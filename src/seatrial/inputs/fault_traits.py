@@ -34,6 +34,8 @@ class Trait(StrEnum):
     WORKS_WHEN_IDLE = "works-when-idle"
 
 
+HALTING: Final = frozenset({Trait.STOPS_PROCESS, Trait.FREEZES_PROCESS})  # With either, the targets do not run.
+
 # The rest of this module reads the records that have no traits: those of releases up to 0.4, and of other tools.
 
 _NAMES_WITH: Final[Mapping[Trait, tuple[str, ...]]] = {

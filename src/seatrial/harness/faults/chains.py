@@ -37,7 +37,7 @@ from seatrial.harness.faults.process import Kill, Pause, Terminate
 from seatrial.harness.faults.registry import built_in_of, by_name
 from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.triggers import Trigger
-from seatrial.inputs.fault_traits import Trait
+from seatrial.inputs.fault_traits import HALTING
 
 Aim = Target | Role | tuple[int, ...]
 
@@ -102,7 +102,7 @@ def _nodes_suspended_at(at_us: int, faults: Sequence[PlannedFault]) -> set[int]:
     """Return the nodes that the faults keep stopped or frozen at this time, apart from those that are returning."""
     nodes: set[int] = set()
     for fault in faults:
-        suspends = fault.has(Trait.STOPS_PROCESS) or fault.has(Trait.FREEZES_PROCESS)
+        suspends = any(map(fault.has, HALTING))
         is_active = fault.at_us - ARMED_US < at_us < end_us([fault]) - ARMED_US
         if suspends and is_active and isinstance(fault.target, tuple):
             nodes.update(fault.target)

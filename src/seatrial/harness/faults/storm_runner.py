@@ -26,7 +26,7 @@ from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Reaction, Storm
 from seatrial.harness.faults.targets import budget_of
-from seatrial.inputs.fault_traits import Trait
+from seatrial.inputs.fault_traits import HALTING, Trait
 
 # These times are in failover times.
 SILENCE_FAILOVERS: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.
@@ -39,7 +39,6 @@ STALL_CHECK_FAILOVERS: Final = 0.2
 # Otherwise its own faults could feed it.
 BURST: Final = 3
 REFILL_FAILOVERS: Final = 0.7
-_SUSPENDING: Final = frozenset({Trait.STOPS_PROCESS, Trait.FREEZES_PROCESS})
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -278,7 +277,7 @@ class StormRunner:
         ongoing = [(strike.fault, strike.nodes) for strike in self._active if not strike.over.is_set()]
         if (fault, nodes) in ongoing:
             return False
-        would_suspend = not _SUSPENDING.isdisjoint(fault.traits)
+        would_suspend = not HALTING.isdisjoint(fault.traits)
         suspended = {node for strike in self._active if _suspends(strike) for node in strike.nodes}
         return not would_suspend or suspended.isdisjoint(nodes)
 

@@ -20,7 +20,7 @@ from seatrial.harness.cluster.links import LinkFault
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.scripted.run_records import Records
 from seatrial.history import FaultEvent
-from seatrial.inputs.fault_traits import Trait
+from seatrial.inputs.fault_traits import HALTING, Trait
 
 Reader = Callable[[], Awaitable[bool | None]]
 # The names that plans and reports use for the proxies' toxics.
@@ -66,7 +66,7 @@ class FaultLog:
 
         Nothing is registered for a fault that stops or freezes a process, because that always takes effect.
         """
-        always_takes_effect = injection.has(Trait.STOPS_PROCESS) or injection.has(Trait.FREEZES_PROCESS)
+        always_takes_effect = any(map(injection.has, HALTING))
         if not always_takes_effect:
             self._readers[injection.id] = injection, read_effect
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.history import FaultEvent
-from seatrial.inputs.fault_traits import Trait
+from seatrial.inputs.fault_traits import HALTING, Trait
 
 
 def missing_effect(
@@ -51,5 +51,5 @@ def objection_to(event: FaultEvent) -> str:
 
 def _halts_at_once(event: FaultEvent) -> bool:
     """Return whether the fault stops or freezes a process without waiting for load, so it takes effect at once."""
-    halts = event.has(Trait.STOPS_PROCESS) or event.has(Trait.FREEZES_PROCESS)
+    halts = any(map(event.has, HALTING))
     return halts and event.has(Trait.WORKS_WHEN_IDLE)
