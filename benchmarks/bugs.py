@@ -82,7 +82,7 @@ BUGS = (
     Bug("pysyncobj-166", "0.3.11", "0.3.12", "commit-index-went-back"),
     Bug("zookeeper-4925", "3.9.3", "3.9.4", f"{LOST}|{DIVERGED}", nodes=5),
     Bug("zookeeper-4394", "3.9.2", "3.9.3", LOGGED),
-    Bug("zookeeper-2332", "3.9.2", "3.9.3", "process-crashed"),
+    Bug("zookeeper-2332", "3.9.2", "3.9.3", "process-crashed .*EOFException"),
     Bug("nats-5684", "2.10.22", "2.10.23", "term-went-back"),
 )
 
@@ -108,8 +108,8 @@ def may_storm(records: Sequence[Record]) -> bool:
 
 
 def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
-    """Return the names of a run's anomalies that the system does not document, and of a logged exception."""
-    names = {symptom.name for symptom in symptoms_of(verdict) if not symptom.documented}
+    """Return the anomalies that the system does not document, each with its error line, and the logged exceptions."""
+    names = {symptom.key for symptom in symptoms_of(verdict) if not symptom.documented}
     names |= {symptom.key.removeprefix(f"{THREAD_DIED} ") for symptom in logged_exceptions(run)}
     if DIVERGED in names and (revision := odd_revision(verdict)):
         # A divergence ends the run, so the last episode has caused it.

@@ -262,3 +262,16 @@ def test_a_storm_spares_a_majority_that_a_checker_may_assume():
     assert len(events) == 4
     assert all(event.majority for event in events)
     assert "the checker mine may assume" in events[-1].evidence["not_tested"]
+
+
+@pytest.mark.parametrize(
+    ("template", "message"),
+    [
+        ("*-*-*:*:*.* [ERROR] raft: failed to get log: index=*", "[ERROR] raft: failed to get log: index=*"),
+        ('{"level":"warn","ts":"*-*-*:*:*.*","caller":"raft.go:*","msg":"leader failed to se', "leader failed to se"),
+        ('voted for * with "msg":"yes"', 'voted for * with "msg":"yes"'),
+        ("* *", "* *"),
+    ],
+)
+def test_a_log_line_that_triggers_a_fault_is_quoted_from_its_message(template, message):
+    assert Cue(CueKind.RARE_LOG, 2, template).sentence == f"node 2 logged: {message}"

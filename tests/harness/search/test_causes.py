@@ -146,6 +146,17 @@ def test_the_story_has_the_faults_the_held_call_the_unusual_lines_and_the_anomal
     ]
 
 
+@pytest.mark.parametrize(("name", "later"), [("process-crashed", []), ("lost-write", ["node 2 logs: goroutine 22"])])
+def test_the_story_omits_the_stack_trace_of_a_crash(name, later):
+    told = failure("kill", name=name, lines=["no such file", "<b>message</b>", "goroutine 22"])
+    assert story_of(told, (), is_minimal=True) == [
+        "kill node 2",
+        "node 2 logs: no such file",
+        *later,
+        "the <b>message</b>",
+    ]
+
+
 @settings(max_examples=20)
 @given(st.lists(st.sampled_from(["kill", "kill@a", "cut@b kill@c"]), max_size=6), st.lists(st.text()), st.booleans())
 def test_a_story_is_short(rounds, lines, is_minimal):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -13,6 +14,8 @@ from seatrial.harness.cluster.status import NodeStatus
 
 RARE_SHARE: Final = 0.1  # The rare log lines together make up at most this share of the cues from logs.
 LINES_MAX: Final = 1000
+_JSON_MESSAGE: Final = re.compile(r'"(?:msg|message)": ?"([^"]+)')  # A template can end before the closing quote.
+_LEADING_TIME: Final = re.compile(r"^[-*/:.,+ ]+(?=.*[A-Za-z])")
 
 
 class CueKind(StrEnum):
@@ -31,12 +34,25 @@ class CueKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Cue:
-    """An event on a node. `what` completes a sentence about that node, and is equal for events of the same sort."""
+    """An event on a node. `what` is equal for events of the same sort: a log line's template, or else a predicate."""
 
     kind: CueKind
     node: int | None = None
     what: str = ""
     peer: int | None = None  # the receiver of a message
+
+    @property
+    def sentence(self) -> str:
+        """The event in words, such as "node 2 became the leader"."""
+        if self.kind in (CueKind.LOG, CueKind.RARE_LOG):
+            return f"node {self.node} logged: {_message_in(self.what)}"
+        return f"node {self.node} {self.what}"
+
+
+def _message_in(template: str) -> str:
+    """Return a log line's template without its masked time, and without the other fields if it is JSON."""
+    found = _JSON_MESSAGE.search(template) if template.startswith("{") else None
+    return found[1] if found else _LEADING_TIME.sub("", template)
 
 
 class Cues:

@@ -58,7 +58,7 @@ async def emit_rare_lines(tails: Mapping[int, LogTail], cues: Cues, silence_s: f
             logged_at.clear()
         for node, tail in tails.items():
             for line in tail.read():
-                cue = Cue(CueKind.LOG, node, f"logged: {_template(line)}")
+                cue = Cue(CueKind.LOG, node, _template(line))
                 if now() - logged_at.get(cue, -math.inf) >= silence_s:
                     cues.emit(cue)
                 logged_at[cue] = now()

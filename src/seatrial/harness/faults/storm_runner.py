@@ -213,7 +213,7 @@ class StormRunner:
         if self._reason_to_spare_majority and not self._is_safe_for_majority(fault, nodes, cue):
             return
         rule.use_token(now, refill_s)
-        cause = f"node {cue.node} {cue.what}" if cue.node else ""
+        cause = cue.sentence if cue.node else ""
         strike = Strike(kind=rule.reaction.kind, fault=fault, nodes=nodes, cause=cause)
         self._start(strike, duration_s=log_uniform(rule.reaction.duration_ms, rule.rng) / 1000)
 

@@ -196,10 +196,24 @@ def _steps(event: FaultEvent) -> list[str]:
 def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:
     """Return the lines that passing runs lack and that the anomaly does not quote, the errors first."""
     lines = [line for template, line in failure.lines.items() if template not in routine]
+    if failure.symptom.harm is Harm.CRASH:
+        lines = _without_trace(lines, failure.symptom.message)
     lines = [line for line in lines if line.text not in failure.symptom.message]
     errors = [line for line in lines if COMPLAINT.search(line.text)]
     others = [line for line in lines if not COMPLAINT.search(line.text)]
     return errors + others
+
+
+def _without_trace(lines: Sequence[LogLine], crash_message: str) -> list[LogLine]:
+    """Omit the lines that a node logged after the error that `crash_message` quotes. They are its stack trace."""
+    crashed_nodes: set[str] = set()
+    kept = []
+    for line in lines:
+        if line.node not in crashed_nodes:
+            kept.append(line)
+        if crash_message.endswith(line.text):
+            crashed_nodes.add(line.node)
+    return kept
 
 
 def _shortened(text: str) -> str:

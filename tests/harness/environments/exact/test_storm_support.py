@@ -33,7 +33,7 @@ async def test_messages(cluster):
         with cluster.cues.listening(cues.append):
             assert list(map(sorted, await exchange(cluster))) == [list(range(200))] * 2
     assert [(cue.kind, cue.node, cue.peer, cue.what) for cue in cues] == [
-        ("log", 1, None, "logged: sending * messages"),
+        ("log", 1, None, "sending * messages"),
         ("message", 1, 2, "sent a message after a silence"),
     ]
 

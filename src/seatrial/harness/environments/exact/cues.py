@@ -14,7 +14,7 @@ from seatrial.harness.environments.exact.control import Request, control
 
 RECORD: Final = struct.Struct("3I244s")
 RECORDS_PER_READ: Final = 64
-KINDS: Final = ((CueKind.MESSAGE, "{}"), (CueKind.LOG, "logged: {}"), (CueKind.SYNC, "began to sync {}"))
+KINDS: Final = ((CueKind.MESSAGE, "{}"), (CueKind.LOG, "{}"), (CueKind.SYNC, "began to sync {}"))
 
 
 @asynccontextmanager
