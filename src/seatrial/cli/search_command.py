@@ -231,6 +231,7 @@ class _Search:
         tried_all_candidates = self._try_smaller_trials(finding)
         is_minimal = tried_all_candidates and _can_be_shown_minimal(finding.failure.rounds)
         self._campaign.settle(finding, is_minimal=is_minimal)
+        self.save(UNFINISHED)  # A merge has deleted the run of one finding, which search.json still names.
         for directory in self._root.glob("retry-*"):
             with suppress(OSError):  # A directory that holds a finding's example is not empty, and stays.
                 directory.rmdir()
