@@ -43,8 +43,8 @@ TRIALS_PER_SEED = 10_000
 JVM_FACTOR = 3
 LOST = "lost|nonlinearizable"
 DIVERGED = "replica-divergence"
-AHEAD = "a higher revision"  # One replica of etcd differs from the others in this way.
-BEHIND = "a lower revision"
+AHEAD = "a replica ahead"  # of the majority, in etcd's revision or in ZooKeeper's number of znodes
+BEHIND = "a replica behind"
 CRASHES = {"kill", "kill-all", "power-failure", "restart", "terminate"}
 LOGGED = "NullPointerException.* hdr "  # No checker reports this, so the run can be VALID.
 
@@ -80,7 +80,7 @@ BUGS = (
     Bug("etcd-20271", "3.5.21", "3.5.23", f"process-crashed|{LOST}"),
     Bug("pysyncobj-201", "0.3.15", "0.3.16", f"{LOST}|{DIVERGED}"),
     Bug("pysyncobj-166", "0.3.11", "0.3.12", "commit-index-went-back"),
-    Bug("zookeeper-4925", "3.9.3", "3.9.4", f"{LOST}|{DIVERGED}", nodes=5),
+    Bug("zookeeper-4925", "3.9.3", "3.9.4", f"{LOST}|{BEHIND}", nodes=5),
     Bug("zookeeper-4394", "3.9.2", "3.9.3", LOGGED),
     Bug("zookeeper-2332", "3.9.2", "3.9.3", "process-crashed .*EOFException"),
     Bug("nats-5684", "2.10.22", "2.10.23", "term-went-back"),
@@ -111,20 +111,20 @@ def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
     """Return the anomalies that the system does not document, each with its error line, and the logged exceptions."""
     names = {symptom.key for symptom in symptoms_of(verdict) if not symptom.documented}
     names |= {symptom.key.removeprefix(f"{THREAD_DIED} ") for symptom in logged_exceptions(run)}
-    if DIVERGED in names and (revision := odd_revision(verdict)):
+    if DIVERGED in names and (difference := odd_replica(verdict)):
         # A divergence ends the run, so the last episode has caused it.
         kinds = {"crashes" if kind in CRASHES else kind for kind in last_faults(run, verdict)}
-        names.add(f"{revision} after {' and '.join(sorted(kinds & {'crashes', 'maintenance'}))}")
+        names.add(f"{difference} after {' and '.join(sorted(kinds & {'crashes', 'maintenance'}))}")
     return sorted(names)
 
 
-def odd_revision(verdict: Mapping[str, Any]) -> str:
-    """Return how the revision of etcd's diverged replica compares with the majority's, or "" if none differs."""
+def odd_replica(verdict: Mapping[str, Any]) -> str:
+    """Return how the count in a diverged replica's digest compares with the majority's, or "" if none differs."""
     reasons = " ".join(checker["reason"] for checker in verdict["checkers"])
-    revisions = sorted(map(int, re.findall(r"'revision (\d+) hash", reasons)))
-    if len(set(revisions)) < 2:
+    counts = sorted(map(int, re.findall(r"'(?:revision )?(\d+) (?:hash|znodes)", reasons)))
+    if len(set(counts)) < 2:
         return ""
-    return AHEAD if revisions[-1] > statistics.median(revisions) else BEHIND
+    return AHEAD if counts[-1] > statistics.median(counts) else BEHIND
 
 
 def last_faults(run: RunDirectory, verdict: Mapping[str, Any]) -> set[str]:
