@@ -130,6 +130,21 @@ def test_shrinking_ends_with_the_faults_that_matter():
     assert size_of(rounds) == Size(faults=2, storms_us=0, triggers=1, power_failures=0, rounds=2)
 
 
+@pytest.mark.parametrize("place", [0, 9])
+def test_a_long_round_is_shrunk_to_its_one_cause_in_few_attempts(place):
+    kinds = ["kill"] * 9
+    kinds.insert(place, "disk-full")
+    rounds, attempts = failure(" ".join(kinds)).rounds, []
+
+    def fails(plan):
+        attempts.append(plan)
+        return any(fault.kind == "disk-full" for fault in plan[-1].faults)
+
+    while smaller := next(filter(fails, candidates(rounds, may_kill=True)), None):
+        rounds = smaller
+    assert size_of(rounds).faults == 1 and len(attempts) <= 6
+
+
 def test_a_frequent_cause_is_avoided_until_it_is_rare():
     campaign = searched(failure("maintenance kill"))
     for _ in range(3):

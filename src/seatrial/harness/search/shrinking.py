@@ -109,6 +109,7 @@ def candidates(rounds: Rounds, *, may_kill: bool) -> list[Rounds]:
     else:
         plans = list(_fewer_rounds(rounds))
         if is_short(rounds):
+            plans += _halved(rounds)
             plans += _plainer(rounds, may_kill)
     return [plan for plan in plans if plan and size_of(plan) < size_of(rounds)]
 
@@ -215,6 +216,16 @@ def _fewer_rounds(rounds: Rounds) -> Iterator[Rounds]:
     if len(rounds) > 2:  # The last round may only have revealed the damage.
         yield rounds[:-1]
         yield [*rounds[: len(rounds) // 2], rounds[-1]]
+
+
+def _halved(rounds: Rounds) -> Iterator[Rounds]:
+    """Yield plans with only the second or the first half of the last round, if it is too long to shrink by steps."""
+    if not rounds or len(rounds[-1].faults) <= FEW_FAULTS:
+        return
+    *earlier, last = rounds
+    middle = len(last.faults) // 2
+    for half in last.faults[middle:], last.faults[:middle]:
+        yield [*earlier, replace(last, faults=half)]
 
 
 def _plainer(rounds: Rounds, may_kill: bool) -> Iterator[Rounds]:
