@@ -12,12 +12,17 @@ import httpx
 import pytest
 from msgspec.structs import asdict
 
+from seatrial.api import Client
 from seatrial.cli.parser import run_arguments
-from seatrial.env import Rng
+from seatrial.env import RealClock, Rng
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.load import QUIET_AFTER_S, QUIET_BEYOND_S, LoadShape
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.registry import by_names, set_load
+from seatrial.harness.workloads.runner import run_one
 from seatrial.history import FaultEvent
 
 
@@ -217,3 +222,26 @@ def test_a_burst_lasts_for_the_whole_outage_that_builds_a_backlog(seed):
         return [interval async for interval in intervals()]
 
     assert asyncio.run(collect()) == [0.2, 1.0]
+
+
+def test_a_check_between_faults_pads_its_write_like_the_load():
+    texts = {}
+
+    class TextStore(Client):
+        async def read(self, key):
+            return texts.get(key)
+
+        async def write(self, key, value):
+            texts[key] = str(value)
+
+    async def scenario():
+        endpoints = [Endpoint(id=1)]
+        (workload,) = by_names("kv", clients={"kv": TextStore})
+        set_load([workload], clients=None, rate=None, value_size=50)
+        await workload.setup(endpoints, timeout=30)
+        record = Recorder(RealClock())
+        await run_one(workload, endpoints, Request("write", "kv.1", 8, 1), record=record, rng=Rng(1))
+        return await run_one(workload, endpoints, Request("read", "kv.1", None, 1), record=record, rng=Rng(2))
+
+    assert asyncio.run(scenario()).value == 8
+    assert texts["kv.1"] == "8".ljust(50)  # A compare-and-set of the load expects this text.

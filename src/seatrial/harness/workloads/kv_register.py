@@ -29,6 +29,7 @@ from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.kv_client import KvClient
 from seatrial.harness.workloads.leader_only import LeaderSeekingClient, is_leader_only
+from seatrial.harness.workloads.load import PaddingClient
 from seatrial.harness.workloads.node_choice import NodeChoice, TouringClient
 from seatrial.harness.workloads.reach_notes import sessions_on_one_node, unread_followers
 from seatrial.harness.workloads.reading_back import ReadingBack
@@ -74,6 +75,7 @@ class KvWorkload:
     per_key: int = 300
     open_http: Callable[[], Any] = open_client
     open_fast_http: Callable[..., Any] | None = None  # preferred for URLs without TLS or credentials
+    value_size: int | None = None  # in bytes
     name: str = "kv"
     prefix: str = PREFIX
     reads: float = READ
@@ -166,7 +168,10 @@ class KvWorkload:
         is_last_of_several = self.clients > 1 and number == self.clients - 1
         allows_stale_reads = self.consistency == "eventual"
         may_tour = self.tours and self.may_change_nodes and not allows_stale_reads
-        return TouringClient(client, usable) if may_tour and is_last_of_several else client
+        if may_tour and is_last_of_several:
+            client = TouringClient(client, usable)
+        # The checks between faults write registers too. A compare-and-set must later find the same text there.
+        return client if self.value_size is None else PaddingClient(client, self.value_size)
 
     def with_timeout(self, seconds: float) -> KvWorkload:
         """Return a copy whose clients wait this long for a response, unless their library has a shorter limit."""

@@ -329,6 +329,7 @@ def set_load(
             workload.rate = rate
         if isinstance(workload, KvWorkload):
             workload.open_fast_http = open_fast_http
+            workload.value_size = value_size
 
 
 def found(reference: str, base: type[T], what: str) -> type[T]:
