@@ -405,3 +405,19 @@ async def test_the_latest_twenty_keys_are_read_back():
 def test_a_read_of_many_keys_is_narrowed_to_those_written_last():
     read = Request("read", keys=("a", "b"))
     assert (_narrowed(read, ["b", "c"]).keys, _narrowed(read, ["c"]).keys) == (("b",), ("a", "b"))
+
+
+@pytest.mark.parametrize(("content", "diverged"), [("same", False), ("other", True)])
+@in_virtual_time
+async def test_a_follower_that_is_ahead_is_compared_again_after_the_writes(content, diverged):
+    async def status(node, *, digest, timeout):
+        has_new_write = any(kind == "write" for kind, _, _ in bench.requests)
+        applied = 9 if has_new_write else 5 + (node == 3)
+        state = (content if node == 3 else "same") if digest else None
+        role = "leader" if node == 1 else "follower"
+        return (NodeStatus(node=node, group="g", role=role, leader=1, last_applied=applied, digest=state),)
+
+    async with Bench() as bench:
+        bench.heal(status=status)
+        await bench.quiet.check()
+        assert bench.collected.diverged is diverged

@@ -66,6 +66,13 @@ def _difference_in_state(statuses: StatusByNode) -> Difference | None:
     return None
 
 
+def have_unequal_indexes(statuses: StatusByNode) -> bool:
+    """Return whether two replicas of one group report different applied indexes."""
+    replicas = [status for of_node in statuses.values() for status in of_node if status.last_applied is not None]
+    positions = {(replica.group, replica.last_applied) for replica in replicas}
+    return len(positions) > len({replica.group for replica in replicas})
+
+
 def with_wait_named(verdict: Verdict, timeout: float, advice: str) -> Verdict:
     """Add the length of the wait for convergence, and the `advice` on raising it, to the anomalies that rest on it."""
     remark = f" (the wait was {timeout:g} s: {advice})"

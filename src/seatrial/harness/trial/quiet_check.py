@@ -29,7 +29,7 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.audit import Audit, auditable
 from seatrial.harness.trial.collected import Collected
 from seatrial.harness.trial.contention import Contention
-from seatrial.harness.trial.convergence import converged
+from seatrial.harness.trial.convergence import converged, have_unequal_indexes
 from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.recovery import LONGER_WAIT, Part
@@ -82,6 +82,7 @@ class QuietCheck(Observer):
         self._now = asyncio.get_running_loop().time
         self._warm_at = self._now()
         self._writer: int | None = None  # the node that accepted the last write of a check
+        self._last_statuses: StatusByNode = {}
         retrying = [one for one in auditable(self.workloads) if one.retries_across_failovers(self.endpoints)]
         self.retries = RetryCheck(retrying[0], self.endpoints, self.rng.child("retries")) if retrying else None
         self.contention = Contention(self.cluster, self.collected, self.timeout, self._stop_at_outage)
@@ -258,6 +259,9 @@ class QuietCheck(Observer):
                     await self._write_keys_in_use(doubtful)
                     if self.retries:
                         await self.retries.retry(self._last_fault())
+                    # Digests at different indexes could not be compared. The writes have now aligned the replicas.
+                    if self._can_check() and have_unequal_indexes(self._last_statuses):
+                        await self._replicas_agree()
         finally:
             if not collected.diverged:
                 collected.shape.resume()
@@ -300,7 +304,8 @@ class QuietCheck(Observer):
         """Record and return every node's statuses."""
         nodes = self.cluster.nodes
         statuses = await asyncio.gather(*(self.poll.ask(node, last=digests) for node in nodes))
-        return dict(zip(nodes, statuses, strict=True))
+        self._last_statuses = dict(zip(nodes, statuses, strict=True))
+        return self._last_statuses
 
     async def _read_back(self) -> None:
         """Read the last writes. A read that fails here is repeated among the final reads, which report it."""
