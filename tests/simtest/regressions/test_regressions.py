@@ -10,31 +10,19 @@ from pathlib import Path
 import pytest
 
 from seatrial.harness.environments.simulated.budget import malformed, over_budget
-from seatrial.sim.case import Case, Outcome
+from seatrial.sim.case import Case
 from seatrial.simtest.search.campaign import outcomes, run_quietly
 
 FILES = sorted(Path(__file__).parent.glob("*.toml"))
 
 
-@pytest.fixture(scope="module")
-def outcome_of() -> dict[str, Outcome]:
-    """All of them at once: the full level's are run in processes forked from one warmed one."""
-    cases = {path.stem: Case.load_file(path) for path in FILES}
-    by_case = {
-        case: outcome
-        for level in ("core", "full")
-        for case, outcome in outcomes(
-            [case for case in cases.values() if case.level == level], level, run_quietly, jobs=1
-        )
-    }
-    return {stem: by_case[case] for stem, case in cases.items()}
-
-
 @pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-def test_a_bug_that_was_found_once_does_not_come_back(path: Path, outcome_of: dict[str, Outcome]) -> None:
-    violations = outcome_of[path.stem].violations
+def test_a_bug_that_was_found_once_does_not_come_back(path: Path) -> None:
+    case = Case.load_file(path)
+    [(_, outcome)] = outcomes([case], case.level, run_quietly, jobs=1)
+    violations = outcome.violations
     assert not violations, f"{violations[0].name}: {violations[0].message}"
 
 
