@@ -67,6 +67,7 @@ BUGS = {
         "kill",
         "The server leaves its parent and its session, and deletes its journal at a start.",
         "lost-write|nonlinearizable",
+        "--keep-going",  # The forgotten term is noticed first, and would end the run.
     ),
     "data-outside-directory": Bug(
         "power-failure",
