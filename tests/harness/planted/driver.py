@@ -121,7 +121,10 @@ GOSSIP_BUGS = {
     "one-node-refuses": Bug("kill", "After a restart, node 1 refuses every write.", "node 1 accepted no write"),
     "ignores-overwrites": Bug("kill", "After a restart, a write to an existing key is dropped.", "invisible-write"),
     "empty-reads": Bug("kill", "A recent value is read as an empty body.", "could not parse the response"),
-    "cold-start": Bug("kill", "A restarted node serves nothing for 15 s.", "unavailable", "--unavailability-max 5s"),
+    # With a limit on outages, a plan kills all nodes only on request. One cold node causes no outage.
+    "cold-start": Bug(
+        "kill:all", "A restarted node serves nothing for 15 s.", "unavailable", "--unavailability-max 5s"
+    ),
 }
 
 
