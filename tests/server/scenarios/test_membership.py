@@ -136,12 +136,18 @@ async def is_followed(cluster: ScenarioCluster, learner: int, *, by: int) -> boo
     return learner in (await cluster.members.group("metadata", via=by))["learners"]
 
 
+async def may_be_promoted(cluster: ScenarioCluster, learner: int, *, by: int) -> bool:
+    """Whether the leader has received the learner's acknowledgement of all committed entries."""
+    return (await cluster.members.group("metadata", via=by))["peers"][str(learner)]["caught_up"]
+
+
 async def test_a_learner_that_is_cut_off_gets_its_vote_when_it_is_back(cluster: ScenarioCluster) -> None:
     """A promotion waits for a learner that cannot be reached, as one voter more that is silent would be a danger."""
     voters = list(cluster.nodes)
     learner = await cluster.members.add(learner=True)
     await cluster.wait_for_consensus()
     leader = await cluster.wait_for_leader(group="metadata")
+    await eventually(lambda: may_be_promoted(cluster, learner, by=leader))
     async with cluster.isolate(learner):
         await cluster.kv.put("x", 1, via=leader)
         await still_leads(cluster, *await elected(cluster), seconds=0.5)  # by then its silence is noticed

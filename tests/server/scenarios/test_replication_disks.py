@@ -74,6 +74,7 @@ async def test_slow_disk_of_a_follower_does_not_hold_up_the_majority(cluster: Sc
     """Writes take as long as the second fastest disk does, and the slowest node gets them later."""
     leader = await cluster.wait_for_leader(group="kv")
     slow = cluster.others(leader)[0]
+    await cluster.wait_for_consensus()  # Otherwise the writes can end before the follower has received any.
     loop = asyncio.get_running_loop()
     async with cluster.slow_disk(slow, 200) as injection:
         for number in range(5):
