@@ -19,6 +19,8 @@ tests() { .venv/bin/pytest -q --dist worksteal --resume="$record/tests" "$@" || 
 
 trap 'exit 130' INT
 step scripts/fetch-kafka-clients.sh
+step scripts/fetch-systems.sh galera hashicorp-raft mongodb nats openraft 'openraft --system-version 0.9.24' postgres \
+  rabbitmq zookeeper
 step tests -n 4 -m 'not nightly'
 step tests -n 2 -m nightly
 step make scenarios-sim

@@ -4,6 +4,7 @@ seatrial run --system zookeeper --faults kill,partition
 """
 
 import asyncio
+import logging
 import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
@@ -15,6 +16,9 @@ from kazoo.client import KazooClient
 from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
 from seatrial.systems.java import java_lacks
+
+# The library's threads can report a lost connection after the run's log is closed. This keeps that off the terminal.
+logging.getLogger("kazoo").addHandler(logging.NullHandler())
 
 JAVA = (
     *("java", "-Xmx256m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.showDateTime=true"),

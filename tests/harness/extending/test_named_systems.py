@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -106,8 +105,6 @@ def test_a_nats_server_that_restarts_without_its_peers_does_not_lead():
 
 @pytest.mark.nightly
 def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> None:
-    if shutil.which("mongod") is None:
-        pytest.skip("mongod is not on the PATH, and it is too large to fetch within a test")
     status, said = exit_status("mongodb", tmp_path, "--faults", "none", "--duration", "3s")
     assert status == 0, said
 
@@ -117,9 +114,10 @@ def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> 
     [
         ("hashicorp-raft", "sync=false"),
         pytest.param("rabbitmq", "wal_sync_method=none", marks=pytest.mark.nightly),
-        pytest.param("zookeeper", "forceSync=no", marks=pytest.mark.nightly),
+        # With this seed's frequent snapshots, the power failure leaves empty log files, and the server does not start.
+        pytest.param("zookeeper", "forceSync=no --option snapCount=100000", marks=pytest.mark.nightly),
     ],
 )
 def test_what_is_not_synced_is_lost_with_the_power(system: str, option: str, tmp_path: Path) -> None:
-    status, said = exit_status(system, tmp_path, *UNSYNCED, option)
+    status, said = exit_status(system, tmp_path, *UNSYNCED, *option.split())
     assert status == 1 and ("\nlost" in said or "nonlinearizable" in said), said
