@@ -24,8 +24,17 @@ if [ ! -e "$cache/base.cpio" ]; then
   (cd "$work" && apt-get "${apt[@]}" download "$kernel")
   dpkg-deb --fsys-tarfile "$work"/linux-image*.deb | tar -xO --wildcards './boot/vmlinuz-*' > "$cache/kernel"
   version=$(readlink "$work/base/usr/bin/python3")
-  "$python" -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["project"]["dependencies"], sep="\n")' \
-    > "$work/requirements.txt"
+  # pip evaluates the markers of requirements for the host, even with --platform.
+  "$python" - > "$work/requirements.txt" <<'PYTHON'
+import tomllib
+from packaging.requirements import Requirement
+
+with open("pyproject.toml", "rb") as file:
+    requirements = map(Requirement, tomllib.load(file)["project"]["dependencies"])
+for requirement in requirements:
+    if requirement.marker is None or requirement.marker.evaluate({"platform_machine": "aarch64"}):
+        print(f"{requirement.name}{requirement.specifier}")
+PYTHON
   "$python" -m pip install --quiet --disable-pip-version-check --only-binary :all: --python-version "${version#python}" \
     --platform manylinux2014_aarch64 --platform manylinux_2_28_aarch64 -c requirements.lock -r "$work/requirements.txt" \
     --target "$work/base/usr/lib/python3/dist-packages"
