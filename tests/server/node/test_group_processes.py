@@ -201,6 +201,13 @@ def committed(cluster: Servers, group: str, topic: str, partitions: int = PARTIT
     return {tp.partition: tp.offset for tp in found.topic_partitions if tp.offset >= 0}
 
 
+def committed_after_failover(cluster: Servers, group: str, topic: str) -> dict[int, int]:
+    """Like `committed`, but through a consumer, because librdkafka's admin client can crash on NOT_COORDINATOR."""
+    with contextlib.closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group})) as consumer:
+        found = asked(lambda: consumer.committed([TopicPartition(topic, n) for n in range(PARTITIONS)], timeout=20))
+    return {tp.partition: tp.offset for tp in found if tp.offset >= 0}
+
+
 def described(cluster: Servers, group: str) -> Any:
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     return asked(lambda: admin.describe_consumer_groups([group])[group].result(20))
@@ -415,17 +422,15 @@ def test_no_committed_offset_is_lost_and_the_group_goes_on_when_coordinators_die
                 number += 60
                 expected = set(range(number))
                 until(lambda wanted=expected: {n for m in group for n in m.values} >= wanted, lambda: shares(group))  # type: ignore[misc]
-                # librdkafka's administrator crashes where it asks for offsets and is told NOT_COORDINATOR.
-                coordinator_of(cluster, "survives")
-                now = committed(cluster, "survives", topic)
+                now = committed_after_failover(cluster, "survives", topic)
                 assert all(now[p] >= offset for p, offset in before.items())
                 assert [m.rebalances for m in group] == rebalances
                 victim.start()
                 cluster.wait_until_ready()
             coordinator_of(cluster, "survives")
             until(
-                lambda: sum(committed(cluster, "survives", topic).values()) == number,
-                lambda: committed(cluster, "survives", topic),
+                lambda: sum(committed_after_failover(cluster, "survives", topic).values()) == number,
+                lambda: committed_after_failover(cluster, "survives", topic),
             )
             assert described(cluster, "survives").state.name == "STABLE"
 
