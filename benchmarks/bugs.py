@@ -33,10 +33,10 @@ from seatrial.harness.search.campaign import had_storms
 from seatrial.harness.search.findings import THREAD_DIED, failures_of, logged_exceptions, symptoms_of
 from seatrial.harness.search.schedule import is_below_storm_share
 from seatrial.harness.search.trials import Space
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.repeat import TRIES, Job, Repeats, run_jobs
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, run_jobs
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 
 METHODS = ("search", "run", "full-rate", "fixed")
 TRIALS_PER_SEED = 10_000

@@ -21,7 +21,7 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.registry import Settings, create
 from seatrial.harness.workloads.runner import run_workload
 from seatrial.history import OpType
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 
 EXAMPLE = Path(__file__).parents[1] / "examples" / "clients" / "client.js"
 TURN_S = 2.0

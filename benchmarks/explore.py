@@ -32,7 +32,7 @@ from seatrial.harness.explore.experiments import open_bench, run_experiment
 from seatrial.harness.explore.plan import NodePlan
 from seatrial.harness.explore.records import State
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.trial.phases import endpoints_of
+from seatrial.harness.trial.live.phases import endpoints_of
 from seatrial.history import OpType
 
 POLL_S = 0.005

@@ -22,8 +22,8 @@ from seatrial.harness.search.findings import Examination, examine
 from seatrial.harness.search.memory import Memory
 from seatrial.harness.search.schedule import Schedule
 from seatrial.harness.search.trials import Space
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.repeat import Job, Repeats, run_jobs
+from seatrial.harness.trial.runners.repeat import Job, Repeats, run_jobs
+from seatrial.harness.trial.settings.model import Trial
 
 TRIALS_PER_SEED = 10_000
 

@@ -20,16 +20,16 @@ from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.output.rundir import RecordWriter
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.phases import endpoints_of
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.live.phases import endpoints_of
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.generators import READ
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
 from seatrial.history import OpType
-from seatrial.inputs import cancellation
 from seatrial.inputs.addresses import parse_address
+from seatrial.lifetimes import cancellation
 
 CLIENTS = 16
 TURN_S = 2.0

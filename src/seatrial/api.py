@@ -6,6 +6,7 @@ from seatrial.api import Client, Driver
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.linear.user_model import linearizable
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import Companion, Container, Driver, Failpoints, NotReady, Service, Status
 from seatrial.harness.cluster.driver_calls import request as http_request
 from seatrial.harness.cluster.node import Address, Node
@@ -14,7 +15,6 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload
-from seatrial.inputs.fault_traits import Trait
 
 __all__ = [
     "Address",

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final, TextIO
 
-from seatrial.inputs.terminal import printable_block
+from seatrial.text.terminal import printable_block
 
 UNKNOWN: Final = 2
 EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": UNKNOWN, "VALID": 0}  # by verdict, worst first

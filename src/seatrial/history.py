@@ -14,7 +14,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, ClassVar, Self, TypeAlias, TypeVar, cast, get_args
 
-from seatrial.inputs.fault_traits import Trait, hold_in_sentence, traits_by_name
+from seatrial.fault_traits import Trait, hold_in_sentence, traits_by_name
 
 Json: TypeAlias = Any
 

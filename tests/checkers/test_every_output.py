@@ -25,7 +25,7 @@ from seatrial.harness.output.report import html
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.verdict import results
+from seatrial.harness.trial.judge.verdict import results
 from seatrial.history import Assertion, History, to_json
 
 # A literal name where an anomaly is made.

@@ -6,7 +6,7 @@ import pytest
 
 from seatrial.checkers.subset_sums import SubsetSums
 from seatrial.cli.check_command import check_command
-from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.settings.model import BadTrial
 
 
 @pytest.fixture

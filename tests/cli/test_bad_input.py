@@ -9,7 +9,7 @@ import pytest
 
 from seatrial.cli.parser import COMMAND_SECTIONS, command_line, run_arguments
 from seatrial.harness.proxy.process import parser as proxy_parser
-from seatrial.harness.trial.output_directory import claimed, run_output
+from seatrial.harness.trial.settings.output_directory import claimed, run_output
 from seatrial.inputs.files import SETTINGS_MAX
 
 BARE = 'name = "bare"\ncommand = ["true"]\nports = { peer = 7000 }\n'

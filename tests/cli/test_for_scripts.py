@@ -14,10 +14,10 @@ from seatrial.cli.parser import run_arguments
 from seatrial.cli.schema_command import SCHEMAS
 from seatrial.exit_status import print_error
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.run import begin
-from seatrial.inputs.screen import Paragraph, lay_out, without_middle
+from seatrial.harness.trial.runners.run import begin
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.text.screen import Paragraph, lay_out, without_middle
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 KILL = {"at_us": 0, "duration_us": 1, "kind": "kill", "target": [1]}

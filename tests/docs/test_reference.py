@@ -42,7 +42,7 @@ from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.output import rundir
 from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.scripted.run_records import HistoryHandle, Operation
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads import http_outcomes
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes

@@ -2,8 +2,8 @@
 
 import pytest
 
+from seatrial.http_guard import cross_site_error
 from seatrial.inputs.addresses import is_loopback, parse_address
-from seatrial.inputs.http_guard import cross_site_error
 from seatrial.server.option_parsers import read_address
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import seatrial
-from seatrial.inputs.process_lifetime import open_pidfd, signal_pidfd
+from seatrial.lifetimes.processes import open_pidfd, signal_pidfd
 
 
 def test_a_process_is_watched_and_signalled_without_os_pidfd_open(monkeypatch):

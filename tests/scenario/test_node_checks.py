@@ -12,7 +12,7 @@ from seatrial.harness.cluster.driver import Driver, Status
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.cluster.status import NodeStatus
-from seatrial.harness.trial.run_record import Wait
+from seatrial.harness.trial.judge.run_record import Wait
 from seatrial.history import Assertion
 from seatrial.scenario import CheckFailed, ScenarioCluster
 from seatrial.sim import simulate

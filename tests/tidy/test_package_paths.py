@@ -21,7 +21,7 @@ def test_the_version_check_of_dask_workers_covers_every_package(tmp_path):
     shutil.copytree(PACKAGE, tmp_path / "seatrial", ignore=shutil.ignore_patterns("__pycache__"))
     program = """
 from pathlib import Path
-from seatrial.harness.trial.dask_runner import sources
+from seatrial.harness.trial.runners.dask_runner import sources
 digests = [sources()]
 for name in ("env.py", "server/raft/node.py", "checkers/base.py", "simtest/core/run.py"):
     with Path("seatrial", name).open("a") as file:

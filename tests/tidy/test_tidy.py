@@ -18,12 +18,15 @@ TESTS = sorted((ROOT / "tests").rglob("*.py"))
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 
 # These modules import nothing else from the project, and every package may import them.
-SHARED = {"env", "marks", "inputs", "exit_status", "history", "former_names"}
+SHARED = {"env", "marks", "inputs", "text", "lifetimes", "exit_status", "history", "former_names"}
+SHARED |= {"fault_traits", "http_guard", "idle_leader"}
 # Allowed imports, keyed by package. The longest matching key applies, and a package may always import itself.
 MAY_IMPORT = {
     **dict.fromkeys(SHARED, ""),
-    "exit_status": "inputs.terminal",
-    "history": "inputs.fault_traits",
+    "exit_status": "text.terminal",
+    "history": "fault_traits",
+    "http_guard": "inputs.addresses",
+    "inputs": "text",
     "__main__": "cli.launcher",
     "cli": "scenario applications simtest harness checkers sim server",
     "cli.launcher": "cli.parser server harness.proxy",
@@ -89,10 +92,10 @@ MAY_IMPORT = {
     "harness.drivers.registry harness.environments.registry harness.output.explain harness.faults "
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
     "harness.environments.simulated harness.drivers harness.workloads checkers sim",
-    "harness.trial.repeat": "harness checkers",
-    "harness.trial.dispatch": "harness.trial harness.environments.exact.trial "
+    "harness.trial.runners.repeat": "harness checkers",
+    "harness.trial.runners.dispatch": "harness.trial harness.environments.exact.trial "
     "harness.environments.simulated.trial harness.output.report harness.output.rundir",
-    "harness.trial.shrink": "harness",
+    "harness.trial.runners.shrink": "harness",
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
     "harness.workloads.program": "harness.cluster.node",
 }
@@ -362,7 +365,9 @@ def test_names_imported_from_shared_modules_exist() -> None:
         for path in MODULES:
             for node in nodes_of(path):
                 module = node.module or "" if isinstance(node, ast.ImportFrom) else ""
-                if module.startswith(("seatrial.inputs.", "seatrial.exit_status")):
+                if module.startswith(
+                    ("seatrial.inputs.", "seatrial.text.", "seatrial.lifetimes.", "seatrial.exit_status")
+                ):
                     for alias in node.names:
                         if not hasattr(importlib.import_module(module), alias.name):
                             yield f"{path}:{node.lineno}: {module} has no name {alias.name}"

@@ -47,9 +47,9 @@ from seatrial.harness.scripted.faults import FaultLog
 from seatrial.harness.scripted.run_records import Records
 from seatrial.harness.scripted.waiting import WaitTimeout
 from seatrial.history import Json
-from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.inputs.wording import plural
+from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.text.wording import plural
 
 PAUSE_S = 0.25
 EXTRA_OUTPUTS_MAX = 100  # Outputs beyond this many per input no longer count as progress, so the wait ends.

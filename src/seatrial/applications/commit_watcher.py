@@ -19,8 +19,8 @@ from aiokafka.client import AIOKafkaClient
 
 from seatrial.applications.topic_reader import TRANSIENT, administered, connected, leaders_of, list_offsets
 from seatrial.checkers.kafka.application import Commit, Place
-from seatrial.inputs.cancellation import cancel_and_wait
-from seatrial.inputs.wording import plural
+from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.text.wording import plural
 
 PAUSE_S = 0.25
 SAMPLE_TIMEOUT_S = 5.0

@@ -17,9 +17,9 @@ from seatrial.harness.cluster.database_proxies import DatabaseProxy, commit_coun
 from seatrial.harness.faults.single_requests import TRANSACTIONS, RequestError
 from seatrial.harness.proxy.counters import FURTHER_NAMES
 from seatrial.harness.proxy.sql_text import SEPARATOR, abbreviated
-from seatrial.harness.trial.fault_effects import missing_effect
+from seatrial.harness.trial.judge.fault_effects import missing_effect
 from seatrial.history import FaultEvent
-from seatrial.inputs.screen import clipped
+from seatrial.text.screen import clipped
 
 NAMES_SHOWN_MAX: Final = 3
 NAME_COLUMNS: Final = 160

@@ -21,7 +21,7 @@ from seatrial.harness.environments.local.process import Processes
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.scripted.faults import FaultLog
 from seatrial.harness.scripted.waiting import eventually
-from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
+from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
 FAULTS: Final = ("kill", "pause")
 RESTART_PAUSE_S: Final = 0.2

@@ -18,7 +18,7 @@ from typing import Final
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.history import StatusSample
-from seatrial.inputs.idle_leader import committed_by_leader, has_applied
+from seatrial.idle_leader import committed_by_leader, has_applied
 
 STUCK_S: Final = 25.0
 _NANOSECONDS: Final = 1_000_000_000

@@ -17,7 +17,7 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.findings import NEVER
 from seatrial.checkers.txn.ops import READ, TRANSACTION, Identity, identity, shown, shown_identity, value_of
 from seatrial.history import History, Json, Op, OpType
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 LOST_WRITE: Final = "lost-write"
 DURABLE_OPERATIONS: Final = frozenset({TRANSACTION, "read", "write", "cas", "delete", "add", "broadcast"})

@@ -20,8 +20,8 @@ from dataclasses import dataclass, field
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.one_leader import Tenure, tenures_of, two_leaders
+from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent, Json, StatusSample
-from seatrial.inputs.fault_traits import Trait
 
 
 @dataclass(frozen=True, slots=True)

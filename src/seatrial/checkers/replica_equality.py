@@ -19,8 +19,8 @@ from dataclasses import replace
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import LISTED_MAX, Findings
 from seatrial.history import StatusSample
-from seatrial.inputs.idle_leader import committed_by_leader, has_applied
-from seatrial.inputs.wording import plural
+from seatrial.idle_leader import committed_by_leader, has_applied
+from seatrial.text.wording import plural
 
 
 class ReplicaEquality:

@@ -26,11 +26,11 @@ from seatrial.checkers.weak_registers import REGISTER_LEVELS, Convergence
 from seatrial.cli.check_progress import progress_bar
 from seatrial.exit_status import EXIT_STATUS, UNKNOWN, error_object, print_error
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
-from seatrial.inputs.screen import first_screen
-from seatrial.inputs.terminal import printable, printable_line
+from seatrial.text.screen import first_screen
+from seatrial.text.terminal import printable, printable_line
 
 if TYPE_CHECKING:
     from seatrial.harness.workloads.key_scope import ScopedChecker
@@ -143,8 +143,8 @@ def _check_run(
     # Imported here because the workloads and drivers take longer to import than a small history takes to check.
     from seatrial.harness.output.report.console import Console
     from seatrial.harness.output.report.html import render
-    from seatrial.harness.trial.stored_run import as_check_result, check_run
-    from seatrial.harness.trial.verdict import amended
+    from seatrial.harness.trial.judge.stored_run import as_check_result, check_run
+    from seatrial.harness.trial.judge.verdict import amended
 
     if consistency is not None:
         _require_level(consistency, [one.checker for one in _scoped_checkers(run, allow_code)])
@@ -167,7 +167,7 @@ def _check_run(
 
 
 def _scoped_checkers(run: RunDirectory, allow_code: bool) -> list[ScopedChecker]:
-    from seatrial.harness.trial.stored_run import checkers_of
+    from seatrial.harness.trial.judge.stored_run import checkers_of
     from seatrial.harness.workloads.key_scope import ScopedChecker
 
     return [one for one in checkers_of(run, allow_code=allow_code) if isinstance(one, ScopedChecker)]
@@ -270,7 +270,7 @@ def report_command(root: Path, *, json: bool = False, allow_code: bool = False) 
     # Imported here because they pull in every client and fault, which would dominate the running time of `check`.
     from seatrial.harness.output.report.console import Console
     from seatrial.harness.output.report.html import render
-    from seatrial.harness.trial.stored_run import check_run
+    from seatrial.harness.trial.judge.stored_run import check_run
     from seatrial.history import MalformedRecord
 
     run = RunDirectory(root)

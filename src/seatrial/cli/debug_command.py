@@ -29,13 +29,13 @@ from seatrial.harness.environments.exact.trial.stored import read_trial
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import RECORDING, BadTrial, Trial, parse_duration
-from seatrial.harness.trial.output_directory import fresh_directory, new_output
-from seatrial.harness.trial.phases import CouldNotRun
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial, parse_duration
+from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.history import OpType
-from seatrial.inputs.terminal import printable_line
+from seatrial.text.terminal import printable_line
 
 CALLS_BEFORE_NS: Final = 10**9  # calls.log holds the system calls of this last stretch.
 CALL_NS: Final = 2500  # calls.log shows when a call ended, 2 us after it began, and rounds that time.

@@ -9,12 +9,12 @@ import msgspec
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.plan import SECOND_US, PlannedFault
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.obstacles import obstacles
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import describe_plan
-from seatrial.inputs.terminal import printable_line
-from seatrial.inputs.wording import plural
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.obstacles import obstacles
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import describe_plan
+from seatrial.text.terminal import printable_line
+from seatrial.text.wording import plural
 
 
 def dry_run_command(trial: Trial, *, json: bool) -> int:

@@ -46,14 +46,15 @@ from seatrial.harness.explore.verdict import extent, headline, verdict_on_fix
 from seatrial.harness.output.report.console import PLAIN_LINE_EVERY_S
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
-from seatrial.harness.trial.dask_runner import NoWorkers
-from seatrial.harness.trial.model import BadTrial
-from seatrial.harness.trial.output_directory import claimed, new_output, require_place_for_junit
+from seatrial.harness.trial.runners.dask_runner import NoWorkers
+from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.settings.output_directory import claimed, new_output, require_place_for_junit
 from seatrial.harness.workloads.base import Unsupported
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.inputs.terminal import printable, printable_line
-from seatrial.inputs.wording import plural
+from seatrial.lifetimes import cancellation
+from seatrial.text.terminal import printable, printable_line
+from seatrial.text.wording import plural
 
 DETAILS_SHOWN = 2
 PROBLEMS_SHOWN = 3

@@ -12,7 +12,7 @@ from seatrial.harness.environments.local.machine_faults import machine_lacks
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
-from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.workloads import registry as workloads
 from seatrial.inputs.suggestions import unknown_name_message
 

@@ -21,7 +21,7 @@ from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check,
 from seatrial.cli.options.search import search
 from seatrial.cli.options.server import members, serve, sim
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
-from seatrial.harness.trial.settings import BadTrial, key_and_value, parse_duration, parse_options, words
+from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options, words
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
 from seatrial.inputs.system_names import BUILTIN, system_name
 
@@ -244,8 +244,8 @@ def run(
     changes = parse_options(locals())
     from seatrial.cli.run_command import read_plan
     from seatrial.harness.environments.exact.trial.stored import read_trial
-    from seatrial.harness.trial.model import Trial
-    from seatrial.harness.trial.resolver import compose_system, resolve
+    from seatrial.harness.trial.settings.model import Trial
+    from seatrial.harness.trial.settings.resolver import compose_system, resolve
 
     if etcd_version is not None and system not in (None, "etcd"):
         raise BadTrial(f"--etcd-version requires --system etcd, not {system}; use --system-version")
@@ -281,7 +281,7 @@ def _one_or_many(
         if view:
             from seatrial.harness.output.view.replay import shown
         return partial(run_command, keep_going=keep_going, verbose=verbose, page=shown if view else None)
-    from seatrial.harness.trial.repeat import Repeats, repeat_command
+    from seatrial.harness.trial.runners.repeat import Repeats, repeat_command
 
     if view:
         raise BadTrial("--view shows one run; omit --repeat and --budget")
@@ -293,7 +293,7 @@ def _one_or_many(
 
 
 def _shrinker(json: bool) -> Any:
-    from seatrial.harness.trial.shrink import shrink_run
+    from seatrial.harness.trial.runners.shrink import shrink_run
 
     return partial(shrink_run, out=sys.stderr if json else sys.stdout)
 
@@ -502,7 +502,7 @@ def up(
         seatrial up --topic orders -- go test ./...
         seatrial up --system patroni --faults kill:leader,drop-response -- npm test
     """
-    from seatrial.harness.trial.resolver import compose_system
+    from seatrial.harness.trial.settings.resolver import compose_system
     from seatrial.scenario.control.up import UpOptions, up_command
 
     system = system_name(system)
@@ -607,6 +607,6 @@ def proxy() -> int:
 
 
 def _system_options(system: str, options: list[str] | None, binary: Path | None) -> dict[str, str]:
-    from seatrial.harness.trial.resolver import with_binary
+    from seatrial.harness.trial.settings.resolver import with_binary
 
     return with_binary(system, dict(map(key_and_value, options or [])), binary)

@@ -27,11 +27,11 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.output_directory import new_output, require_place_for_junit
-from seatrial.inputs import cancellation
+from seatrial.harness.trial.settings.output_directory import new_output, require_place_for_junit
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.inputs.terminal import printable_line
+from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
+from seatrial.text.terminal import printable_line
 
 LEADER_TIMEOUT_S: Final = 60.0
 SERVICE: Final = "service:"

@@ -16,11 +16,11 @@ from seatrial.checkers.base import Evidence
 from seatrial.exit_status import EXIT_STATUS, error_object, print_error
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, write_whole
-from seatrial.harness.trial.stored_run import as_check_result
-from seatrial.harness.trial.verdict import results, write_with_report
+from seatrial.harness.trial.judge.stored_run import as_check_result
+from seatrial.harness.trial.judge.verdict import results, write_with_report
 from seatrial.history import AnyRecord, Op, OpType
-from seatrial.inputs.terminal import printable_line
 from seatrial.scenario import ScenarioCluster
+from seatrial.text.terminal import printable_line
 
 RECORD: Final = "requests.json"
 NOTES_SHOWN_MAX: Final = 6

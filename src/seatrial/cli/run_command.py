@@ -18,14 +18,19 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.coverage_command import RUN_CODE_BYTES_MAX, coverage_field, require_coverage, write_lcov
-from seatrial.harness.trial.dispatch import run_in_environment
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.output_directory import fresh_directory, require_place_for_junit, run_output
-from seatrial.harness.trial.phases import CouldNotRun
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import describe_plan
-from seatrial.harness.trial.verdict import amended, nearly_full, write_with_report
+from seatrial.harness.trial.judge.verdict import amended, nearly_full, write_with_report
+from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.runners.coverage_command import (
+    RUN_CODE_BYTES_MAX,
+    coverage_field,
+    require_coverage,
+    write_lcov,
+)
+from seatrial.harness.trial.runners.dispatch import run_in_environment
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import describe_plan
 from seatrial.history import Json
 from seatrial.inputs.files import read_settings, text_of, toml_of
 

@@ -14,8 +14,8 @@ from seatrial.harness.faults.plan import PLANNED_KEYS, PlannedFault
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.settings import SETTINGS
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.table import SETTINGS
 from seatrial.inputs.suggestions import unknown_name_message
 
 Schema = dict[str, Any]

@@ -34,19 +34,19 @@ from seatrial.harness.search.shrinking import Rounds, candidates, has_storm, is_
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
 from seatrial.harness.search.trials import Space, with_plan
-from seatrial.harness.trial.coverage_command import (
+from seatrial.harness.trial.judge.verdict import amended
+from seatrial.harness.trial.runners.coverage_command import (
     RUN_CODE_BYTES_MAX,
     SEARCH_CODE_BYTES_MAX,
     coverage_field,
     require_coverage,
 )
-from seatrial.harness.trial.dask_runner import NoWorkers
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.output_directory import fresh_directory, new_output, require_place_for_junit
-from seatrial.harness.trial.repeat import TRIES, Job, Repeats, Verdict, run_jobs
-from seatrial.harness.trial.verdict import amended
-from seatrial.inputs.terminal import printable
-from seatrial.inputs.wording import plural
+from seatrial.harness.trial.runners.dask_runner import NoWorkers
+from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, Verdict, run_jobs
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
+from seatrial.text.terminal import printable
+from seatrial.text.wording import plural
 
 RESULT: Final = "search.json"
 OVERVIEW: Final = "report.html"

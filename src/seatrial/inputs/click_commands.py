@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, get_args, get_origin
 import click
 
 from seatrial.inputs.system_names import system_name
-from seatrial.inputs.terminal import printable_line
+from seatrial.text.terminal import printable_line
 
 _TYPES: Final[dict[type, tuple[str, click.ParamType[Any]]]] = {
     str: ("<str>", click.STRING),

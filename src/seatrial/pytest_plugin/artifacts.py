@@ -19,10 +19,10 @@ import pytest
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.harness.trial.verdict import fault_counts, results, write_with_report
+from seatrial.harness.trial.judge.verdict import fault_counts, results, write_with_report
 from seatrial.history import AnyRecord, Json
-from seatrial.inputs.screen import COLUMNS, ROWS, clipped, rows_of
 from seatrial.pytest_plugin.unawaited import NeverAwaited
+from seatrial.text.screen import COLUMNS, ROWS, clipped, rows_of
 
 if TYPE_CHECKING:
     from seatrial.pytest_plugin.executors import Executor, Running

@@ -20,7 +20,7 @@ from threading import Event, Thread
 from typing import Any
 
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.inputs.cancellation import Runner
+from seatrial.lifetimes.cancellation import Runner
 
 OURS = ("seatrial.scenario.", "seatrial.applications.", "seatrial.harness.scripted.")
 WAKE_UP_S = 0.5

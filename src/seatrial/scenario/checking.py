@@ -23,8 +23,8 @@ from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.harness.trial.checking import Checks, raft_invariants
-from seatrial.harness.trial.run_record import StatusTraits
+from seatrial.harness.trial.judge.checking import Checks, raft_invariants
+from seatrial.harness.trial.judge.run_record import StatusTraits
 from seatrial.history import History, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message

@@ -33,9 +33,9 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.scripted.run_records import HistoryHandle
 from seatrial.harness.scripted.waiting import TIMEOUT_S, eventually, retry
-from seatrial.harness.trial.convergence import converged
-from seatrial.harness.trial.phases import endpoints_of
-from seatrial.harness.trial.status_poller import INTERVAL_S
+from seatrial.harness.trial.live.convergence import converged
+from seatrial.harness.trial.live.phases import endpoints_of
+from seatrial.harness.trial.live.status_poller import INTERVAL_S
 from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
@@ -43,8 +43,7 @@ from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap
 from seatrial.harness.workloads.kafka.security import Servers, for_librdkafka
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import FaultEvent, MessageSeen
-from seatrial.inputs.cancellation import cancel_and_wait
-from seatrial.inputs.wording import plural
+from seatrial.lifetimes.cancellation import cancel_and_wait
 from seatrial.scenario.checking import demand_valid, judge
 from seatrial.scenario.environment import EnvironmentOps
 from seatrial.scenario.episodes import plan_of_episode
@@ -54,6 +53,7 @@ from seatrial.scenario.members import Members
 from seatrial.scenario.node_checks import DIGEST_TIMEOUT_S, NodeChecks
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.traffic import Traffic
+from seatrial.text.wording import plural
 
 LOG_LINES = 20
 

@@ -9,8 +9,8 @@ from seatrial.harness.faults.catalogue import Catalogue
 from seatrial.harness.faults.episodes import in_sequence
 from seatrial.harness.faults.plan import FaultPlan, build_fault, parse_kinds
 from seatrial.harness.scripted.errors import NotSupported
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.sizing import setting_of, with_fitted_durations
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.sizing import setting_of, with_fitted_durations
 
 
 def plan_of_episode(name: str, faults: str, cluster: Cluster, seed: int) -> FaultPlan:

@@ -18,10 +18,10 @@ from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.registry import ENVIRONMENTS
-from seatrial.harness.trial.checking import Checks, cause_outside, judge, node_checkers
-from seatrial.harness.trial.convergence import converged
-from seatrial.harness.trial.run_record import Observations, RunRecord, StatusTraits, Wait
-from seatrial.harness.trial.sanitizers import verdicts_of_sanitizers
+from seatrial.harness.trial.judge.checking import Checks, cause_outside, judge, node_checkers
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.judge.sanitizers import verdicts_of_sanitizers
+from seatrial.harness.trial.live.convergence import converged
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.recording_cluster import RecordedCluster
 

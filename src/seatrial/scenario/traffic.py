@@ -25,11 +25,11 @@ from seatrial.harness.faults.plan import Load
 from seatrial.harness.scripted.errors import NotSupported, Unavailable
 from seatrial.harness.scripted.run_records import Records
 from seatrial.harness.scripted.waiting import TIMEOUT_S
-from seatrial.harness.trial.audit import audit_recovery, auditable
-from seatrial.harness.trial.checking import Checks, judge
-from seatrial.harness.trial.quiet_check import SLOW_WRITES
-from seatrial.harness.trial.retries import RetryCheck
-from seatrial.harness.trial.run_record import Observations, RunRecord, Wait
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord, Wait
+from seatrial.harness.trial.live.audit import audit_recovery, auditable
+from seatrial.harness.trial.live.quiet_check import SLOW_WRITES
+from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.key_scope import prefix_of
@@ -37,10 +37,10 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.runner import GRACE_S, run_final, run_workload
 from seatrial.history import Assertion, History, Json, OpType
-from seatrial.inputs.cancellation import cancel_and_wait
-from seatrial.inputs.wording import plural
+from seatrial.lifetimes.cancellation import cancel_and_wait
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.node_checks import NodeChecks
+from seatrial.text.wording import plural
 
 FINAL_TIMEOUT_S = 30.0
 RECOVERED_OPERATIONS = 5

@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, Self, TypeVar
 
-from seatrial.inputs.process_lifetime import open_pidfd, signal_pidfd
+from seatrial.lifetimes.processes import open_pidfd, signal_pidfd
 from seatrial.sim.case import Case, Outcome, Violation
 from seatrial.sim.launch import Pinning, pinned_command, pinned_environment
 from seatrial.sim.zygote_server import MAIN, MESSAGE_BYTES_MAX, Reference, is_zygote, read_message, write_message

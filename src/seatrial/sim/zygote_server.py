@@ -25,7 +25,7 @@ from functools import partial
 from types import ModuleType
 from typing import Any, Final, NoReturn
 
-from seatrial.inputs.process_lifetime import die_with_parent
+from seatrial.lifetimes.processes import die_with_parent
 from seatrial.sim import sandbox
 from seatrial.sim.launch import pinning
 from seatrial.sim.source_check import refuse_late_imports, were_edited_since

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 
 def test_work_is_finished_before_a_cancellation_goes_on() -> None:

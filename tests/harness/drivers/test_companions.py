@@ -24,8 +24,8 @@ from seatrial.harness.environments.local.process_tree import inspect
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.plan import build_fault
-from seatrial.harness.trial.checking import verdict_of_exits
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.judge.checking import verdict_of_exits
+from seatrial.harness.trial.settings.resolver import resolve
 
 NODE = Path(__file__).parents[1] / "cluster" / "testdata" / "dummy_node.py"
 WAIT_S = 60

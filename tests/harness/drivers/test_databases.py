@@ -17,7 +17,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers import registry
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.spawn import spawn_cluster
-from seatrial.harness.trial.phases import endpoints_of
+from seatrial.harness.trial.live.phases import endpoints_of
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.user_client import Session
 from seatrial.history import OpType

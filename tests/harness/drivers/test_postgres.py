@@ -17,8 +17,8 @@ from seatrial.cli.parser import run_arguments
 from seatrial.harness.drivers.registry import by_name, systems
 from seatrial.harness.drivers.unprivileged import NOBODY, as_nobody
 from seatrial.harness.environments.local.linux import rlimits
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.sizing import workloads_of
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.sizing import workloads_of
 from seatrial.history import History
 
 WRITE_SKEW = [

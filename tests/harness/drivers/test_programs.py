@@ -10,8 +10,8 @@ from seatrial.api import Address, Driver, Node
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.drivers import programs, registry
 from seatrial.harness.drivers.etcd import find_binary
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.systems.java import java_lacks
 
 

@@ -15,7 +15,7 @@ from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.explore.explorer import replay
 from seatrial.harness.explore.records import Experiment, Injection, Point
 from seatrial.harness.explore.subject import Subject
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 
 PLANTED = Path(__file__).with_name("planted_store.py")
 SQLITE = f"{Path(__file__).parents[3] / 'examples' / 'sqlite_store.py'}:Sqlite"

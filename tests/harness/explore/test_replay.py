@@ -11,7 +11,7 @@ from seatrial.harness.explore import provenance
 from seatrial.harness.explore.records import ExperimentResult, Injection, Point, RecoverySymptom
 from seatrial.harness.explore.results import Recipe
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.settings.model import BadTrial
 
 LOSS = [RecoverySymptom("lost-write", ("k is missing",))]
 

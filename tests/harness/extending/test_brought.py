@@ -14,8 +14,8 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import parse_kinds
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.user_client import Session

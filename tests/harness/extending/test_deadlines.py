@@ -20,7 +20,8 @@ from seatrial.harness.workloads import user_client
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.user_client import Client, Session
 from seatrial.history import OpType
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
 from seatrial.pytest_plugin.sync_bridge import TestLoop
 
 STUBBORN = Path(__file__).with_name("stubborn.py")

@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.stored_run import check_run
+from seatrial.harness.trial.judge.stored_run import check_run
 
 pytestmark = pytest.mark.slow
 STUBBORN = Path(__file__).with_name("stubborn.py")

@@ -11,9 +11,9 @@ from seatrial.harness.faults.plan import FaultPlan, Load, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.search.rounds import draw_rounds, plan_of
 from seatrial.harness.search.trials import Space
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 
 SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000))
 

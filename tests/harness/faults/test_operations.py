@@ -19,8 +19,8 @@ from seatrial.harness.environments.local.nodes import command_of
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.plan import build_fault
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.user_client import Session
 from seatrial.inputs.plugins import BadExtension

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from seatrial.fault_traits import Trait, traits_by_name
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.history import FaultEvent, parse_record, to_json
-from seatrial.inputs.fault_traits import Trait, traits_by_name
 
 HELD = "a thread of node 2 was held at: site file:0000abcd, openat db.tmp"
 

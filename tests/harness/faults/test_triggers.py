@@ -14,8 +14,8 @@ from seatrial.harness.environments.local.machine_faults import machine_lacks, ne
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
 MINUTE_US = 60_000_000

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from seatrial import scenario
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 
 DRIVER = Path(__file__).with_name("driver.py")
 TABLES = runpy.run_path(str(DRIVER))

@@ -8,7 +8,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.causes import STORY_WIDTH, Cause, story_lines, story_of, suspected_faults
 from seatrial.harness.search.findings import Examination, Failure, Harm, Symptom
 from seatrial.harness.search.log_lines import LogLine
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent
 
 

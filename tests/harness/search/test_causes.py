@@ -16,7 +16,7 @@ from seatrial.harness.search.log_lines import LogLine, programming_errors
 from seatrial.harness.search.shrinking import Size, candidates, size_of, without_storm
 from seatrial.harness.search.stored_findings import encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_summary
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.history import FaultEvent
 
 BASE = Trial(workloads=("kv",), environment="exact")

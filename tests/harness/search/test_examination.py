@@ -19,10 +19,10 @@ from seatrial.harness.search.findings import (
     symptoms_of,
 )
 from seatrial.harness.search.summary import format_summary
-from seatrial.harness.trial.earned import Claims, check_assumptions
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.run_record import Observations
-from seatrial.harness.trial.verdict import decided
+from seatrial.harness.trial.judge.earned import Claims, check_assumptions
+from seatrial.harness.trial.judge.run_record import Observations
+from seatrial.harness.trial.judge.verdict import decided
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType, Standstill, to_json
 
 KINDS = ("kill", "pause", "cut")

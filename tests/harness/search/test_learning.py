@@ -17,8 +17,8 @@ from seatrial.harness.search.rounds import plan_of, rounds_of
 from seatrial.harness.search.schedule import BREADTH_FIRST, VARIED_ROUNDS, VARIED_SEEDS, VARIED_STORMS, Schedule
 from seatrial.harness.search.trials import Setup, Space
 from seatrial.harness.search.variations import vary
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import FaultEvent, to_json
 
 ETCD = {"system": "etcd", "environment": "exact", "seed": 0, "faults": ("kill", "isolate", "latency")}

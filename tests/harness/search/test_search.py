@@ -19,10 +19,10 @@ from seatrial.harness.search.findings import Examination, Failure, logged_except
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.summary import format_summary
 from seatrial.harness.search.trials import LARGE_ROUNDS, ROUNDS, STORMS, Space, exact_obstacle
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
+from seatrial.harness.trial.judge.verdict import DOCUMENTED_FAILED
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 
 ETCD = {"system": "etcd", "environment": "exact"}
 

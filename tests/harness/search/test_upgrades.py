@@ -12,9 +12,9 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.upgrade_plans import with_upgrades
 from seatrial.harness.search.findings import symptoms_of
 from seatrial.harness.search.trials import Space
-from seatrial.harness.trial.model import BadTrial
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 
 RELEASE = "10572d9d"
 EXAMPLES = Path(__file__).parents[3] / "examples"

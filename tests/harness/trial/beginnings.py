@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from seatrial.checkers.online import KEPT
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.online_check import RecentRecordsCheck
+from seatrial.harness.trial.live.online_check import RecentRecordsCheck
+from seatrial.harness.trial.settings.model import Trial
 
 PARTS = 25
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from seatrial.harness.trial.activity import LAST_WRITES, Activity
+from seatrial.harness.trial.live.activity import LAST_WRITES, Activity
 from seatrial.history import FaultEvent, Op, OpType
 
 SECOND = 1_000_000_000

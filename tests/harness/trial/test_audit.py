@@ -10,7 +10,7 @@ from seatrial.api import Client, Failed
 from seatrial.checkers.base import Validity
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.node import Node
-from seatrial.harness.trial.audit import Audit, audit_recovery
+from seatrial.harness.trial.live.audit import Audit, audit_recovery
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp

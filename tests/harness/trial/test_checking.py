@@ -9,9 +9,9 @@ from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.trial.checking import Checks, judge, node_checkers, status_checkers, verdict_of_exits
-from seatrial.harness.trial.earned import Claims
-from seatrial.harness.trial.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.judge.checking import Checks, judge, node_checkers, status_checkers, verdict_of_exits
+from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Assertion, FaultEvent, History, Op, OpType, StatusSample
 

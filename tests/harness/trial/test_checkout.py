@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 
 
 @pytest.fixture

@@ -21,8 +21,8 @@ from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import OpenFiles
 from seatrial.harness.faults.process import Pause
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial import crash_watch
-from seatrial.harness.trial.stored_run import check_run
+from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.live import crash_watch
 
 pytestmark = pytest.mark.slow
 NOTEBOOK = Path(__file__).parents[1] / "cluster" / "testdata" / "notebook.py"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.harness.trial.cross_check import assisted_recovery, discount_harness_outages, find_contradictions
+from seatrial.harness.trial.judge.cross_check import assisted_recovery, discount_harness_outages, find_contradictions
 from seatrial.history import FaultEvent, History, Op, OpType
 
 

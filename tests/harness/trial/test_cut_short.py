@@ -4,8 +4,8 @@ import pytest
 
 from seatrial.env import RealClock
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.stored_run import check_run
+from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import OpType, to_json

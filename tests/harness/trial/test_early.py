@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.online_check import first_violation
+from seatrial.harness.trial.live.online_check import first_violation
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import Op, OpType, to_json
 
 STALE_S = 60

@@ -8,11 +8,11 @@ from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.checkers.registry import by_model
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.registry import FAULTS
-from seatrial.harness.trial.checking import Checks
-from seatrial.harness.trial.earned import Claims, check_assumptions, checkers_could_fail, excused_kinds
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.recovery import Recovery
-from seatrial.harness.trial.verdict import claims_of
+from seatrial.harness.trial.judge.checking import Checks
+from seatrial.harness.trial.judge.earned import Claims, check_assumptions, checkers_could_fail, excused_kinds
+from seatrial.harness.trial.judge.verdict import claims_of
+from seatrial.harness.trial.live.recovery import Recovery
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import FaultEvent, History, Op, OpType, Standstill
 

@@ -15,14 +15,14 @@ from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.earned import Claims
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.online_check import RecentRecordsCheck
-from seatrial.harness.trial.phases import Collected, files_of
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.run import begin, conclude
-from seatrial.harness.trial.run_record import EnvironmentRecord
-from seatrial.harness.trial.stored_run import check_run, checkers_of
+from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord
+from seatrial.harness.trial.judge.stored_run import check_run, checkers_of
+from seatrial.harness.trial.live.online_check import RecentRecordsCheck
+from seatrial.harness.trial.live.phases import Collected, files_of
+from seatrial.harness.trial.runners.run import begin, conclude
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
 from seatrial.scenario import CheckFailed, ScenarioCluster

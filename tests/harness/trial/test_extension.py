@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.phases import Collected, _time_is_up
+from seatrial.harness.trial.live.phases import Collected, _time_is_up
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent
 from seatrial.sim import simulate
 

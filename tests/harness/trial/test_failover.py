@@ -3,9 +3,9 @@
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.harness.trial.checking import Checks, judge
-from seatrial.harness.trial.earned import Claims
-from seatrial.harness.trial.run_record import Observations, RunRecord
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 

@@ -14,8 +14,8 @@ from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.environments.simulated.trial import run_simulated
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import OpType
 
 pytestmark = pytest.mark.slow
@@ -30,7 +30,7 @@ plant(MUTANTS[sys.argv[1]])
 from seatrial.sim.sandbox import install
 install()
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.environments.simulated.trial import SimulationOrder, in_replayable_process
 run = RunDirectory(Path(sys.argv[3]))
 verdict = in_replayable_process(SimulationOrder(trial=Trial.load(Path(sys.argv[2])), root=str(run.root), quiet=True))

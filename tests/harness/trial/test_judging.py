@@ -15,10 +15,10 @@ from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.checking import verdict_of_exits
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.phases import CouldNotRun, prepare
-from seatrial.harness.trial.stored_run import check_run
+from seatrial.harness.trial.judge.checking import verdict_of_exits
+from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.live.phases import CouldNotRun, prepare
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, Op, OpType, to_json
 
 

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from seatrial.harness.trial.model import BadTrial, Trial, parse_duration
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.settings.model import BadTrial, Trial, parse_duration
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 
 WORDS = st.text("abcdefgh-", min_size=1, max_size=8)
 TRIALS = st.builds(

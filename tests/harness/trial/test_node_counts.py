@@ -8,8 +8,8 @@ import pytest
 
 from seatrial.harness.environments.simulated.trial import run_simulated
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 
 
 @pytest.mark.slow

@@ -2,8 +2,8 @@
 
 import pytest
 
-from seatrial.harness.trial.model import BadTrial
-from seatrial.harness.trial.output_directory import claimed, new_output
+from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.settings.output_directory import claimed, new_output
 
 
 def test_commands_with_the_same_default_name_get_different_directories(tmp_path):

@@ -13,10 +13,10 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.trial.collected import Collected
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.quiet_check import QuietCheck, _narrowed, convergence_timeout
-from seatrial.harness.trial.status_poller import StatusPoll
+from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.trial.live.quiet_check import QuietCheck, _narrowed, convergence_timeout
+from seatrial.harness.trial.live.status_poller import StatusPoll
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp

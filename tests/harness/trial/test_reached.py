@@ -6,7 +6,7 @@ import pytest
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence
 from seatrial.harness.output.report.summary import Reached
-from seatrial.harness.trial.reached import election_times, reached
+from seatrial.harness.trial.judge.reached import election_times, reached
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 SECOND = 1_000_000_000

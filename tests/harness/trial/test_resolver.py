@@ -6,8 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import asdict
 
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.resolver import resolve
 
 SYSTEM = """
 name = "slow"

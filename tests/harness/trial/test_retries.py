@@ -7,7 +7,7 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.node import Node
-from seatrial.harness.trial.retries import RetryCheck
+from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.kv_register import KvWorkload
 

@@ -10,11 +10,11 @@ from msgspec.structs import asdict, replace
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
-from seatrial.harness.trial.prepared import Prepared, options_of
-from seatrial.harness.trial.resolver import describe_plan, resolve
-from seatrial.harness.trial.run import begin
-from seatrial.harness.trial.sizing import omitted_obligations, plan_for
+from seatrial.harness.trial.runners.run import begin
+from seatrial.harness.trial.settings.model import BadTrial, Trial, parse_duration_range
+from seatrial.harness.trial.settings.prepared import Prepared, options_of
+from seatrial.harness.trial.settings.resolver import describe_plan, resolve
+from seatrial.harness.trial.settings.sizing import omitted_obligations, plan_for
 
 SECOND = 1_000_000
 SLOW = 'name = "slow"\ncommand = ["true"]\nfailover_time = 8\n[ports]\npeer = 7000\n[tunables]\nsegment = [1, 2, 3]\n'

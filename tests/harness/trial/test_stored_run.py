@@ -7,7 +7,7 @@ import pytest
 
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import Op, OpType, to_json
 
 SIMULATED = ("log", "kv", "set", "groups", "consumers", "transactions", "compacted")

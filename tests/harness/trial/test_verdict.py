@@ -6,8 +6,8 @@ from pathlib import Path
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.verdict import document, fault_counts
+from seatrial.harness.trial.judge.verdict import document, fault_counts
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType
 
 TRIAL = Trial(faults=("kill:leader", "pause"), workloads=("kv",), seed=5)

@@ -9,7 +9,7 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.node import Address, Node
-from seatrial.harness.trial.episode_load import follow_cue
+from seatrial.harness.trial.settings.episode_load import follow_cue
 from seatrial.harness.workloads import arrivals
 from seatrial.harness.workloads.base import Completion
 from seatrial.harness.workloads.kv_register import KvWorkload

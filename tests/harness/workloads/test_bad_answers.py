@@ -21,7 +21,7 @@ from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.registry import Settings, create
 from seatrial.harness.workloads.runner import run_final, run_workload
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 from seatrial.server.kafka.backend import BrokerSettings
 from seatrial.server.kafka.dispatch import ClientContext, Dispatcher
 from seatrial.server.kafka.protocol.apis import ApiKey

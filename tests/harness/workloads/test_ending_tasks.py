@@ -5,8 +5,8 @@ import contextlib
 
 import pytest
 
-from seatrial.inputs import cancellation
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes import cancellation
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 
 def test_a_task_that_loses_a_cancellation_ends_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:

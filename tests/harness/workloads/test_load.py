@@ -15,8 +15,8 @@ from msgspec.structs import asdict
 from seatrial.api import Client
 from seatrial.cli.parser import run_arguments
 from seatrial.env import RealClock, Rng
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.load import QUIET_AFTER_S, QUIET_BEYOND_S, LoadShape

@@ -20,7 +20,8 @@ from seatrial.harness.workloads.program import ProgramFailed, fill_command
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.registry import by_names
 from seatrial.harness.workloads.runner import run_final, run_workload
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "clients"
 GSON = Path("/usr/share/java/gson.jar")

@@ -26,7 +26,7 @@ from seatrial.harness.faults.single_requests import TRANSACTIONS
 from seatrial.harness.proxy.database_session import DELAY_REQUEST
 from seatrial.harness.scripted.faults import FaultLog
 from seatrial.history import OpType
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 POLL_S: Final = 0.03
 QUIET_S: Final = 0.2  # without a commit, before the next request

@@ -22,7 +22,7 @@ from seatrial.harness.cluster.database_proxies import commit_counts, watch_commi
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.database_session import REQUEST_ERROR
 from seatrial.history import OpType
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 RECORDINGS: Final = 3
 RECORDING_QUIET_S: Final = 0.4

@@ -22,7 +22,7 @@ from seatrial.applications.feed import Feed, Record
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.workloads.user_client import CallThread, Failed
 from seatrial.history import OpType
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 CLIENTS: Final = 8
 REQUEST_TIMEOUT_S: Final = 30.0

@@ -24,7 +24,7 @@ from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.harness.proxy import database_session as toxics
 from seatrial.history import FaultEvent, Json, OpType
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 UNTIL_REMOVED: Final = {"delay": 600_000}
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.process import NodeProcess, Processes
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 SETUP_TIMEOUT_S: Final = 600.0
 TIMEOUT_S: Final = 60.0

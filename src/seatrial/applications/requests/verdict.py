@@ -24,7 +24,7 @@ from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.checkers.kafka.application import stood_still
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.history import FaultEvent, Json, OpType
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 SHOWN_MAX: Final = 3  # anomalies of each name
 COMPLETION_S_MIN: Final = 30.0  # A request may be refused until the lock on its key has expired.

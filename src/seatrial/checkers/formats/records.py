@@ -20,7 +20,7 @@ from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log
 from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory, whole_lines
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 _BLANK: Final = b" \t\r\n\0"  # a power loss leaves zeros in place of the last lines
 _NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen records its faults among the operations

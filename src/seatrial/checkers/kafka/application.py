@@ -21,7 +21,7 @@ from typing import NamedTuple, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.history import Json
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 SHOWN_MAX = 10  # anomalies of one kind
 

@@ -22,7 +22,7 @@ from seatrial.checkers.findings import Findings, successes
 from seatrial.checkers.linear.columns import MalformedHistory
 from seatrial.checkers.schemas import APPENDED, RECORDS, RECORDS_BY_PARTITION, Shape, require_answers
 from seatrial.history import History, Json, OpType
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 TRANSACTION_OPERATIONS: Final = frozenset({"append", "transform", "poll", "assign", "finish"})
 COPIES: Final = 2  # outputs per input, each in a different partition

@@ -25,7 +25,7 @@ from seatrial.checkers.kafka.log_columns import LogColumns, LogHistory
 from seatrial.checkers.kafka.log_records import Append, Offset, PartitionRecords, Read, Value, partitions
 from seatrial.checkers.notation import whole
 from seatrial.history import History, OpType
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 BATCH_EVENTS: Final = 20_000
 _BATCHES_MAX: Final = 8  # The number of batches is limited, because each one reads the history twice.

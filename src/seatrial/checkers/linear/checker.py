@@ -36,7 +36,7 @@ from seatrial.checkers.linear.schedule import Limits
 from seatrial.checkers.linear.unique_values import ReusedValue, Violation, check_unique
 from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, refuted, relevant
 from seatrial.history import History, Json
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 _EXPLAINED_KEYS_MAX: Final = 10
 _NUMPY_FROM: Final = 4_000  # NumPy is used for a key with at least this many operations.

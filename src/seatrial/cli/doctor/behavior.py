@@ -13,7 +13,7 @@ from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.base import Fault, Injection, injected
 from seatrial.harness.faults.operations import InvalidRequests, Maintenance, TransferLeadership
-from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, endpoints_of
+from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, endpoints_of
 from seatrial.harness.workloads.base import Completion, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import OpType

@@ -44,20 +44,20 @@ from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.dispatch import run_in_environment
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.probes import Probes
-from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.settings import option_text
+from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
+from seatrial.harness.trial.live.probes import Probes
+from seatrial.harness.trial.runners.dispatch import run_in_environment
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.harness.trial.settings.table import option_text
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
-from seatrial.inputs import cancellation
-from seatrial.inputs.terminal import printable
+from seatrial.lifetimes import cancellation
+from seatrial.text.terminal import printable
 
 REQUEST_TIMEOUT_S: Final = 20.0
 LOAD_S: Final = 1.0  # The nodes need some load to open the connections and files that a trial would see.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from seatrial.harness.trial.settings import BadTrial, parse_duration
+from seatrial.harness.trial.settings.table import BadTrial, parse_duration
 from seatrial.inputs.click_commands import Argument, Json, Option
 
 AllowCode = Annotated[
@@ -172,7 +172,7 @@ def report(
         seatrial report runs/my-run
     """
     if coverage or lcov:
-        from seatrial.harness.trial.coverage_command import coverage_command
+        from seatrial.harness.trial.runners.coverage_command import coverage_command
 
         if json:
             raise BadTrial("--json does not apply to coverage; use --lcov FILE")

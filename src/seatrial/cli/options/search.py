@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from seatrial.harness.trial.settings import key_and_value, parse_duration, parse_options
+from seatrial.harness.trial.settings.table import key_and_value, parse_duration, parse_options
 from seatrial.inputs.click_commands import Json, Option, SystemBinary, UpgradeFrom
 
 
@@ -59,7 +59,7 @@ def search(
     changes = parse_options(locals()) | {"options": dict(map(key_and_value, option or ()))}
     from seatrial.cli.search_command import search_command
     from seatrial.harness.search.trials import Space
-    from seatrial.harness.trial.repeat import Repeats
+    from seatrial.harness.trial.runners.repeat import Repeats
 
     if budget is None and repeat is None:
         budget = "10m"

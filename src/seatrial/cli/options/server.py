@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from seatrial.harness.trial.model import BadTrial, parse_duration, words
+from seatrial.harness.trial.settings.model import BadTrial, parse_duration, words
 from seatrial.inputs.click_commands import Argument, Json, Option
 
 

@@ -27,7 +27,7 @@ from seatrial.cli.zoo.entry import KnownBug, by_name, entries
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers.packages.installer import CannotInstall, Packages, environment
 from seatrial.harness.environments.local.process import die_with_parent
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 
 TRIES: Final = 5  # the default maximum number of seeds
 

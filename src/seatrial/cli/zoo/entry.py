@@ -29,7 +29,7 @@ from typing import Any, Self
 import msgspec
 
 from seatrial.harness.drivers.packages.installer import Packages
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.inputs.files import shipped, toml_of
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import unknown_name_message

@@ -40,7 +40,7 @@ from seatrial.harness.cluster.status import (
 )
 from seatrial.harness.cluster.survival import Survival
 from seatrial.history import Assertion
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 T = TypeVar("T")
 CutMode: TypeAlias = Literal["hold", "reset"]

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 _TOXIC_NUMBERS: Final = count(1)
 

@@ -16,7 +16,8 @@ import httpx
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Status
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
 
 DIGEST_ATTEMPTS = 3
 # The cluster's HTTP client. A driver keeps none of its own, because it can outlive the cluster and its event loop.

@@ -24,8 +24,8 @@ from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.driver import LinkStyle
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
-from seatrial.inputs.cancellation import run_shielded
-from seatrial.inputs.wording import plural
+from seatrial.lifetimes.cancellation import run_shielded
+from seatrial.text.wording import plural
 
 # A nonzero value of any of these counters proves that a toxic took effect. The others only show that it was present.
 PROOF = (

@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 PATH = "/api/v1/test/filters"
 CHANGE_S = 10.0  # The timeout for attaching or detaching a filter. A node still applies a request that has timed out.

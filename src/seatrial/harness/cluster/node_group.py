@@ -11,7 +11,7 @@ from typing import Literal
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.node import Node
-from seatrial.inputs.cancellation import finish_all
+from seatrial.lifetimes.cancellation import finish_all
 
 TERMINATE_TIMEOUT_S = 10.0
 

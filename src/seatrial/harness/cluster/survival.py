@@ -9,8 +9,8 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
-from seatrial.inputs.fault_traits import Trait
 
 NOT_TESTED: Final = "not_tested"  # the key in a fault's evidence that holds an objection
 SMALL_FILE_BYTES: Final = 64 << 10  # A larger file is data, even if it seems unchanged.

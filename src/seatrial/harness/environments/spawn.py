@@ -37,7 +37,7 @@ from seatrial.harness.environments.local.projects import ProjectCluster, Project
 from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
-from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
+from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
 # The last byte of each address in the cluster's subnet: i for node i, 100 + i for its peer proxies, 150 + i for its
 # client proxies, and 250 for the proxy API.

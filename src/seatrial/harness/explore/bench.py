@@ -35,7 +35,7 @@ from seatrial.harness.explore.records import (
     State,
 )
 from seatrial.harness.explore.subject import Subject
-from seatrial.inputs.terminal import printable_line
+from seatrial.text.terminal import printable_line
 
 NODE: Final = 1  # The only node of a bench that is not a cluster.
 LOG_BYTES: Final = 32_000

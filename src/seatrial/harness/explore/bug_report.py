@@ -14,8 +14,8 @@ from seatrial.harness.explore.records import OUTAGES, ExperimentResult, Harm, In
 from seatrial.harness.explore.registers import Registers
 from seatrial.harness.explore.reproducer import LOG, requests_of
 from seatrial.harness.explore.subject import Subject
-from seatrial.inputs.terminal import printable_line
-from seatrial.inputs.wording import plural
+from seatrial.text.terminal import printable_line
+from seatrial.text.wording import plural
 
 LINES_MAX: Final = 12
 SCRIPT_LINES_MAX: Final = 60

@@ -39,8 +39,8 @@ from seatrial.harness.explore.records import (
     State,
 )
 from seatrial.harness.explore.run import NEW_WRITES, SETTLE_S, WRITES_AFTER, Run
-from seatrial.harness.trial.convergence import converged
-from seatrial.inputs import cancellation
+from seatrial.harness.trial.live.convergence import converged
+from seatrial.lifetimes import cancellation
 
 LEADER, FOLLOWER, LAGGING, FORMER_LEADER = "leader", "follower", "lagging follower", "former leader"
 FAILOVER_MIN_S: Final = 15.0

@@ -11,12 +11,12 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity
 from seatrial.env import Rng
 from seatrial.harness.explore.records import RecoverySymptom, Step
 from seatrial.harness.explore.registers import Registers
-from seatrial.harness.trial.checking import Checks
+from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.http_outcomes import READ_ONLY
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.history import History, Op, OpType
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 
 RETRY_S = 0.02
 _NO_RESPONSE = Completion(type=OpType.INFO, error="no response")

@@ -10,7 +10,7 @@ from typing import Any
 from seatrial.harness.explore.findings import Finding
 from seatrial.harness.explore.plan import Plan
 from seatrial.harness.explore.records import ExperimentResult, Site
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 PASSED, NOT_REACHED, REMARK, UNKNOWN, FAILED = STATUSES = ("passed", "not reached", "remark", "unknown", "failed")
 

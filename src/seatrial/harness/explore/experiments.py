@@ -26,7 +26,8 @@ from seatrial.harness.explore.records import (
     RecoverySymptom,
 )
 from seatrial.harness.explore.subject import Subject
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
 
 # The kinds of fault by which a driver excuses an assertion under each mode. All other modes are power failures.
 KINDS = {

@@ -40,8 +40,8 @@ from seatrial.harness.explore.records import (
     Phase,
 )
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.trial.dask_runner import on_workers
-from seatrial.inputs import cancellation
+from seatrial.harness.trial.runners.dask_runner import on_workers
+from seatrial.lifetimes import cancellation
 
 T = TypeVar("T")
 TIMEOUT_MIN_S = 2.0

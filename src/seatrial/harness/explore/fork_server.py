@@ -18,7 +18,7 @@ import sys
 from seatrial.harness.environments.local import subreaper
 from seatrial.harness.environments.local.linux import seccomp_exec
 from seatrial.harness.explore import embedded_host
-from seatrial.inputs import process_lifetime
+from seatrial.lifetimes import processes as process_lifetime
 
 TYPE_CHECKING = False  # Each imported module makes every fork slower.
 if TYPE_CHECKING:

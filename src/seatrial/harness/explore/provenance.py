@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs import plugins
 
 CODE: Final = "code"  # The directory of a finding that holds the copies of the user's files.

@@ -30,8 +30,8 @@ from seatrial.harness.explore.subject import Subject
 from seatrial.harness.explore.verdict import distinct_findings, verdict_of
 from seatrial.harness.output.report.html import render_exploration
 from seatrial.harness.output.rundir import write_whole
-from seatrial.inputs.terminal import printable_line
-from seatrial.inputs.wording import plural
+from seatrial.text.terminal import printable_line
+from seatrial.text.wording import plural
 
 OPERATIONS_SHOWN: Final = 8
 RECIPE: Final = "replay.json"

@@ -16,11 +16,12 @@ from seatrial.harness.explore.bench import NODE, Bench
 from seatrial.harness.explore.conversation import Conversation, NotCompleted
 from seatrial.harness.explore.records import Harm, Injection, RecoverySymptom, Step
 from seatrial.harness.explore.registers import Abilities, Registers
-from seatrial.harness.trial.phases import endpoints_of
+from seatrial.harness.trial.live.phases import endpoints_of
 from seatrial.harness.workloads.base import Request, SetupFailed
 from seatrial.harness.workloads.detect_protocol import find_dialect, with_http
 from seatrial.history import OpType
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
 
 # The time to wait after a maintenance operation, which may continue in the background after it has responded.
 SETTLE_S: Final = 0.05

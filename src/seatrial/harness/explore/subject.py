@@ -15,7 +15,7 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.explore.embedded import ClassStore, ProgramStore
 from seatrial.harness.explore.programs import Commands, ShellCommands
 from seatrial.harness.explore.registers import CONCURRENT, Abilities, Registers
-from seatrial.harness.trial.resolver import default_workloads
+from seatrial.harness.trial.settings.resolver import default_workloads
 from seatrial.harness.workloads import program as programs
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.base import Workload

@@ -17,8 +17,8 @@ from seatrial.harness.explore.coverage import coverage_of, gaps_in
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.severity import severity_of
-from seatrial.inputs.terminal import printable_line
-from seatrial.inputs.wording import plural
+from seatrial.text.terminal import printable_line
+from seatrial.text.wording import plural
 
 ESTIMATE_MARGIN: Final = 2  # The remaining experiments may reveal further sites.
 

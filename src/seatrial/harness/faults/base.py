@@ -28,15 +28,16 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 import msgspec
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import AlreadyStarted, CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
-from seatrial.inputs import cancellation, plugins
-from seatrial.inputs.cancellation import run_shielded
-from seatrial.inputs.fault_traits import Trait
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
+from seatrial.lifetimes.cancellation import run_shielded
 
 LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn

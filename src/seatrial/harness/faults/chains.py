@@ -18,6 +18,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.env import Rng
+from seatrial.fault_traits import HALTING
 from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.faults.base import Fault, log_uniform
 from seatrial.harness.faults.episodes import (
@@ -37,7 +38,6 @@ from seatrial.harness.faults.process import Kill, Pause, Terminate
 from seatrial.harness.faults.registry import built_in_of, by_name
 from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.triggers import Trigger
-from seatrial.inputs.fault_traits import HALTING
 
 Aim = Target | Role | tuple[int, ...]
 

@@ -6,13 +6,13 @@ from collections.abc import Collection
 from typing import ClassVar
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster, LinkContext
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.links import CLIENTS
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.network import Cut, Latency
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.fault_traits import Trait
 
 
 def _links(targets: tuple[int, ...]) -> list[Link]:

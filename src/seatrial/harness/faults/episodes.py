@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import TOTAL_CRASHES
 from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.cluster.status import majority_of
@@ -33,7 +34,6 @@ from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
 from seatrial.harness.faults.targets import Target, budget_of
 from seatrial.harness.faults.triggers import Trigger
-from seatrial.inputs.fault_traits import Trait
 
 FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
 FEW_KINDS: Final = 7  # With more kinds of fault than this, there is no time for a long fault of each.

@@ -15,6 +15,7 @@ from typing import Annotated, Any, ClassVar, Literal
 import msgspec
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.file_corruption import Damage
@@ -31,9 +32,8 @@ from seatrial.harness.faults.base import (
     storm_delay_ms,
 )
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.cancellation import finish_all
 from seatrial.inputs.durations import format_ms
-from seatrial.inputs.fault_traits import Trait
+from seatrial.lifetimes.cancellation import finish_all
 
 STORM_SYNC_DELAY = (0.005, 0.06)  # in failover times
 

@@ -21,6 +21,7 @@ from itertools import count
 from typing import Any
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited, StartTimedOut
 from seatrial.harness.cluster.node_group import NodeState
@@ -35,8 +36,7 @@ from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
 from seatrial.harness.faults.triggers import Event, Trigger, armed
 from seatrial.history import FaultEvent
-from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
-from seatrial.inputs.fault_traits import Trait
+from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
 HEAL_TIMEOUT_S = 30.0
 # How long a fault waits for earlier ones to heal. On a slow host, a plan runs late instead of skipping faults.

@@ -14,6 +14,7 @@ from enum import IntEnum
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.episodes import Composer, Episode, Setting, is_crash, is_cut, untargeted
 from seatrial.harness.faults.machine import DiskError, DiskFull, PowerFailure
@@ -23,7 +24,6 @@ from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.service_groups import alone, moved, suits_services
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.fault_traits import Trait
 
 NODES_IN_TURN_MAX: Final = 5
 IDLE_S: Final = 2.0  # the pause of the load `Load.IDLE`

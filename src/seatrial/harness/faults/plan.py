@@ -16,6 +16,7 @@ from typing import Any, Self
 import msgspec
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
 from seatrial.harness.faults.storm import Storm
@@ -23,7 +24,6 @@ from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
-from seatrial.inputs.fault_traits import Trait
 from seatrial.inputs.suggestions import unknown_name_message
 
 MILLISECOND_US = 1_000

@@ -17,14 +17,14 @@ from typing import Annotated, Any, ClassVar
 import msgspec
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.faults.base import Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.cancellation import finish_all
-from seatrial.inputs.fault_traits import Trait
+from seatrial.lifetimes.cancellation import finish_all
 
 FIRST_LEADER_S = 10.0
 ALONE_MS = (1_000, 3_000)

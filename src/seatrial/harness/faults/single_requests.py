@@ -19,7 +19,7 @@ from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.proxy import database_session as toxics
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 # The ids of the harness's own clients in an application test. They must not use up a fault that is meant for the
 # application.

@@ -11,11 +11,11 @@ from typing import Annotated, Any, ClassVar
 
 import msgspec
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.faults.base import Delay, Fault, Period
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.fault_traits import Trait
 
 REACTIONS_MAX = 32
 

@@ -12,11 +12,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.storm import Aim
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.fault_traits import Trait
 
 Range = tuple[float, float]
 Suits = Callable[[type[Fault]], bool]

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from seatrial.env import Rng
+from seatrial.fault_traits import HALTING, Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
@@ -26,7 +27,6 @@ from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Reaction, Storm
 from seatrial.harness.faults.targets import budget_of
-from seatrial.inputs.fault_traits import HALTING, Trait
 
 # These times are in failover times.
 SILENCE_FAILOVERS: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.triggers import Event, Wait
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 
 class Step(NamedTuple):

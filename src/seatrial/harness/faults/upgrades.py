@@ -6,11 +6,11 @@ from collections.abc import AsyncGenerator, Collection
 from typing import ClassVar
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Effect, Fault, node_names, start_again
 from seatrial.harness.faults.process import Terminate
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.fault_traits import Trait
 
 
 class Upgrade(Fault):

@@ -44,7 +44,7 @@ from seatrial.harness.proxy.json_bodies import fields_of, read_field
 from seatrial.harness.proxy.proxy import Proxy
 from seatrial.harness.proxy.registry import Registry
 from seatrial.harness.proxy.toxic_types import toxic_from_json
-from seatrial.inputs.http_guard import cross_site_error
+from seatrial.http_guard import cross_site_error
 
 TOXIPROXY_VERSION = "2.12.0"
 TEXT = "text/plain; charset=utf-8"

@@ -29,7 +29,7 @@ from seatrial.harness.proxy.registry import Registry
 from seatrial.inputs.addresses import is_loopback, show_address
 from seatrial.inputs.argparse_errors import StoreOnce, explained
 from seatrial.inputs.files import read_settings, text_of
-from seatrial.inputs.process_lifetime import open_pidfd
+from seatrial.lifetimes.processes import open_pidfd
 
 EXIT_USAGE = 64
 EXIT_CANNOT_LISTEN = 69

@@ -14,13 +14,13 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Any
 
+from seatrial.fault_traits import HALTING, Trait
 from seatrial.harness.cluster.cluster import LinkControl
 from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.links import LinkFault
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.scripted.run_records import Records
 from seatrial.history import FaultEvent
-from seatrial.inputs.fault_traits import HALTING, Trait
 
 Reader = Callable[[], Awaitable[bool | None]]
 # The names that plans and reports use for the proxies' toxics.

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, overload
 
 from seatrial.harness.scripted.errors import OperationError
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 T = TypeVar("T")
 TIMEOUT_S = 10.0  # the default for every wait of a scenario

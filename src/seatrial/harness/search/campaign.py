@@ -24,7 +24,7 @@ from seatrial.harness.search.findings import Examination, Failure, Harm, Symptom
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.search.shrinking import size_of
 from seatrial.harness.search.stored_findings import StoredFinding
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings.model import Trial
 
 FORMAT: Final = 1
 SITUATIONS: Final = {

@@ -13,7 +13,7 @@ from seatrial.harness.search.findings import Failure, Harm
 from seatrial.harness.search.log_lines import LogLine
 from seatrial.harness.search.shrinking import has_storm
 from seatrial.history import FaultEvent
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 IDENTIFYING_LINES_MAX: Final = 3  # More unusual lines only show that the passing runs were too few.
 STORY_LINES: Final = 8

@@ -11,11 +11,11 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.faults.episodes import ARMED_US, Episode, Setting, beyond_budget, is_crash, untargeted
 from seatrial.harness.faults.plan import STEADY, Choice, Load, PlannedFault, plan_one
 from seatrial.harness.faults.process import Cpu, Preempt
 from seatrial.harness.faults.targets import Target
-from seatrial.inputs.fault_traits import Trait
 
 NAME: Final = "contention"
 ROUNDS: Final = 2

@@ -28,10 +28,10 @@ from seatrial.harness.search.log_lines import (
     template_of,
 )
 from seatrial.harness.search.rounds import is_upgrade
-from seatrial.harness.trial.earned import NO_RECOVERY, harness_kept_up, reasons_apart_from_faults
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.run_record import Observations
-from seatrial.harness.trial.verdict import DOCUMENTED_FAILED
+from seatrial.harness.trial.judge.earned import NO_RECOVERY, harness_kept_up, reasons_apart_from_faults
+from seatrial.harness.trial.judge.run_record import Observations
+from seatrial.harness.trial.judge.verdict import DOCUMENTED_FAILED
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType, Standstill, load_records
 
 DIVERGENCE: Final = "replica-divergence"

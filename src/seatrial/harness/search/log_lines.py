@@ -13,7 +13,7 @@ import msgspec
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.inputs.terminal import without_colors
+from seatrial.text.terminal import without_colors
 
 LINES_MAX: Final = 50_000  # of one file
 TEMPLATE_WORDS: Final = 10

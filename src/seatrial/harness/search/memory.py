@@ -18,7 +18,7 @@ from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.trials import Setup, Space
-from seatrial.harness.trial.model import VALUE_SIZE_MAX, BadTrial, Trial
+from seatrial.harness.trial.settings.model import VALUE_SIZE_MAX, BadTrial, Trial
 from seatrial.inputs.structs import parse_struct_json
 
 MEMORY: Final = "learned.json"

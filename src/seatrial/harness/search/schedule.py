@@ -21,7 +21,7 @@ from seatrial.harness.search.rounds import is_upgrade, plan_of, rounds_of
 from seatrial.harness.search.shrinking import has_storm
 from seatrial.harness.search.trials import SEQUENCE, Space, Unusable, with_plan
 from seatrial.harness.search.variations import vary
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings.model import Trial
 
 # Storms find the mistakes of a young Raft within minutes. Short rounds reach more code for their CPU time, and so suit
 # a mature system. Trials with storms therefore get this much CPU time at first, and then at most this share.

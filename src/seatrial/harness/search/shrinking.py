@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.faults.episodes import Episode, beyond_budget
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.process import Kill
@@ -22,7 +23,6 @@ from seatrial.harness.search.findings import Failure, Harm
 from seatrial.harness.search.log_lines import LogLine
 from seatrial.harness.search.rounds import is_upgrade
 from seatrial.history import FaultEvent
-from seatrial.inputs.fault_traits import Trait
 
 REPEATS: Final = 4  # A race may need several attempts.
 STORM_REPEATS: Final = 3

@@ -19,8 +19,8 @@ from seatrial.harness.search.causes import IDENTIFYING_LINES_MAX, Cause
 from seatrial.harness.search.rounds import is_upgrade, plan_of, rounds_of
 from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, is_short
 from seatrial.harness.search.trials import with_plan
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.search.campaign import SITUATIONS
 from seatrial.harness.search.causes import story_lines
-from seatrial.inputs.terminal import printable
-from seatrial.inputs.wording import plural
+from seatrial.text.terminal import printable
+from seatrial.text.wording import plural
 
 WIDTH: Final = 100
 LABEL_WIDTH: Final = 9

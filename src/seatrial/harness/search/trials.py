@@ -36,11 +36,11 @@ from seatrial.harness.search.contention import contention_rounds
 from seatrial.harness.search.cover import covering
 from seatrial.harness.search.extremes import Extreme, absence
 from seatrial.harness.search.rounds import draw_rounds, plan_of
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
-from seatrial.harness.trial.settings import option_text
-from seatrial.harness.trial.sizing import SHORTEST_S, setting_of, takes_value_size, workloads_of
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.harness.trial.settings.sizing import SHORTEST_S, setting_of, takes_value_size, workloads_of
+from seatrial.harness.trial.settings.table import option_text
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import OpType
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 RATE_PER_NODE: Final = 10.0
 STALLED_S: Final = 0.1  # A client that has waited this long for a response is missing its next requests.

@@ -12,10 +12,10 @@ from collections.abc import Collection
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.history import FaultEvent
-from seatrial.inputs.fault_traits import Trait
 
 LARGEST: Final = (2, 2, 2, 4, 4, 4, 8, 16)  # Each burst has up to one of these numbers of requests.
 SOON_S: Final = 0.002

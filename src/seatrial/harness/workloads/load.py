@@ -16,9 +16,9 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.history import FaultEvent, Json
-from seatrial.inputs.fault_traits import Trait
 
 BURST_CHANCE: Final = 1 / 3  # The probability of a burst after each injection and each heal.
 BURST_FACTOR: Final = 5

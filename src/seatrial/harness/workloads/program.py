@@ -28,7 +28,7 @@ import msgspec
 
 from seatrial.harness.cluster.node import Node
 from seatrial.inputs.plugins import BadExtension, PlainError
-from seatrial.inputs.process_lifetime import die_with_parent
+from seatrial.lifetimes.processes import die_with_parent
 
 Body = dict[str, Any]
 

@@ -24,7 +24,7 @@ from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.resting import rest
 from seatrial.history import Json, OpType
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 IDLE_S = 0.01
 ERROR_PAUSE_MIN_S = 0.005

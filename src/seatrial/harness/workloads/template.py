@@ -17,7 +17,7 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.workloads.base import Completion, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Json, OpType
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 NAME: Final = "template"
 FIRST, ANYTIME, EVENTUALLY, FINALLY = "first_", "anytime_", "eventually_", "finally_"

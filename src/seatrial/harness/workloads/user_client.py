@@ -35,7 +35,8 @@ from seatrial.harness.workloads.program import ErrorReply, ProgramFailed
 from seatrial.harness.workloads.redirects import Exchanges
 from seatrial.harness.workloads.unreadable import UNPARSABLE, Parsing, parsing_of
 from seatrial.history import Json, OpType
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
 
 CLOSE_S = 1.0
 MISMATCH = "mismatch"

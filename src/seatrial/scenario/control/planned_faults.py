@@ -17,10 +17,10 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.projects import unreached_services
 from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.trial.fault_effects import missing_effect
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.sizing import plan_for
-from seatrial.harness.trial.verdict import fault_counts
+from seatrial.harness.trial.judge.fault_effects import missing_effect
+from seatrial.harness.trial.judge.verdict import fault_counts
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.sizing import plan_for
 from seatrial.scenario import ScenarioCluster
 
 POLL_S: Final = 0.1

@@ -29,18 +29,18 @@ from seatrial.harness.environments.local.machine_faults import machine_lacks, ne
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.view.http import listen, served, url_of
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.harness.trial.checking import verdict_of_exits
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.judge.checking import verdict_of_exits
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 from seatrial.harness.workloads.kafka.security import for_librdkafka
-from seatrial.inputs import cancellation
-from seatrial.inputs.terminal import printable
+from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.scenario.control.api import ControlApi, describe
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.text.terminal import printable
 
 LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0

@@ -9,7 +9,7 @@ import msgspec
 from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from seatrial.inputs.http_guard import cross_site_error
+from seatrial.http_guard import cross_site_error
 from seatrial.server.http.connections import BODY_BYTES_MAX
 
 

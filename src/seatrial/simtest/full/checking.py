@@ -18,7 +18,7 @@ from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
-from seatrial.harness.trial.checking import Checks
+from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.workloads.kafka.compacted import TOPIC as COMPACTED_TOPIC
 from seatrial.harness.workloads.kafka.groups import TOPIC as GROUPS_TOPIC
 from seatrial.harness.workloads.kafka.raw_producer import TOPIC as RAW_TOPIC

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 from seatrial.sim.case import Level
 from seatrial.simtest.mutants.mutation import Mutant
 from seatrial.simtest.mutants.registry import chosen

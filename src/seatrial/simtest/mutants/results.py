@@ -12,11 +12,11 @@ from typing import Final
 
 import msgspec
 
-from seatrial.inputs.wording import plural
 from seatrial.simtest.mutants.campaign import MutantResult
 from seatrial.simtest.mutants.cases import FAMILIES
 from seatrial.simtest.mutants.mutation import Mutant
 from seatrial.simtest.mutants.registry import AREAS, MUTANTS
+from seatrial.text.wording import plural
 
 _HEAD: Final = """\
 # Mutants: the proof that the simulator finds bugs

@@ -24,7 +24,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NoReturn, TypeAlias
 
-from seatrial.inputs.process_lifetime import die_with_parent
+from seatrial.lifetimes.processes import die_with_parent
 from seatrial.sim.launch import ensure_deterministic_process
 from seatrial.simtest.mutants.mutation import Mutant, plant
 from seatrial.simtest.mutants.registry import MUTANTS

@@ -14,8 +14,8 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from seatrial.harness.trial.dask_runner import on_workers
-from seatrial.harness.trial.process_pool import init_worker
+from seatrial.harness.trial.runners.dask_runner import on_workers
+from seatrial.harness.trial.runners.process_pool import init_worker
 from seatrial.sim.case import Outcome
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from seatrial.env import RealClock
-from seatrial.harness.trial.process_pool import in_batches
+from seatrial.harness.trial.runners.process_pool import in_batches
 from seatrial.sim.case import Case, Level, Outcome, Violation
 from seatrial.sim.source_check import SourcesChanged, fingerprint
 from seatrial.sim.zygote import Died, crashed, run_many

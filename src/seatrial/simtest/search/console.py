@@ -14,10 +14,10 @@ from rich.live import Live
 from rich.text import Text
 
 from seatrial.env import RealClock
-from seatrial.inputs.wording import plural
 from seatrial.sim.case import Case, Outcome, Violation
 from seatrial.simtest.search.campaign import Failing, Report, validity_of
 from seatrial.simtest.search.shrink import Progress
+from seatrial.text.wording import plural
 
 PLAIN_LINE_EVERY_US: Final = 5_000_000
 REDRAW_EVERY_US: Final = 100_000

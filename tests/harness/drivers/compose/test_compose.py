@@ -8,7 +8,7 @@ import pytest
 
 from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.harness.drivers.compose import project
-from seatrial.harness.trial.checking import Checks
+from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.workloads.template import TemplateWorkload
 from seatrial.history import History, Op, OpType
 

@@ -16,13 +16,13 @@ from seatrial.harness.drivers.maelstrom import driver
 from seatrial.harness.drivers.maelstrom.router import topology_of
 from seatrial.harness.drivers.maelstrom.services import STALE_STATES, services
 from seatrial.harness.drivers.registry import by_name
-from seatrial.harness.trial.earned import Claims, excused_kinds
-from seatrial.harness.trial.phases import _missed_traffic
+from seatrial.harness.trial.judge.earned import Claims, excused_kinds
+from seatrial.harness.trial.live.phases import _missed_traffic
 from seatrial.harness.workloads import runner
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.program import ProgramFailed
 from seatrial.history import History, Op, OpType
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 from seatrial.scenario import CheckFailed
 
 NODE = Path(__file__).with_name("maelstrom_node.py")

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from seatrial.harness.environments.exact.blocks.symbols import add_go_symbols
-from seatrial.harness.trial.coverage_command import coverage_command, coverage_field
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.settings import BadTrial
+from seatrial.harness.trial.runners.coverage_command import coverage_command, coverage_field
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.table import BadTrial
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 

@@ -13,8 +13,8 @@ from seatrial.harness.environments.exact import control
 from seatrial.harness.environments.exact.execution import Settings, execute
 from seatrial.harness.environments.local.machine_faults import machine_lacks
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.prepared import Prepared
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 
 NODE = Path(__file__).with_name("programs") / "random_file_calls.py"
 CASES = 100

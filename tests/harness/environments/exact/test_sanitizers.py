@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.sanitizers import verdicts_of_sanitizers
+from seatrial.harness.trial.judge.sanitizers import verdicts_of_sanitizers
 
 C_PROGRAM = """#include <pthread.h>
 #include <stdlib.h>

@@ -13,7 +13,7 @@ from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial.run import identity_of
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings.model import Trial
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("engine")]
 

@@ -12,7 +12,7 @@ from seatrial.harness.output.report.cycles import cycle_graphs
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.loading import load_run
 from seatrial.harness.output.report.summary import AnomalySummary, CheckerSummary, RunSummary, one_sentence
-from seatrial.harness.trial.log_sizes import LogSizes
+from seatrial.harness.trial.live.log_sizes import LogSizes
 
 pytestmark = pytest.mark.slow
 SECOND = 1_000_000_000

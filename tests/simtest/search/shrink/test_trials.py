@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.shrink import most_useful, smaller_trials
+from seatrial.harness.trial.runners.shrink import most_useful, smaller_trials
+from seatrial.harness.trial.settings.model import Trial
 
 LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 

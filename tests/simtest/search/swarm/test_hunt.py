@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.trial.process_pool import in_batches
+from seatrial.harness.trial.runners.process_pool import in_batches
 from seatrial.sim.case import Outcome, Violation
 from seatrial.sim.source_check import SourcesChanged
 from seatrial.simtest.search.campaign import Draw, Report, hunt, outcomes, run_quietly, run_with_trace, validity_of

@@ -13,10 +13,10 @@ import pytest
 
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.repeat import _at_home
-from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.runners.repeat import _at_home
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 
 ROOT = Path(__file__).parents[4]
 RUN = [sys.executable, "-m", "seatrial", "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]

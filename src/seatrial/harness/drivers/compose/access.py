@@ -26,7 +26,7 @@ from seatrial.harness.drivers.packages.installer import announce
 from seatrial.harness.environments.local.netns.client import Network
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 PIECE_BYTES: Final = 1 << 16
 

@@ -39,9 +39,9 @@ from seatrial.harness.environments.local.netns.client import Network
 from seatrial.harness.environments.local.node_tree import NodeTree
 from seatrial.harness.environments.local.projects import ProjectCluster
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.durations import seconds
-from seatrial.inputs.terminal import printable_line
+from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.text.terminal import printable_line
 
 POLL_S: Final = 0.05
 BACKOFF_S, BACKOFF_S_MAX = 0.1, 2.0

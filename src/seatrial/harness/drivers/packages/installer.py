@@ -26,7 +26,7 @@ import msgspec
 from seatrial.harness.drivers.packages import package_managers as managers
 from seatrial.harness.drivers.packages.package_managers import CannotInstall as CannotInstall
 from seatrial.harness.drivers.packages.package_managers import announce as announce
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 MANIFEST: Final = ".seatrial-files.json"  # the size of each file that was installed
 PROBE_S: Final = 10.0

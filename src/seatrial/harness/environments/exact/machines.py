@@ -26,7 +26,7 @@ from seatrial.harness.cluster.machine_faults import (
 from seatrial.harness.environments.exact import holds
 from seatrial.harness.environments.exact.control import DiskSetting, Request, control
 from seatrial.harness.environments.exact.power import lose_writes
-from seatrial.inputs.cancellation import finish_all
+from seatrial.lifetimes.cancellation import finish_all
 
 SUPPORTED: Final = ("calls", "clocks", "disks", "files", "power")
 DRIFT_PPM_MIN: Final = -999_999

@@ -33,7 +33,7 @@ from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.output import assertion_files
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import Assertion
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 
 LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
 

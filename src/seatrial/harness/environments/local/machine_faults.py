@@ -44,7 +44,7 @@ from seatrial.harness.environments.local.linux.signal_handlers import interrupti
 from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.environments.local.process import Processes
 from seatrial.harness.environments.local.process_tree import family
-from seatrial.inputs.cancellation import finish_all, run_shielded
+from seatrial.lifetimes.cancellation import finish_all, run_shielded
 
 WATCHED: Final = {"disks", "calls", "power"}  # The capabilities that need the seccomp supervisor.
 ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being attached.

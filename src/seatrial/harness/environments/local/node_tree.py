@@ -21,7 +21,7 @@ from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.environments.local import process_tree, subreaper
 from seatrial.harness.environments.local.process import NodeProcess, Processes, die_with_parent
 from seatrial.harness.environments.local.process_tree import ProcessInfo
-from seatrial.inputs import process_lifetime
+from seatrial.lifetimes import processes as process_lifetime
 
 CRITICAL_POLL_S = 0.05
 

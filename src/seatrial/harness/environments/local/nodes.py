@@ -45,7 +45,8 @@ from seatrial.harness.environments.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.environments.local.process import NodeProcess, Processes
 from seatrial.harness.output import assertion_files
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.inputs import cancellation, plugins
+from seatrial.inputs import plugins
+from seatrial.lifetimes import cancellation
 
 T = TypeVar("T")
 EXIT_POLL_S = 0.05

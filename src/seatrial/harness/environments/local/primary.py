@@ -15,7 +15,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.ports import claim_for_clients, split_address
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.proxy.client import ProxyError
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 POLL_S: Final = 0.5
 PROXY: Final = "primary"

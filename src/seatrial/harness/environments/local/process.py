@@ -24,8 +24,8 @@ from pathlib import Path
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited
 from seatrial.harness.environments.local import reaper
 from seatrial.harness.environments.local.netns.unshare import enter
-from seatrial.inputs import process_lifetime
-from seatrial.inputs.terminal import without_colors
+from seatrial.lifetimes import processes as process_lifetime
+from seatrial.text.terminal import without_colors
 
 EXIT_POLL_S = 0.02
 LOG_TAIL_BYTES = 2000

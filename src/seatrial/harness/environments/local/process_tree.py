@@ -13,7 +13,7 @@ from pathlib import PurePath
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.subreaper import descendants, list_proc, read_proc
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 AGAIN_S = 0.05
 STATES = {"R": "running", "S": "sleeping", "D": "disk-sleep", "T": "stopped", "t": "tracing-stop"}

@@ -33,7 +33,7 @@ from seatrial.harness.environments.simulated.machine_faults import SimulatedMach
 from seatrial.harness.environments.simulated.server_host import host_name
 from seatrial.harness.proxy.traffic_log import Segments
 from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 from seatrial.server.errors import StartError
 
 T = TypeVar("T")

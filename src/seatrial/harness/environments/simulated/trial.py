@@ -26,11 +26,11 @@ from seatrial.harness.environments.simulated.preload import warm
 from seatrial.harness.output.report import html  # noqa: F401 (A simulation must not import it late.)
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import CannotRecord, RunDirectory, client_log_of
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.phases import Audience, Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.run import begin, conclude
-from seatrial.harness.trial.run_record import EnvironmentRecord
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord
+from seatrial.harness.trial.live.phases import Audience, Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
+from seatrial.harness.trial.runners.run import begin, conclude
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import Json
 from seatrial.sim.net.network import run as run_world
 from seatrial.sim.sandbox import SimEscape

@@ -19,7 +19,7 @@ from seatrial.harness.output.explain.stale_reads import common_node
 from seatrial.harness.output.explain.timing import RECORDING_NS, FaultSpan, FaultTiming, spans_of
 from seatrial.harness.output.report.summary import Explanation
 from seatrial.history import StatusSample
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 OPERATIONS_LISTED: Final = 20
 ENDING_NS: Final = 500_000_000  # A response this soon after a heal came as the fault ended.

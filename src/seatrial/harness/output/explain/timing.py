@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence
+from seatrial.fault_traits import Trait
 from seatrial.harness.output.explain.affected import LOST, Affected, Fate
 from seatrial.history import FaultEvent, Json
-from seatrial.inputs.fault_traits import Trait
 
 NEAR_NS: Final = 5_000_000_000
 RECORDING_NS: Final = 100_000_000  # A fault is recorded once it is complete, so it can act this much earlier.

@@ -10,7 +10,7 @@ from typing import Final
 from seatrial.harness.output.report.summary import ClientError
 from seatrial.harness.workloads.kv_api import NO_VERSION
 from seatrial.history import Op, OpType
-from seatrial.inputs.screen import without_middle
+from seatrial.text.screen import without_middle
 
 LISTED: Final = 3
 MESSAGE_MAX: Final = 300

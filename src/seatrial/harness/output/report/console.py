@@ -17,8 +17,8 @@ from rich.text import Text
 from seatrial.harness.output.report.summary import RunSummary, plural
 from seatrial.harness.output.report.synopsis import bare_synopsis, synopsis
 from seatrial.history import Json
-from seatrial.inputs.screen import ROWS, lay_out
-from seatrial.inputs.terminal import printable_block, printable_line
+from seatrial.text.screen import ROWS, lay_out
+from seatrial.text.terminal import printable_block, printable_line
 
 LEADERS_SHOWN = 6
 PLAIN_LINE_EVERY_S = 5.0

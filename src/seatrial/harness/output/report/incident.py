@@ -19,7 +19,7 @@ from seatrial.harness.output.report.loading import RunRecords
 from seatrial.harness.output.report.summary import Explanation
 from seatrial.harness.output.report.timeline import FaultRow
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.inputs.terminal import without_colors
+from seatrial.text.terminal import without_colors
 
 FAULTS_LISTED: Final = 5
 BEFORE_NS, AFTER_NS = 5_000_000_000, 1_000_000_000

@@ -19,7 +19,7 @@ from seatrial.harness.output.record_file import RecordFile, stream_pairs
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import FaultEvent, MalformedRecord, MessageSeen, Op, OpType, Record, StatusSample
-from seatrial.inputs.terminal import without_colors
+from seatrial.text.terminal import without_colors
 
 TAIL_BYTES = 12_000
 TAIL_LINES = 80

@@ -13,7 +13,7 @@ import msgspec
 from seatrial.checkers import verdict_text
 from seatrial.history import Json
 from seatrial.inputs.system_names import BUILTIN, system_name
-from seatrial.inputs.wording import plural as plural
+from seatrial.text.wording import plural as plural
 
 UNFINISHED = "UNFINISHED"
 NOT_CHECKED = "not checked"

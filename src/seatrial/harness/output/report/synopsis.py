@@ -26,7 +26,7 @@ from seatrial.harness.output.report.summary import (
     plural,
 )
 from seatrial.history import Json
-from seatrial.inputs.screen import COLUMNS, LABEL_COLUMNS, Paragraph, without_middle
+from seatrial.text.screen import COLUMNS, LABEL_COLUMNS, Paragraph, without_middle
 
 STYLES: Final = {
     "VALID": "green",

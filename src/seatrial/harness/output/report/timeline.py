@@ -10,9 +10,9 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.output.report.loading import FaultSpan
 from seatrial.history import FaultEvent, Json, StatusSample
-from seatrial.inputs.fault_traits import Trait
 
 GROUPS_MAX = 8
 NAME_CHARACTERS_MAX = 32

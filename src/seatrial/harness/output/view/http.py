@@ -18,8 +18,8 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, Response
 from starlette.routing import Route
 
+from seatrial.http_guard import cross_site_error
 from seatrial.inputs.addresses import is_loopback, parse_address, show_address
-from seatrial.inputs.http_guard import cross_site_error
 
 PORTS_TRIED = 50
 PAGE_HEADERS = {

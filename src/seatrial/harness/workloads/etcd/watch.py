@@ -24,7 +24,7 @@ from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.history import Json, OpType
-from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 PREFIX = "watch."
 ALL_KEYS = {"key": encode(PREFIX), "range_end": encode("watch/")}  # The range of the keys that have the prefix.

@@ -44,7 +44,7 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
 )
 from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, speakers, split_key
 from seatrial.history import Json, OpType
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 READ_S_MAX: Final = 15.0
 ATTEMPT_S: Final = 2.0

@@ -15,7 +15,7 @@ from aiokafka.protocol.fetch import FetchRequest_v11
 from aiokafka.record.memory_records import MemoryRecords
 
 from seatrial.harness.workloads.kafka.fixed_requests import Fixed
-from seatrial.inputs.wording import plural
+from seatrial.text.wording import plural
 
 FETCH_BYTES: Final = 4 << 20
 NOT_LEADER_OR_FOLLOWER: Final = 6

@@ -23,8 +23,8 @@ from seatrial.harness.environments.exact.execution import ErrorExit
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.report.summary import AnomalySummary, Explanation, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.earned import NO_RECOVERY
-from seatrial.harness.trial.run_record import Observations
+from seatrial.harness.trial.judge.earned import NO_RECOVERY
+from seatrial.harness.trial.judge.run_record import Observations
 from seatrial.history import FaultEvent, History, Json, Op, OpType
 
 SHARE_MIN: Final = 0.75  # Without the fault `preempt`, threads are held for at most a third of the time.

@@ -20,14 +20,14 @@ from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY
 from seatrial.harness.environments.exact.links import unix_bypasses
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
-from seatrial.harness.trial.crash_watch import store_crashes
-from seatrial.harness.trial.earned import Claims
-from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.phases import CouldNotRun
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.run import on_processes
+from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.live.crash_watch import store_crashes
+from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.runners.run import on_processes
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import Assertion
-from seatrial.inputs import cancellation
+from seatrial.lifetimes import cancellation
 
 MARK: Final = b"\x1e"
 OUTCOME: Final = "outcome.json"

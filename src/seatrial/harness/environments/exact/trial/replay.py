@@ -18,12 +18,12 @@ from seatrial.harness.environments.exact.trial.run import ExactRun
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.model import RECORDING, Trial
-from seatrial.harness.trial.phases import CouldNotRun
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.verdict import write
+from seatrial.harness.trial.judge.verdict import write
+from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.settings.model import RECORDING, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import FaultEvent, OpType
-from seatrial.inputs.terminal import printable_line
+from seatrial.text.terminal import printable_line
 
 FUTURES: Final = 3  # A failure counts as inevitable if it occurs in this many other futures.
 RESOLUTION_NS: Final = 100_000_000

@@ -34,13 +34,13 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory, writing
-from seatrial.harness.trial.crash_watch import load_crashes
-from seatrial.harness.trial.model import RECORDING, BadTrial, Trial
-from seatrial.harness.trial.phases import Collected, CouldNotRun
-from seatrial.harness.trial.prepared import Prepared
-from seatrial.harness.trial.run import begin, conclude
-from seatrial.harness.trial.run_record import EnvironmentRecord
-from seatrial.harness.trial.verdict import amended, write_with_report
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord
+from seatrial.harness.trial.judge.verdict import amended, write_with_report
+from seatrial.harness.trial.live.crash_watch import load_crashes
+from seatrial.harness.trial.live.phases import Collected, CouldNotRun
+from seatrial.harness.trial.runners.run import begin, conclude
+from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
 from seatrial.inputs.plugins import file_of, local_imports

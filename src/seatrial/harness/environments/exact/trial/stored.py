@@ -12,8 +12,8 @@ from seatrial.harness.environments.exact import trust
 from seatrial.harness.environments.exact.build import short_digest
 from seatrial.harness.environments.exact.bundle import Bundle
 from seatrial.harness.environments.exact.recording import Recording
-from seatrial.harness.trial.earlier_releases import upgraded
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.settings.earlier_releases import upgraded
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.inputs.files import text_of
 from seatrial.inputs.plugins import file_of, suffix_of
 

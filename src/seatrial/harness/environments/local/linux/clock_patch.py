@@ -33,7 +33,7 @@ from seatrial.harness.environments.local.linux.host import unsupported_host
 from seatrial.harness.environments.local.linux.vdso import NO_ROOM, image, mapped, symbols, unused
 from seatrial.harness.environments.local.process_tree import briefly_stopped, family, kept_up
 from seatrial.harness.environments.local.subreaper import list_proc, read_proc
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 # The assembled `clock_patch.S`. Its last four numbers are the settings.
 CODE: Final = bytes.fromhex(

@@ -35,7 +35,7 @@ from seatrial.harness.environments.local.linux.io_uring import only_polls, polli
 from seatrial.harness.environments.local.linux.seccomp_confinement import Observation, Seen
 from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.environments.local.process import Processes
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 # Under `ulimit -f`, Python would cache truncated bytecode, which breaks every later import of that module.
 _LIMITS_FILES: Final = resource.getrlimit(resource.RLIMIT_FSIZE)[0] != resource.RLIM_INFINITY

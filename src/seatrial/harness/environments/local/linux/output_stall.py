@@ -23,7 +23,7 @@ from typing import BinaryIO
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.linux.ptrace import Tracee, with_tracee
 from seatrial.harness.environments.local.process_tree import family, unless_gone
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 OPENAT, CLOSE, DUP2, FCNTL = 257, 3, 33, 72
 FROM_HERE = -100  # AT_FDCWD, unused because the path is absolute

@@ -26,7 +26,7 @@ from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.environments.local.netns.daemon import DESCRIPTORS_MAX, MESSAGE_BYTES
 from seatrial.harness.environments.local.nodes import clean_environment
 from seatrial.harness.environments.local.process import Processes
-from seatrial.inputs.cancellation import run_shielded
+from seatrial.lifetimes.cancellation import run_shielded
 
 NAME: Final = "the network"
 COMMAND: Final = (sys.executable, "-m", "seatrial.harness.environments.local.netns")

@@ -22,7 +22,7 @@ from seatrial.harness.environments.local.netns.packet_relay import PacketRelay
 from seatrial.harness.environments.local.netns.port_forwarder import Entrance, PortForwarder
 from seatrial.harness.environments.local.netns.subordinate_ids import reclaim
 from seatrial.harness.environments.local.netns.unshare import enter, explained, new_network, own_network
-from seatrial.inputs.process_lifetime import die_with_parent
+from seatrial.lifetimes.processes import die_with_parent
 
 MESSAGE_BYTES = 1 << 18
 DESCRIPTORS_MAX = 60

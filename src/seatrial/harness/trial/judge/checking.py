@@ -1,0 +1,212 @@
+"""The judge: it turns the record of a run into its result, for every command and for pytest.
+
+Invariant: a failure that the host caused, such as a full disk or an external signal, is never reported as a violation.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from seatrial.checkers.assertions import Assertions
+from seatrial.checkers.availability import Availability
+from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
+from seatrial.checkers.catch_up import CatchUp
+from seatrial.checkers.invariants import Bank
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.linear.multi_register import MultiRegister
+from seatrial.checkers.linear.string_kv import StringKv
+from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.trial.judge.cross_check import (
+    assisted_recovery,
+    discount_harness_outages,
+    find_contradictions,
+    find_failed_undos,
+)
+from seatrial.harness.trial.judge.earned import Claims, check_assumptions
+from seatrial.harness.trial.judge.failover import untested_failover
+from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
+from seatrial.harness.trial.live.convergence import with_wait_named
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.harness.workloads.unreadable import unparsable_reads
+from seatrial.history import StatusSample
+
+PROCESSES = "processes"
+HOST = "host"
+# An exit by one of these signals was caused from outside the process.
+FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+# These checkers pass a history in which no read returns a written value.
+CHECKERS_THAT_ACCEPT_EMPTY_READS = (Linearizability, MultiRegister, StringKv, Bank)
+
+
+@dataclass(frozen=True, slots=True)
+class Checks:
+    """The checkers of the clients' history, and those of the cluster as a whole."""
+
+    history: Sequence[Checker] = ()
+    cluster: Sequence[Checker] = ()
+
+    @classmethod
+    def of(
+        cls,
+        driver: Driver | StatusTraits | None,
+        workloads: Iterable[Workload] = (),
+        extra: Iterable[Checker] = (),
+        *,
+        statuses: Sequence[StatusSample] = (),
+        gap_max_s: float | None = None,
+    ) -> Checks:
+        """Choose every checker that applies. An entry point may then run only some of them.
+
+        Args:
+            driver: The system's driver, or its stored declarations. Without either, statuses are not checked.
+            extra: Further checkers of the history.
+            statuses: The statuses that the nodes reported, which show whether replicas can be compared.
+            gap_max_s: The longest outage that is allowed.
+        """
+        history = [*(checker for workload in workloads for checker in workload.checkers()), *extra]
+        traits = driver if isinstance(driver, StatusTraits | None) else StatusTraits.of(driver)
+        of_nodes = [] if traits is None else node_checkers(traits, statuses)
+        return cls(history, [*of_nodes, Availability(gap_max_s=gap_max_s)])
+
+    def judge(self, evidence: Evidence) -> list[Verdict]:
+        """Return the verdicts on a record that consists of this evidence alone."""
+        return list(judge(RunRecord(evidence), self).verdicts)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The verdict of each check of a run."""
+
+    verdicts: Sequence[Verdict]
+
+    @property
+    def validity(self) -> Validity:
+        return merge(self.verdicts)
+
+
+def judge(record: RunRecord, checks: Checks) -> Result:
+    """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
+    evidence, observed = record.evidence, record.observed
+    history_verdicts = run_checkers(checks.history, evidence)
+    verdicts = [*history_verdicts, *run_checkers(checks.cluster, evidence), *_verdicts_of_observations(record)]
+    verdicts = discount_harness_outages(verdicts, evidence)
+    if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
+        verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
+    unproven_stores = _unproven_stores(checks.history, history_verdicts)
+    if assumptions_verdict := _verdict_of_assumptions(record, unproven_stores):
+        verdicts.append(assumptions_verdict)
+    if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
+        verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
+    # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
+    return Result(observed.environment.departures.review(verdicts))
+
+
+def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
+    """Yield the verdicts on the system's own assertions, the exits, the environment and the audit."""
+    if record.evidence.assertions:
+        yield from run_checkers([Assertions()], record.evidence)
+    if record.exits is not None:
+        yield verdict_of_exits(record.exits)
+    yield from record.observed.environment.verdicts
+    claims = record.observed.claims
+    if claims is not None and claims.audit is not None:
+        yield claims.audit
+
+
+def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -> dict[str, str]:
+    """Return the workloads whose passed check does not prove that anything was stored, as {name: key prefix}.
+
+    Their checker would also accept a store that answers every read with nothing.
+    """
+    stores = {}
+    for checker, verdict in zip(checkers, verdicts, strict=True):
+        has_passed = verdict.validity is Validity.VALID and not verdict.not_checked
+        if not has_passed or not isinstance(checker, ScopedChecker):  # A scoped checker wraps that of one workload.
+            continue
+        if isinstance(checker.checker, CHECKERS_THAT_ACCEPT_EMPTY_READS):
+            stores[checker.workload] = checker.prefix
+    return stores
+
+
+def _verdict_of_assumptions(record: RunRecord, unproven_stores: Mapping[str, str]) -> Verdict | None:
+    """Return the verdict on whether the run tested enough to be VALID, for example that its faults took effect.
+
+    A record with `claims` (the things that the run set out to test) always gets a verdict. Any other record gets None
+    unless there is a problem.
+
+    Args:
+        unproven_stores: The key prefix of each workload that has yet to show that it stored anything, by its name.
+    """
+    evidence, claims = record.evidence, record.observed.claims
+    problems = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
+    has_something_to_judge = claims is not None or unproven_stores or problems or unparsable_reads(evidence.history)
+    if not has_something_to_judge:
+        return None
+    remarks = [text for text in (untested_failover(evidence), assisted_recovery(evidence)) if text]
+    claims_to_check = replace(claims or Claims(), stores=unproven_stores)
+    verdict = check_assumptions(claims_to_check, evidence, unfinished=problems, remarks=remarks)
+    if claims is None and verdict.validity is Validity.VALID:
+        return None
+    return verdict
+
+
+def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> list[Checker]:
+    """Return the checkers of the nodes' terms, applied indexes and state digests that these statuses allow.
+
+    `traits` are the driver's declarations about its statuses. A field is available if it is declared or was sampled.
+    """
+    # An atomic status is one consistent snapshot of a node, and is expected to include the applied index.
+    has_indexes = traits.is_atomic or any(sample.last_applied is not None for sample in statuses)
+    has_digests = traits.gives_digests or any(sample.digest is not None for sample in statuses)
+    checkers: list[Checker] = [raft_invariants(traits)] if traits.tells_leader else []
+    if has_indexes and has_digests:
+        checkers.append(ReplicaEquality())
+    # CatchUp finds a replica that stays behind. Given atomic statuses with digests, ReplicaEquality already does that.
+    is_catch_up_redundant = traits.is_atomic and traits.gives_digests
+    has_several_nodes = len({sample.node for sample in statuses}) > 1
+    if (has_indexes or has_digests) and has_several_nodes and not is_catch_up_redundant:
+        checkers.append(CatchUp(rolls_back=traits.rolls_back))
+    return checkers
+
+
+def status_checkers(driver: Driver) -> list[Checker]:
+    """Return the checkers of node statuses that can also run while a trial is in progress."""
+    return [raft_invariants(StatusTraits.of(driver))] if driver.tells_leader else []
+
+
+def raft_invariants(traits: StatusTraits) -> RaftInvariants:
+    return RaftInvariants(
+        atomic=traits.is_atomic, rolls_back=traits.rolls_back, leaders_share_terms=traits.leaders_share_terms
+    )
+
+
+def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:
+    """Return a verdict in which each unexpected process exit is a violation.
+
+    An exit that the host caused, for example through a full disk, gives UNKNOWN instead.
+    """
+    causes = [cause_outside(exit) for exit in exits]
+    anomalies = tuple(
+        Anomaly(name="process-crashed", message=exit.summary, detail={"log_tail": exit.log_tail})
+        for exit, cause in zip(exits, causes, strict=True)
+        if cause is None
+    )
+    reason = "; ".join(cause for cause in causes if cause is not None)
+    validity = Validity.INVALID if anomalies else Validity.UNKNOWN if reason else Validity.VALID
+    return Verdict(checker=PROCESSES, validity=validity, anomalies=anomalies, reason=reason)
+
+
+def cause_outside(exit: NodeExited) -> str | None:
+    """Return how the host or the harness caused the exit, or None if the process is to blame."""
+    if exit.cause is not None:
+        return exit.cause
+    if -exit.exit_status in FROM_OUTSIDE:
+        name = signal.Signals(-exit.exit_status).name
+        return f"{exit.who} was killed by {name} from outside this run, possibly by the out-of-memory killer"
+    return None

@@ -1,0 +1,296 @@
+"""The conditions for VALID. That no checker objected is not enough: the run must show that it tested something.
+
+Invariant: each rule in `RULES` yields one sentence for each thing that is missing, which also says what to change.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from seatrial.checkers.access import access_of, is_read_step
+from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.harness.cluster.links import NO_TRAFFIC
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.trial.judge.fault_effects import missing_effect, objection_to
+from seatrial.harness.trial.judge.idleness import Idleness
+from seatrial.harness.trial.live.recovery import LONGER_WAIT, Recovery
+from seatrial.harness.workloads.unreadable import unparsable_reads
+from seatrial.history import FaultEvent, Json, Op, OpType, Standstill, StatusSample
+from seatrial.text.wording import plural
+
+ASSUMPTIONS: Final = "assumptions"
+NO_RECOVERY: Final = "no-recovery"  # the name of `Claims.outage` in explanations and in the findings of a search
+OTHER_REASONS: Final = "other_reasons"  # a key of its statistics, if a fault had no effect
+# With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
+MANY_KINDS: Final = 12
+READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the audit's statistics
+# At a high rate, one turn of the event loop can take almost this long. The harness is then busy, not stalled.
+BUSY_NS_MAX: Final = 1_000_000_000
+APPLY_NS_MAX: Final = 1_000_000_000  # A write may be acknowledged this long before it is applied.
+STALLED_SHARE_MAX: Final = 0.5
+STALLED_NS_MIN: Final = 2_000_000_000
+BLOCKED_NS_MAX: Final = 5_000_000_000  # for one call of a user's method, during which no fault is injected or healed
+REFUSING_NS_MIN: Final = 5_000_000_000  # A node that was tried for less time may still have been starting.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Claims:
+    """The things that a VALID would claim to have tested, and the observations that are not among the records.
+
+    Attributes:
+        kinds: The requested kinds of fault, each with the reason why it cannot be injected, or "".
+        recovery: Whether the load continued after the last fault, so that the system had to serve it.
+        stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
+        bypasses: The traffic between nodes that was seen outside the proxies.
+        unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
+        omitted: The obligations of a generated plan that the run did not meet.
+        audit: The verdict of the audit of the recovery, which covers the workloads named in `audited`.
+        outage: A sentence on the writes that the healed cluster never accepted again, if there were such.
+    """
+
+    kinds: Mapping[str, str] = field(default_factory=dict)
+    recovery: bool = False
+    stores: Mapping[str, str] = field(default_factory=dict)
+    bypasses: Sequence[str] = ()
+    unserved: str = ""
+    omitted: Sequence[str] = ()
+    audit: Verdict | None = None
+    audited: Sequence[str] = ()
+    outage: str = ""
+
+
+def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Each requested kind of fault took effect while clients were sending requests."""
+    idle = Idleness(evidence.history if claims.kinds else ())
+    began_ns = {event.id: event.time_ns for event in evidence.faults if event.type == "inject"}
+    excused = excused_kinds(claims, evidence.faults)
+    for kind, obstacle in claims.kinds.items():
+        events = [event for event in evidence.faults if event.fault == kind]
+        effective = [event for event in events if event.type == "heal" and event.bit and event.id in began_ns]
+        reasons = {obstacle, *(event.reason or "" for event in events)} - {""}
+        why = ", and ".join(sorted(reasons)) or "use a longer --duration"
+        advice = "use a longer --fault-duration, or omit it"
+        if missing := missing_effect(kind, events, if_absent=f": {why}", if_ineffective=advice):
+            if kind not in excused:
+                yield missing
+        elif all(idle.covers_most_of(began_ns[heal.id], heal.time_ns) for heal in effective):
+            yield f"the clients were idle during every {kind}: use --load-shape steady, and keep the workload sending"
+
+
+def network_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Network faults reached all traffic between the nodes."""
+    for bypass in claims.bypasses:
+        yield f"network faults did not reach all traffic: {bypass}"
+
+
+def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """After the last fault, both reads and writes succeeded."""
+    if not claims.recovery:
+        return
+    healed_ns = max((event.time_ns for event in evidence.faults if event.type == "heal"), default=None)
+    first_ns = min((event.time_ns for event in evidence.faults if event.type == "inject"), default=None)
+    recovery = Recovery(healed_ns or 0, first_ns, claims.audited)
+    for op in evidence.history:
+        recovery.add(op)
+    when = "" if healed_ns is None else " after the last fault"
+    for part, error in recovery.missing().items():
+        what = f"no {part.access} of {part.service} was"
+        if part.node is not None:
+            if recovery.parts[part].failed_ns - recovery.since_ns >= REFUSING_NS_MIN:
+                yield f"node {part.node} no longer accepted writes of {part.service}{when} ({error}): see its log"
+        elif error is None:
+            yield f"{what} sent{when}: keep the workload sending until the run ends"
+        else:
+            slow = f", and {LONGER_WAIT}" if when else ""
+            yield f"{what} acknowledged{when} (last error: {error}): see the system's logs{slow}"
+
+
+def writes_were_applied(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Yield a problem if the replicas stopped applying entries while writes were still being acknowledged.
+
+    A committed entry that stays unapplied is not enough, because it may be internal to the system, such as a no-op.
+    There must also be an acknowledged write that began after the last change of any replica's applied index.
+    """
+    last_samples: dict[tuple[str, int], StatusSample] = {}  # by group and node
+    last_change_ns = 0
+    for sample in evidence.statuses:
+        if sample.last_applied is not None:
+            previous = last_samples.get((sample.group, sample.node))
+            if previous is None or previous.last_applied != sample.last_applied:
+                last_change_ns = max(last_change_ns, sample.time_ns)
+            last_samples[sample.group, sample.node] = sample
+    behind = next((sample for sample in last_samples.values() if _has_unapplied_entries(sample)), None)
+    if behind is None:
+        return
+    # A write that was acknowledged after this time may have been applied too late to show in the last samples.
+    cutoff_ns = min(sample.time_ns for sample in last_samples.values()) - APPLY_NS_MAX
+    acknowledged = (
+        request
+        for response, request in evidence.history.answered()
+        if request is not None and response.type is OpType.OK and not response.error and response.time_ns <= cutoff_ns
+    )
+    if any(request.time_ns > last_change_ns and access_of(request) == "write" for request in acknowledged):
+        yield (
+            f"no replica has applied anything since {last_change_ns / 1e9:.1f} s, although later writes were "
+            f"acknowledged (node {behind.node} ended with the applied index {behind.last_applied} and the commit index "
+            f"{behind.commit_index}): see the system's logs, and check the applied index in its status"
+        )
+
+
+def _has_unapplied_entries(sample: StatusSample) -> bool:
+    return (sample.commit_index or 0) > (sample.last_applied or 0)
+
+
+def checkers_could_fail(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """At least one read returned a written value, and the acknowledgements came from the nodes."""
+    if claims.unserved:
+        yield (
+            f"writes of {claims.unserved} were acknowledged while every node was paused: make the client "
+            "wait for the response of a process that the driver starts"
+        )
+    for workload, prefix in claims.stores.items():
+        if not _shows_a_write(op for op in evidence.history if (op.key or "").startswith(prefix)):
+            yield f"no read of {workload} returned a written value: check that the client reads and writes real data"
+
+
+def responses_were_understood(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """The user's client parsed every response to a read. One that it did not may have held a wrong value."""
+    if reads := unparsable_reads(evidence.history):
+        yield (
+            f"the client could not parse the response to {plural(len(reads), 'read')} ({reads[0].place}: "
+            f"{reads[0].error!s:.200}): if the system may respond so, make the client raise Failed"
+        )
+
+
+def harness_kept_up(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """The harness was running for at least half of the time, and no method of the user's blocked it for long."""
+    standstills = evidence.standstills
+    if not standstills:
+        return
+    last_op_ns = evidence.history[-1].time_ns if len(evidence.history) else 0
+    whole_ns = max(evidence.duration_ns, standstills[-1].end_ns, last_op_ns)
+    longest_call_ns = max((still.end_ns - still.time_ns for still in standstills if still.place), default=0)
+    for end_ns in (whole_ns, evidence.duration_ns):
+        stalled_ns = _stalled_by_place(standstills, end_ns)
+        allowed_ns = max(STALLED_SHARE_MAX * end_ns, STALLED_NS_MIN)
+        if longest_call_ns > BLOCKED_NS_MAX or stalled_ns.total() > allowed_ns:
+            yield _describe_stalls(stalled_ns, end_ns)
+            return
+
+
+def _stalled_by_place(standstills: Sequence[Standstill], end_ns: int) -> Counter[str | None]:
+    """Return the time before `end_ns` that the harness lost in each method of the user's, and elsewhere (None)."""
+    stalled_ns: Counter[str | None] = Counter()
+    for still in standstills:
+        if still.place or still.end_ns - still.time_ns > BUSY_NS_MAX:
+            stalled_ns[still.place] += max(0, min(still.end_ns, end_ns) - still.time_ns)
+    return stalled_ns
+
+
+def _describe_stalls(stalled_ns: Counter[str | None], end_ns: int) -> str:
+    time = f"for {stalled_ns.total() / 1e9:.0f} of {end_ns / 1e9:.0f} s"
+    methods = [place for place, _ in stalled_ns.most_common() if place]
+    if methods:
+        return f"{methods[0]} blocked the harness {time}: use asyncio.to_thread, or write the method as a plain `def`"
+    return f"the harness was suspended or starved of CPU {time}: use a lower --rate or a less busy host"
+
+
+RULES: Final[Sequence[Callable[[Claims, Evidence], Iterator[str]]]] = (
+    faults_took_effect,
+    network_was_covered,
+    system_recovered,
+    writes_were_applied,
+    checkers_could_fail,
+    responses_were_understood,
+    harness_kept_up,
+)
+
+
+def check_assumptions(
+    claims: Claims, evidence: Evidence, unfinished: Sequence[str] = (), remarks: Sequence[str] = ()
+) -> Verdict:
+    """Return UNKNOWN if the run is incomplete for one of the reasons in `unfinished`, or breaks one of the `RULES`."""
+    acknowledged = sum(op.type is OpType.OK for op in evidence.history)
+    missing = {rule: list(rule(claims, evidence)) for rule in RULES}
+    if missing[harness_kept_up]:  # Timeouts and missing responses then say nothing about the system.
+        problems = missing[harness_kept_up]
+    elif not acknowledged:
+        problems = [*unfinished, "no operation was acknowledged"]
+    else:
+        # An incomplete run lacks final reads and recovery, and the reason for that is already given.
+        consequences = (system_recovered, checkers_could_fail) if unfinished else ()
+        problems = [*unfinished, *(text for rule in RULES if rule not in consequences for text in missing[rule])]
+    excused = [f"{kind} does not apply: {why}" for kind, why in excused_kinds(claims, evidence.faults).items()]
+    excused += [f"not tested: {why}" for why in dict.fromkeys(map(objection_to, evidence.faults)) if why]
+    if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):
+        excused.append(f"not tested: writes through {node_names(read_only)}, which accepted none before the faults")
+    if claims.omitted:
+        excused.append(f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)")
+    stats: dict[str, Json] = {"acknowledged": acknowledged, "unfinished": len(unfinished)}
+    if missing[faults_took_effect]:
+        stats[OTHER_REASONS] = [text for text in problems if text not in missing[faults_took_effect]]
+    return Verdict(
+        checker=ASSUMPTIONS,
+        validity=Validity.UNKNOWN if problems else Validity.VALID,
+        reason="; ".join(problems or [*excused, *remarks]),
+        stats=stats,
+    )
+
+
+def reasons_apart_from_faults(checker: Mapping[str, Json]) -> Sequence[str]:
+    """Return the reasons why a checker's verdict is UNKNOWN, except the reason that a fault had no effect.
+
+    `checker` is an entry of `checkers` in verdict.json.
+    """
+    if checker["validity"] != Validity.UNKNOWN.name:
+        return ()
+    reasons = [checker["reason"]]
+    if checker["checker"] == ASSUMPTIONS:
+        # If its `reason` mentions a fault without effect, its statistics hold a list of just the other reasons.
+        reasons = checker.get("stats", {}).get(OTHER_REASONS, reasons)
+    return reasons
+
+
+def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str]:
+    """Return the kinds of fault that need not take effect, each with the observation that excuses it.
+
+    A kind is excused only among many, and only if every injection saw that its targets did not use the resource. A
+    network fault is also excused if the nodes never sent each other a message.
+    """
+    excused = {}
+    for kind in claims.kinds:
+        heals = [event for event in faults if event.fault == kind and event.type == "heal"]
+        if not heals:
+            continue
+        evidences = [heal.evidence or {} for heal in heals]
+        has_taken_effect = any(heal.bit for heal in heals)
+        was_always_unused = not has_taken_effect and all(evidence.get("unused") for evidence in evidences)
+        if all(NO_TRAFFIC in evidence for evidence in evidences):
+            excused[kind] = "the nodes sent each other no messages"
+        elif was_always_unused and len(claims.kinds) >= MANY_KINDS:
+            excused[kind] = str(evidences[-1]["unused"])
+    return excused
+
+
+def _shows_a_write(ops: Iterator[Op]) -> bool:
+    """Return whether a response has content that only a write can have put there."""
+    first: dict[str | None, Json] = {}
+    for op in ops:
+        if op.type is not OpType.OK:
+            continue
+        if op.f == "txn" and isinstance(op.value, list):
+            shown = any(is_read_step(step) and step[2] not in (None, []) for step in op.value)
+        elif op.f == "cas":
+            shown = isinstance(op.value, list) and op.value[:1] != [None]
+        elif op.f not in ("read", "get", "final-read"):
+            continue
+        elif isinstance(op.value, Mapping):  # Accounts have balances from the start, so these must change.
+            shown = first.setdefault(op.key, op.value) != op.value
+        else:
+            shown = op.value not in (None, "", [])
+        if shown:
+            return True
+    return False

@@ -1,0 +1,111 @@
+"""The record of a run: everything that its verdict depends on, whichever command or test made it.
+
+Invariant: a run directory stores all of it, so that `seatrial check` reaches the run's verdict.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import msgspec
+
+from seatrial.checkers.base import Evidence, Verdict
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.environments.exact.departures import Departures
+from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
+from seatrial.harness.trial.judge.earned import Claims
+from seatrial.history import MalformedRecord
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StatusTraits:
+    """A driver's declarations about the statuses of its nodes."""
+
+    tells_leader: bool = False
+    is_atomic: bool = False
+    gives_digests: bool = False
+    rolls_back: bool = False
+    leaders_share_terms: bool = False
+
+    @classmethod
+    def of(cls, driver: Driver) -> StatusTraits:
+        return cls(
+            tells_leader=bool(driver.tells_leader),
+            is_atomic=bool(driver.status_is_atomic),
+            gives_digests=bool(driver.gives_digests),
+            rolls_back=bool(driver.rolls_back),
+            leaders_share_terms=bool(driver.leaders_share_terms),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """The time that the replicas had to converge, and the words that tell the user how to raise it."""
+
+    seconds: float
+    advice: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EnvironmentRecord:
+    """An environment's own observations.
+
+    Attributes:
+        verdicts: The results of its checks, such as the simulator's invariants or the comparison with a recording.
+        departures: The system calls that the exact engine did not carry out.
+    """
+
+    verdicts: Sequence[Verdict] = ()
+    departures: Departures = field(default_factory=Departures)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observations:
+    """The facts that only the live cluster could show. A run directory stores them as observations.json.
+
+    Attributes:
+        events: The number of events that the clients added to the history.
+        faults_ns: The time at which the phase with faults ended.
+        claims: What a VALID would claim, with the results of the probes and the audit. If there are claims, the
+            conditions for VALID always have a verdict. Otherwise they have one only if they are not met.
+        unfinished: The reasons why the run is incomplete, if it is.
+        host_warning: A state of the host that may explain an UNKNOWN verdict.
+    """
+
+    format: int = 1
+    nodes: tuple[int, ...] = ()
+    events: int = 0
+    faults_ns: int = 0
+    statuses: StatusTraits = field(default_factory=StatusTraits)
+    claims: Claims | None = None
+    unfinished: Sequence[str] = ()
+    wait: Wait | None = None
+    environment: EnvironmentRecord = field(default_factory=EnvironmentRecord)
+    host_warning: str = ""
+
+    def store(self, run: RunDirectory) -> None:
+        """Write observations.json. Raises CannotRecord."""
+        with writing(run.observations):
+            write_whole(run.observations, json.dumps(msgspec.to_builtins(self, enc_hook=repr)) + "\n")
+
+    @classmethod
+    def load(cls, run: RunDirectory) -> Observations | None:
+        """Return None for a run that was cut short or is older than release 0.5.0. Raises MalformedRecord."""
+        if not run.observations.exists():
+            return None
+        try:
+            return msgspec.convert(json.loads(run.observations.read_bytes()), cls)
+        except (ValueError, RecursionError, msgspec.ValidationError) as error:
+            raise MalformedRecord(f"{run.observations}: {error}") from error
+
+
+@dataclass(frozen=True, slots=True)
+class RunRecord:
+    """The input of the judge. `exits` holds the exits that no fault explains, or None if nothing watched for them."""
+
+    evidence: Evidence
+    exits: Sequence[NodeExited] | None = None
+    observed: Observations = field(default_factory=Observations)

@@ -1,0 +1,315 @@
+"""Audits the recovery of a healed cluster: each node must accept a fresh value for each key, and show it.
+
+Many systems accept writes only at their leader. So one node is enough for a key, unless the system has been seen to
+accept writes at several nodes at the same time. Even then, a node that has never accepted one counts as read-only.
+
+Invariant: the audit overwrites no key before its final reads, and its operations are not part of the history. The
+checkers therefore see the state that the faults left behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from seatrial.checkers.base import Anomaly, Verdict
+from seatrial.checkers.findings import Findings
+from seatrial.env import Rng
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.trial.judge.earned import READ_ONLY_NODES
+from seatrial.harness.trial.live.retries import RetryCheck
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.history import Json, OpType
+from seatrial.lifetimes.cancellation import cancel_and_wait
+
+AUDIT: Final = "recovery-audit"
+KEYS_MIN: Final = 24
+KEYS_MAX: Final = 512
+KEYS_PER_SHARD: Final = 8  # The owner of a key is unknown. A sample this large misses a shard with a chance of 0.03 %.
+SPARE_KEYS: Final = 3
+CLIENTS_PER_NODE: Final = 2
+PAUSE_S_MIN: Final = 0.05
+PAUSE_S_MAX: Final = 1.0
+NAMED_KEYS_MAX: Final = 6
+
+Outcomes = dict[Request, Completion]
+
+
+def auditable(workloads: Iterable[Workload]) -> list[KvWorkload]:
+    """Return the workloads whose recovery can be audited."""
+    return [workload for workload in workloads if isinstance(workload, KvWorkload)]
+
+
+async def audit_recovery(
+    workloads: Iterable[Workload],
+    endpoints: Sequence[Endpoint],
+    *,
+    rng: Rng,
+    timeout: float,
+    advice: str,
+    shards: int,
+    retries: RetryCheck | None = None,
+) -> Verdict | None:
+    """Audit a sample of the keys in use, after the final reads. Return None if no workload can be audited.
+
+    A refusal is UNKNOWN, and an acknowledged value that does not become visible is INVALID. Raises BadExtension.
+
+    Args:
+        timeout: The seconds for which requests are repeated while none of them succeeds.
+        advice: The words that tell the user how to raise the timeout.
+        shards: The number of groups that the nodes report.
+        retries: The retries between the episodes, whose results are added.
+    """
+    audits = [Audit(one, endpoints, rng.child(one.name), timeout, advice) for one in auditable(workloads)]
+    if not audits:
+        return None
+    size = min(max(KEYS_MIN, KEYS_PER_SHARD * shards), KEYS_MAX)
+    for audit in audits:
+        await audit.check_keys_in_use(size)
+        if audit.anomalies or audit.refusals:
+            break
+    found = Findings(AUDIT, [anomaly for audit in audits for anomaly in audit.anomalies])
+    doubt = "; ".join(text for audit in audits for text in audit.refusals)
+    stats: dict[str, Json] = {
+        "keys": sum(audit.keys for audit in audits),
+        "requests": sum(audit.requests for audit in audits),
+    }
+    if read_only := {node for audit in audits for node in audit.read_only if node is not None}:
+        stats[READ_ONLY_NODES] = sorted(read_only)
+    if retries is not None:
+        found.extend(retries.anomalies)
+        stats["retries"] = retries.checked
+    return found.verdict(stats, doubt=doubt)
+
+
+class Audit:
+    """One audit of one workload. Its results are `anomalies`, and a sentence in `refusals` for each failed step."""
+
+    def __init__(
+        self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng, timeout: float, advice: str
+    ) -> None:
+        self.anomalies: list[Anomaly] = []
+        self.refusals: list[str] = []
+        self.read_only: set[int | None] = set()
+        self.keys = 0
+        self.requests = 0
+        self._workload = workload
+        self._registers = workload.registers
+        self._endpoints = endpoints
+        self._rng = rng
+        self._timeout = timeout
+        self._advice = advice
+        self._nodes = workload.addressed_nodes(endpoints)
+        self._sent: defaultdict[str | None, list[Json]] = defaultdict(list)  # the fresh values of each key
+        self._accepted: defaultdict[str | None, dict[int | None, Json]] = defaultdict(dict)  # by key and node
+        self._clients: dict[tuple[int | None, int], Client] = {}
+
+    async def check_keys_in_use(self, count: int) -> None:
+        """Write up to `count` keys, each first through another node, and read them. Then write through the rest."""
+        keys = self._registers.sample(count, self._rng)
+        keys += self._spare_keys(len(self._nodes) - len(keys))
+        self.keys = len(keys)
+        try:
+            await self._write_once(keys)
+            if not self.refusals:
+                await self._read_everywhere(keys)
+            if not (self.refusals or self.anomalies):
+                await self._write_everywhere(keys)
+        finally:
+            await self._close()
+
+    async def check_spare_keys(self) -> None:
+        """Only write, to a few keys that the workload does not use. This may be done in the middle of a run."""
+        try:
+            await self._write_everywhere(self._spare_keys(SPARE_KEYS))
+        finally:
+            await self._close()
+
+    async def find_writers(self) -> None:
+        """Send one write to each node that has not accepted any yet. This is done before the faults."""
+        unknown = [node for node in self._nodes if node not in self._registers.writers]
+        try:
+            await self._send_all([Request("write", self._registers.spare_key(), node=node) for node in unknown])
+        finally:
+            await self._close()
+
+    def _spare_keys(self, count: int) -> list[str]:
+        return [self._registers.spare_key() for _ in range(count)]
+
+    async def _write_once(self, keys: Sequence[str]) -> None:
+        """Try one node after another for each key, until one accepts it."""
+
+        def next_writes(_: Outcomes) -> list[Request]:
+            return [
+                Request("write", key, node=self._nodes[(place + len(self._sent[key])) % len(self._nodes)])
+                for place, key in enumerate(keys)
+                if not self._accepted[key]
+            ]
+
+        self._report_writes(await self._repeat(next_writes))
+
+    async def _write_everywhere(self, keys: Sequence[str]) -> None:
+        def next_writes(outcomes: Outcomes) -> list[Request]:
+            accepted = self._accepted
+            needs_all = self._registers.has_several_writers or any(len(accepted[key]) > 1 for key in keys)
+            writers = self._registers.writers
+            self.read_only = set(self._nodes) - writers if needs_all else set()
+            required = [node for node in self._nodes if node in writers] if needs_all else []
+            writes = []
+            for key in keys:
+                nodes = required if outcomes and accepted[key] else self._nodes
+                writes += [Request("write", key, node=node) for node in nodes if node not in accepted[key]]
+            return writes
+
+        self._report_writes(await self._repeat(next_writes))
+
+    async def _read_everywhere(self, keys: Sequence[str], *, may_rewrite: bool = True) -> None:
+        reads = self._workload.reads_of(keys, self._endpoints)
+        stale: Outcomes = {}
+
+        def next_reads(outcomes: Outcomes) -> list[Request]:
+            if not outcomes:
+                return reads
+            pending = {read: outcome for read, outcome in outcomes.items() if not self._is_fresh(read, outcome)}
+            if not self._workload.needs_quiet:  # The first response must have the fresh value.
+                stale.update(_answered(pending))
+            return [read for read in reads if read in pending and read not in stale]
+
+        left = await self._repeat(next_reads)
+        stale.update(_answered(left))
+        if unanswered := {read: outcome for read, outcome in left.items() if read not in stale}:
+            self._refuse(f"{_nodes_of(unanswered)} answered no read", unanswered)
+        # A write whose outcome was unknown may take effect even now, but only once.
+        is_late = all(self._registers.may_take_effect(read.key, outcome.value) for read, outcome in stale.items())
+        if stale and is_late and may_rewrite:
+            await self._check_again(_keys_of(stale))
+        else:
+            first = {read.key: self._anomaly(read, outcome) for read, outcome in reversed(stale.items())}
+            self.anomalies += first.values()
+
+    async def _check_again(self, keys: Sequence[str]) -> None:
+        for key in keys:
+            self._accepted[key].clear()
+        await self._write_once(keys)
+        if not self.refusals:
+            await self._read_everywhere(keys, may_rewrite=False)
+
+    def _is_fresh(self, read: Request, outcome: Completion) -> bool:
+        return outcome.type is OpType.OK and outcome.value in self._sent[read.key]
+
+    async def _repeat(self, next_requests: Callable[[Outcomes], list[Request]]) -> Outcomes:
+        """Send the requests that follow from the latest outcomes until there are none, or they stop becoming fewer.
+
+        Return the last outcomes of those that are left.
+        """
+        now = asyncio.get_running_loop().time
+        outcomes: Outcomes = {}
+        requests = next_requests(outcomes)
+        fewest = len(requests)
+        progress_at = now()
+        while requests:
+            is_last = now() - progress_at >= self._timeout
+            outcomes |= await self._send_all(requests)
+            requests = next_requests(outcomes)
+            if len(requests) < fewest:
+                fewest = len(requests)
+                progress_at = now()
+            elif is_last and outcomes.keys() >= set(requests):
+                break
+            else:
+                await asyncio.sleep(min(max((now() - progress_at) / 3, PAUSE_S_MIN), PAUSE_S_MAX))
+        return {request: outcomes[request] for request in requests}
+
+    async def _send_all(self, requests: Sequence[Request]) -> Outcomes:
+        """Send each request once. Of several equal reads, the outcome of one without a fresh value is returned."""
+        outcomes: Outcomes = {}
+
+        async def work(node: int | None, number: int, queue: list[Request]) -> None:
+            while queue:
+                request = queue.pop(0)
+                outcome = await self._send(self._client(node, number), request)
+                if request not in outcomes or self._is_fresh(request, outcomes[request]):
+                    outcomes[request] = outcome
+
+        tasks = []
+        for node in self._nodes:
+            queue = [request for request in requests if request.node == node]
+            count = 1 if len(queue) <= SPARE_KEYS else CLIENTS_PER_NODE * len(self._endpoints) // len(self._nodes)
+            tasks += [asyncio.ensure_future(work(node, number, queue)) for number in range(count)]
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            await cancel_and_wait(tasks)
+        return outcomes
+
+    async def _send(self, client: Client, request: Request) -> Completion:
+        """Perform a request. Each attempt at a write has a fresh value."""
+        self.requests += 1
+        if request.f == "write":
+            request = Request("write", request.key, self._registers.fresh_value(), request.node)
+            self._sent[request.key].append(request.value)
+        outcome = await client.perform(request)
+        if outcome.type is not OpType.OK:
+            await client.reconnect()
+        elif request.f == "write":
+            self._accepted[request.key][request.node] = request.value
+            self._registers.writers.add(request.node)
+        return outcome
+
+    def _client(self, node: int | None, number: int) -> Client:
+        if (node, number) not in self._clients:
+            rng = self._rng.child(f"client {node} {number}")
+            self._clients[node, number] = self._workload.client(self._endpoints, self._workload.clients + number, rng)
+        return self._clients[node, number]
+
+    async def _close(self) -> None:
+        await asyncio.gather(*(client.close() for client in self._clients.values()))
+
+    def _report_writes(self, refused: Outcomes) -> None:
+        nowhere = {write: outcome for write, outcome in refused.items() if not self._accepted[write.key]}
+        if nowhere:
+            self._refuse("no node accepted a write", nowhere)
+        elif refused:
+            self._refuse(f"{_nodes_of(refused)} accepted no write", refused)
+
+    def _refuse(self, what: str, refused: Outcomes) -> None:
+        keys = _keys_of(refused)
+        more = f" and {len(keys) - NAMED_KEYS_MAX} more" if len(keys) > NAMED_KEYS_MAX else ""
+        error = " ".join(str(next(iter(refused.values())).error).split())[:120]
+        self.refusals.append(
+            f"{what} of {', '.join(keys[:NAMED_KEYS_MAX])}{more} for {self._timeout:g} s while no fault was active "
+            f"(last error: {error}): see the system's logs, and {self._advice}"
+        )
+
+    def _anomaly(self, read: Request, outcome: Completion) -> Anomaly:
+        writer, value = next(iter(self._accepted[read.key].items()))
+        seen = "no value" if outcome.value is None else repr(outcome.value)
+        when = f"{self._timeout:g} s later ({self._advice})" if self._workload.needs_quiet else "afterwards"
+        return Anomaly(
+            name="invisible-write",
+            message=f"while no fault was active, {_named([writer])} acknowledged the value {value} for key {read.key}, "
+            f"but {_named([read.node])} returned {seen} {when}",
+            key=read.key,
+            node=read.node,
+            detail={"written": value, "written_through": writer, "read": outcome.value},
+        )
+
+
+def _answered(outcomes: Outcomes) -> Outcomes:
+    return {request: outcome for request, outcome in outcomes.items() if outcome.type is OpType.OK}
+
+
+def _keys_of(requests: Iterable[Request]) -> list[str]:
+    return list(dict.fromkeys(request.key or "" for request in requests))
+
+
+def _nodes_of(requests: Iterable[Request]) -> str:
+    return _named({request.node for request in requests})
+
+
+def _named(nodes: Iterable[int | None]) -> str:
+    known = sorted(node for node in nodes if node is not None)
+    return node_names(known) if known else "the system"

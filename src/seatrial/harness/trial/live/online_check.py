@@ -1,0 +1,126 @@
+"""Checks for violations during a run, so that the run can end at the first one.
+
+A separate process reads the records as they are written and checks the most recent ones (`checkers.recent`), so a
+violation is reported within a second regardless of the length of the run. The process runs at low priority and sleeps
+between checks, so it barely affects clients and nodes.
+Invariant: only violations that no later event can undo are reported. The verdict is still computed from the whole run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from seatrial.checkers.base import Evidence, Validity
+from seatrial.checkers.budget import OutOfBudget, budget
+from seatrial.checkers.online import KEPT, recent_of
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.local.process import die_with_parent
+from seatrial.harness.output.report.loading import RecordReader
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.checking import Checks, status_checkers
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.sizing import workloads_of
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.history import FaultEvent, History, Op, StatusSample
+
+PAUSE_S: Final = 0.3
+PAUSE_S_MAX: Final = 0.6
+PAUSE_PER_CHECK: Final = 4
+CHECK_S_MAX: Final = 20.0
+STATUSES_KEPT: Final = 3_000
+NICENESS: Final = 10
+
+
+@contextlib.asynccontextmanager
+async def checked_online(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
+    """Check the run for violations in a separate process until the `async with` block ends.
+
+    Yields a future that resolves to a description of the first violation, or to "" if the checking process fails.
+    """
+    with run.client_log.open("ab") as log:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", __name__, str(run.root.absolute()), str(os.getpid())),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=log,
+            start_new_session=True,  # Ctrl-C must reach only the harness, which then stops the child.
+        )
+    assert process.stdout is not None
+    violation = asyncio.ensure_future(_read_violation(process.stdout))
+    try:
+        yield violation
+    finally:
+        violation.cancel()
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+
+
+async def _read_violation(output: asyncio.StreamReader) -> str:
+    return (await output.read()).decode().strip()
+
+
+class RecentRecordsCheck:
+    """Checks the most recent records of a run in progress."""
+
+    def __init__(self, trial: Trial, kept: int = KEPT) -> None:
+        """Create the trial's checkers. Each one examines only the most recent `kept` events.
+
+        Raises ValueError if the trial names an unknown system or workload.
+        """
+        driver = systems.by_name(trial.system, trial.version, trial.options)
+        self.watched = [
+            (one, recent)
+            for one in Checks.of(driver, workloads_of(trial, driver)).history
+            if isinstance(one, ScopedChecker) and (recent := recent_of(one.checker, kept)) is not None
+        ]
+        self._of_statuses = Checks(cluster=status_checkers(driver))
+        self._nodes = tuple(range(1, trial.nodes + 1))
+        self._statuses: list[StatusSample] = []
+        self._faults: list[FaultEvent] = []  # A fault may wipe a node, whose term then starts again.
+
+    def add_records(
+        self, ops: Sequence[Op], statuses: Sequence[StatusSample], faults: Sequence[FaultEvent] = ()
+    ) -> str:
+        """Check newly recorded operations, node statuses and fault events.
+
+        Returns a description of the first violation found, or "" if there is no violation.
+        """
+        for checker, recent in self.watched:
+            for op in ops:
+                if (op.key or "").startswith(checker.prefix):
+                    recent.add(op)
+            with contextlib.suppress(OutOfBudget), budget(seconds=CHECK_S_MAX):
+                if found := recent.violation():
+                    return f"{checker.name}: {found}"
+        self._statuses = [*self._statuses[-STATUSES_KEPT:], *statuses]
+        self._faults += faults
+        evidence = Evidence(history=History(), statuses=self._statuses, faults=self._faults, nodes=self._nodes)
+        verdicts = self._of_statuses.judge(evidence)
+        broken = (one for one in verdicts if one.validity is Validity.INVALID)
+        return next((f"{one.checker}: {one.anomalies[0].message}" for one in broken), "")
+
+
+def first_violation(run: RunDirectory, sleep: Callable[[float], None] = time.sleep) -> str:
+    """Wait for a violation in the records of a run in progress, and return it."""
+    watch = RecentRecordsCheck(Trial.load(run.trial))
+    ops, statuses = RecordReader(run.history, Op), RecordReader(run.status, StatusSample)
+    faults = RecordReader(run.faults, FaultEvent)
+    while True:
+        began = time.process_time()
+        if found := watch.add_records(ops.more(), statuses.more(), faults.more()):
+            return found
+        sleep(max(PAUSE_S, min(PAUSE_PER_CHECK * (time.process_time() - began), PAUSE_S_MAX)))
+
+
+if __name__ == "__main__":
+    die_with_parent(int(sys.argv[2]))()
+    os.nice(NICENESS)
+    print(first_violation(RunDirectory(Path(sys.argv[1]))), flush=True)

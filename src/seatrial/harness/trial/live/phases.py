@@ -1,0 +1,462 @@
+"""The phases of a trial in every environment: load, faults, healing and final reads.
+
+Invariant: this module waits only on the running event loop and reads only the clock that it is given, so it behaves the
+same in virtual and real time. Anything that could not be finished is reported.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol
+
+from seatrial.env import Clock, Rng
+from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.links import NO_TRAFFIC
+from seatrial.harness.cluster.node import through_client_proxies
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.plan import parse_kinds, spare_faults
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.upgrade_plans import UPGRADE
+from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.trial.live import final_phase
+from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.live.collected import Collected as Collected
+from seatrial.harness.trial.live.loop_watchdog import take_users_method
+from seatrial.harness.trial.live.quiet_check import QuietCheck, convergence_timeout
+from seatrial.harness.trial.live.status_poller import StatusPoll
+from seatrial.harness.trial.settings.episode_load import follow_cue, load_shape_of
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import run_workload
+from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
+from seatrial.inputs.plugins import BadExtension
+from seatrial.lifetimes.cancellation import cancel_and_wait
+
+if TYPE_CHECKING:
+    from seatrial.harness.output.report.console import Progress
+    from seatrial.harness.trial.live.crash_watch import CrashWatch
+    from seatrial.harness.trial.live.probes import Probes
+    from seatrial.harness.trial.settings.prepared import Prepared
+
+LEADER_TIMEOUT_S = 20.0
+SETUP_TIMEOUT_S = 30.0
+SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
+BLOCKED_S_MAX = 15.0
+WITHOUT_NODE_S = 4.0  # The time for all final reads if a node has crashed and cannot be restarted.
+PROGRESS_INTERVAL_S = 0.5
+MESSAGES_INTERVAL_S = 0.5
+PULSE_S = 0.05
+STANDSTILL_NS_MIN = 250_000_000
+# A plan runs late on a slow host or system. Until every kind of fault has taken effect, a trial is extended by up to
+# this many seconds, or by this many durations if that is more.
+LATE_S_MAX = 60.0
+LATE_DURATIONS_MAX = 3
+
+
+class CouldNotRun(Exception):
+    """The trial failed before its first fault. The message gives the cause and the remedy."""
+
+
+class Audience(Protocol):
+    """Receives the progress of a run. `report.console.Console` is an implementation."""
+
+    def phase(self, name: str) -> None:
+        """Announce the start of a phase."""
+
+    def progress(self, progress: Progress) -> None:
+        """Report the current progress."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sinks:
+    """The callbacks that receive records as they are produced."""
+
+    history: Callable[[Op], None]
+    faults: Callable[[FaultEvent], None]
+    status: Callable[[StatusSample], None]
+    messages: Callable[[MessageSeen], None]
+    # Receives the stalls of the harness, which cannot occur in virtual time.
+    standstills: Callable[[Standstill], None] | None = None
+    are_only_copy: bool = False  # If True, the history and the statuses are not also kept in memory.
+
+
+@contextmanager
+def files_of(run: RunDirectory) -> Iterator[Sinks]:
+    """Open the run's record files and yield callbacks that append to them. The files are closed on exit."""
+    with ExitStack() as stack:
+        writers = [RecordWriter(path) for path in (run.history, run.faults, run.status, run.messages)]
+        for writer in writers:
+            stack.callback(writer.close)
+        history, faults, status, messages = (writer.write for writer in writers)
+        yield Sinks(history=history, faults=faults, status=status, messages=messages)
+
+
+async def prepare(cluster: Cluster, workloads: Sequence[Workload], audience: Audience) -> list[Endpoint]:
+    """Wait for a leader if the system has one, set up the workloads, and return the endpoints. Raises CouldNotRun."""
+    try:
+        if cluster.driver.tells_leader:
+            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        endpoints = endpoints_of(cluster)
+        audience.phase("preparing the workloads")
+        for workload in workloads:
+            await workload.setup(endpoints, timeout=SETUP_TIMEOUT_S)
+    except (ClusterError, ValueError, TimeoutError, OSError) as error:
+        crashes = cluster.crashes()  # a crash explains more than the timeout that it caused
+        raise CouldNotRun(crashes[0].summary if crashes else str(error)) from error
+    return endpoints
+
+
+def endpoints_of(cluster: Cluster) -> list[Endpoint]:
+    """Return the endpoint at which clients reach each node."""
+    return [through_client_proxies(cluster.addresses(node)) for node in cluster.nodes]
+
+
+async def carry_out(
+    prepared: Prepared,
+    cluster: Cluster,
+    endpoints: Sequence[Endpoint],
+    *,
+    clock: Clock,
+    sinks: Sinks,
+    audience: Audience,
+    begun: Callable[[Collected], None] = lambda collected: None,
+    violation: Awaitable[str] | None = None,
+    watch: CrashWatch | None = None,
+    probes: Probes | None = None,
+) -> Collected:
+    """Run a trial on a started cluster, from the first operation to the last final read, and return its records.
+
+    `sinks` receive each record as it is produced, and `audience` receives the progress. `begun` is called at the start
+    with the object that collects the records, so that the caller has them even if the run never finishes. If the
+    awaitable `violation` completes, the faults and the load end early. Raises CannotRecord.
+    """
+    trial, workloads, plan = prepared.trial, prepared.workloads, prepared.plan
+    async with AsyncExitStack() as stack:
+        recorder = Recorder(clock, lambda op: _record_op(collected, sinks, op), keep=not sinks.are_only_copy)
+        poll = StatusPoll(cluster, sinks.status, recorder.now_ns, keep=not sinks.are_only_copy)
+        collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch, in_files=sinks.are_only_copy)
+        collected.recovery.audited = [workload.name for workload in auditable(workloads)]
+        begun(collected)
+        background = [asyncio.ensure_future(poll.run())]
+        background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
+        background.append(asyncio.ensure_future(_write_messages(cluster, recorder, sinks.messages)))
+        if sinks.standstills is not None:
+            background.append(asyncio.ensure_future(_note_standstills(collected, sinks.standstills)))
+        stack.push_async_callback(cancel_and_wait, background)
+
+        audience.phase("under faults" if plan.faults else "under load")
+        rng = Rng(trial.seed)
+        stop = asyncio.Event()
+        collected.shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
+        run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
+        load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
+        stack.push_async_callback(cancel_and_wait, load)
+        quiet = QuietCheck(
+            cluster=cluster,
+            workloads=workloads,
+            endpoints=endpoints,
+            collected=collected,
+            poll=poll,
+            rng=rng,
+            timeout=convergence_timeout(trial, cluster.driver),
+            announce=audience.phase,
+            stops_load=trial.load_shape != "steady",
+        )
+        if probes is not None:
+            background.append(asyncio.ensure_future(probes.run(collected.faults)))
+        if violation is not None:
+            background.append(asyncio.ensure_future(_end_early(violation, collected)))
+        if watch is not None:
+            background.append(asyncio.ensure_future(watch.run(collected.give_up)))
+        await _until(trial, _nemesis(prepared, quiet, sinks), load, collected)
+        collected.faults_ns = collected.faults_ns or recorder.now_ns()
+        if plan.faults:
+            audience.phase("waiting for recovery")
+        await _await_recovery(quiet, load)
+        await _probe(probes, collected)
+        stop.set()
+        await asyncio.gather(*load, return_exceptions=True)
+        collected.unfinished.extend(_broken(load))
+        await _unless_node_lost(final_phase.finish(quiet), collected)
+        collected.crashes.extend(cluster.crashes())
+        collected.unfinished.extend([*_broken(background), *_missed_traffic(cluster, collected.faults)])
+        return collected
+
+
+def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[str]:
+    """Yield a sentence for each kind of network fault that ended before the nodes sent their first message."""
+    if isinstance(cluster.driver, RoutedDriver) and cluster.driver.messages.get("nodes"):
+        early = {event.fault for event in faults if NO_TRAFFIC in (event.evidence or {})}
+        for kind in sorted(early - {event.fault for event in faults if event.bit}):
+            yield f"the nodes sent no message during any {kind}, but did later: use a longer --duration"
+
+
+def _missed_upgrades(prepared: Prepared, cluster: Cluster) -> Iterator[str]:
+    """Yield a reason for UNKNOWN if a node still runs the older build, although the plan ends with its upgrade."""
+    steps = [fault for fault in prepared.plan.faults if fault.required and fault.kind == UPGRADE.kind]
+    # A step's target is a tuple of one node. Later steps replace earlier ones, and the last may be a downgrade.
+    last_step_by_target = {fault.target: fault for fault in steps}
+    missed = []
+    for node in sorted(cluster.on_older_build):
+        last_step = last_step_by_target.get((node,))
+        if last_step is not None and not last_step.settings.get("downgrade"):
+            missed.append(node)
+    if missed:
+        yield f"the upgrade of {node_names(missed)} was not made: see faults.jsonl, or use a longer --duration"
+
+
+async def _nemesis(prepared: Prepared, quiet: QuietCheck, sinks: Sinks) -> None:
+    trial = prepared.trial
+    cluster = quiet.cluster
+    collected = quiet.collected
+    collected.recorder.on_write = cluster.cues.observe_write
+    cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
+    contending = quiet.contention.run(prepared.plan, quiet.workloads, quiet.endpoints, quiet.rng.child("volleys"))
+    volleys = asyncio.ensure_future(contending)
+    try:
+        with cluster.cues.listening(partial(follow_cue, collected.shape)):
+            await run_plan(
+                prepared.plan,
+                cluster,
+                partial(_record_fault, quiet, sinks),
+                now_ns=collected.recorder.now_ns,
+                rng=Rng(trial.seed).child("faults"),
+                stop=collected.enough,
+                observer=quiet,
+                patience=trial.duration_s + LATE_S_MAX,
+                overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
+                spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
+            )
+    finally:
+        await cancel_and_wait([volleys])
+    if not collected.unfinished:
+        collected.unfinished.extend(_missed_upgrades(prepared, cluster))
+
+
+def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:
+    sinks.history(op)
+    collected.activity.add(op)
+    if not (collected.shape.is_held and op.type is OpType.INVOKE):  # The reads of a check are not part of the load.
+        collected.recovery.add(op)
+
+
+def _record_fault(quiet: QuietCheck, sinks: Sinks, event: FaultEvent) -> None:
+    collected = quiet.collected
+    collected.faults.append(event)
+    sinks.faults(event)
+    collected.shape.on_fault(event)
+    collected.activity.on_fault(event)
+    quiet.poll.on_fault(event)
+    quiet.contention.on_fault(event)
+    if event.type == "heal":
+        collected.recovery.since_ns = event.time_ns
+        if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.
+            collected.give_up("a fault was left active")
+    if event.type == "inject":
+        collected.active[event.id] = event.description
+        collected.recovery.first_fault_ns = collected.recovery.first_fault_ns or event.time_ns
+    else:
+        collected.active.pop(event.id, None)
+
+
+async def _until(
+    trial: Trial,
+    nemesis: Coroutine[Any, Any, None],
+    load: Sequence[asyncio.Future[None]],
+    collected: Collected,
+) -> None:
+    """Run `nemesis`, which injects the faults, until the trial's time is up and the faults are healed.
+
+    On a slow host, the last faults of the plan are skipped. `load` holds the workloads' tasks. If one of them raises an
+    exception, which is a bug in the harness, the event `enough` is set and this phase ends early.
+    """
+    enough = collected.enough
+    faults = asyncio.ensure_future(nemesis)
+    calm = asyncio.ensure_future(enough.wait())
+    clock = asyncio.ensure_future(_time_is_up(trial, faults, enough, collected))
+    pending: set[asyncio.Future[Any]] = {faults, calm}
+    loaded = set(load)
+    try:
+        while pending:
+            done, _ = await asyncio.wait(pending | loaded, return_when=asyncio.FIRST_COMPLETED)
+            if loaded & done:
+                enough.set()
+                loaded = set()
+            if faults in done:
+                await _heal_result(faults, collected)
+            pending -= done
+    finally:
+        await cancel_and_wait([faults, calm, clock])
+
+
+async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asyncio.Event, collected: Collected) -> None:
+    """Set the event `enough` when the trial's duration has passed.
+
+    The trial is extended, up to a limit, in three cases. A requested kind of fault has not taken effect yet. A fault of
+    a handwritten plan has not started yet. Or a plan whose faults must run in order is still running.
+    """
+    await asyncio.sleep(trial.duration_s)
+    kinds = {by_name(choice.kind).name for choice in parse_kinds(",".join(trial.faults))}
+    written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
+    is_ordered = any(fault.get("ordered") and fault["at_us"] < trial.duration_s * 1e6 for fault in trial.plan)
+    is_ordered |= trial.planner == 2 and not trial.plan
+    late_s = 0.0
+    while not (faults.done() or collected.lost_nodes() or _is_blocked(collected)):
+        effective = {event.fault for event in collected.faults if _bit_or_had_no_traffic(event)}
+        if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
+            break
+        if late_s >= max(LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX):
+            break
+        await asyncio.sleep(PROGRESS_INTERVAL_S)
+        late_s += PROGRESS_INTERVAL_S
+    enough.set()
+
+
+async def _end_early(violation: Awaitable[str], collected: Collected) -> None:
+    found = await violation
+    if found and not collected.enough.is_set():
+        seconds = collected.recorder.now_ns() / 1e9
+        collected.unfinished.append(
+            f"ended after {seconds:.1f} s with a violation (use --keep-going to continue): {found}"
+        )
+        collected.violated = True
+        collected.enough.set()
+
+
+def _broken(tasks: Sequence[asyncio.Future[None]]) -> list[str]:
+    """Return an error message for each task that ended with an exception, because that leaves the run incomplete.
+
+    A CannotRecord exception is re-raised instead.
+    """
+    errors = [task.exception() for task in tasks if task.done() and not task.cancelled()]
+    for error in errors:
+        if isinstance(error, CannotRecord):
+            raise error
+    return [
+        str(error)
+        if isinstance(error, BadExtension)  # an error in a user's file
+        else "a part of the harness failed:\n" + "".join(traceback.format_exception(error))
+        for error in errors
+        if error
+    ]
+
+
+async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> None:
+    try:
+        await faults
+    except (ClusterError, TimeoutError) as error:
+        collected.unfinished.append(f"the faults could not be injected or healed: {error}")
+
+
+async def _await_recovery(quiet: QuietCheck, load: Sequence[asyncio.Future[None]]) -> None:
+    """Keep the load going after the last fault, until reads and writes succeed or the time for recovery is up."""
+    collected = quiet.collected
+    if any(task.done() for task in load):
+        return
+    if collected.shape.ends_quietly:
+        await quiet.check()
+    if collected.diverged:
+        return
+    collected.shape.end_faults()
+    collected.shape.resume()
+    await asyncio.sleep(SETTLE_S)
+    if collected.recovery.since_ns:
+        await quiet.await_final_recovery()
+
+
+async def _probe(probes: Probes | None, collected: Collected) -> None:
+    if probes is None or collected.unfinished or collected.lost_nodes():
+        return
+    try:
+        probed = await probes.finish(collected.recovery, collected.recorder)
+        collected.observed = replace(probed, outage=collected.observed.outage if collected.observed else "")
+    except ClusterError as error:
+        collected.unfinished.append(f"the nodes could not be probed after the faults: {error}")
+
+
+def _bit_or_had_no_traffic(event: FaultEvent) -> bool:
+    return bool(event.bit) or NO_TRAFFIC in (event.evidence or {})
+
+
+def _is_blocked(collected: Collected) -> bool:
+    """Return whether the user's code keeps blocking the harness, which makes waiting for responses pointless."""
+    blocked_ns = sum(still.end_ns - still.time_ns for still in collected.standstills if still.place)
+    return blocked_ns > BLOCKED_S_MAX * 1e9 and 2 * blocked_ns > collected.recorder.now_ns()
+
+
+async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
+    """Await `finish`, the final phase of the trial.
+
+    If a node has crashed and stays down, the phase is cancelled after a grace period, because it would keep waiting for
+    that node. The same happens if the user's code keeps blocking the harness.
+    """
+    if collected.watch is None:
+        await finish
+        return
+    task = asyncio.ensure_future(finish)
+    try:
+        while not (task.done() or collected.lost_nodes() or _is_blocked(collected)):
+            await asyncio.wait([task], timeout=PULSE_S)
+        await asyncio.wait([task], timeout=WITHOUT_NODE_S)
+        if task.done():
+            task.result()
+        else:
+            cause = "a node was lost" if collected.lost_nodes() else "the harness was blocked"
+            collected.unfinished.append(f"the final reads were cut short, because {cause}")
+    finally:
+        await cancel_and_wait([task])
+    collected.watch.scan()
+
+
+async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:
+    # This import is free, because the console has already loaded the module.
+    from seatrial.harness.output.report.console import Progress
+
+    recorder = collected.recorder
+    while True:
+        audience.progress(
+            Progress(
+                elapsed_s=recorder.now_ns() / 1e9,
+                duration_s=trial.duration_s,
+                ok=recorder.total(OpType.OK),
+                fail=recorder.total(OpType.FAIL),
+                info=recorder.total(OpType.INFO),
+                faults=tuple(collected.active.values()),
+                leaders=poll.leaders(),
+            )
+        )
+        await asyncio.sleep(PROGRESS_INTERVAL_S)
+
+
+async def _note_standstills(collected: Collected, sink: Callable[[Standstill], None]) -> None:
+    now_ns = 0
+    while True:
+        await asyncio.sleep(PULSE_S)
+        before_ns, now_ns = now_ns, collected.recorder.now_ns()
+        place = take_users_method()
+        if now_ns - before_ns >= STANDSTILL_NS_MIN:
+            collected.standstills.append(Standstill(time_ns=before_ns, end_ns=now_ns, place=place))
+            sink(collected.standstills[-1])
+
+
+async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[MessageSeen], None]) -> None:
+    """Periodically fetch the times and sizes of the messages between nodes, and pass each to `sink`.
+
+    Only a diagram in the report uses them, so if the proxy does not respond, the error is ignored until the next poll.
+    """
+    while True:
+        with suppress(ClusterError):
+            for source, target, sent_us, arrived_us, size in await cluster.sent_messages():
+                arrived_ns = None if arrived_us is None else recorder.since_begin_ns(arrived_us)
+                sent_ns = recorder.since_begin_ns(sent_us)
+                if sent_ns >= 0:
+                    sink(MessageSeen(time_ns=sent_ns, source=source, target=target, arrived_ns=arrived_ns, bytes=size))
+        await asyncio.sleep(MESSAGES_INTERVAL_S)

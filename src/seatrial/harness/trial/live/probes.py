@@ -1,0 +1,100 @@
+"""Examines a live cluster for two ways in which a run can test less than it appears to.
+
+Traffic may bypass the proxies. A connection that lives for a millisecond is rarely seen in a sample, so after the
+faults, each node that has accepted many such connections is paused for a moment under load. That keeps its callers
+waiting where they can be seen.
+
+And clients may not depend on the nodes. If no write failed under any fault, all nodes are paused for a moment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Final
+
+from seatrial.harness.environments.local.bypass import Bypass, Sockets, describe_bypasses
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.process_tree import family
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.live.recovery import Recovery
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.history import FaultEvent
+
+INTERVAL_S: Final = 2.0
+PAUSE_S: Final = 0.25  # This is shorter than the timeouts of clients and of most systems.
+
+
+class Probes:
+    """The probes of one run on real processes."""
+
+    def __init__(self, cluster: ProcessCluster, plan: FaultPlan) -> None:
+        self._cluster = cluster
+        self._has_faults = bool(plan.faults)
+        is_proxied = cluster.proxies is not None and not cluster.has_packets and len(cluster.nodes) > 1
+        self._relies_on_proxies = is_proxied and any("links" in fault.needs for fault in plan.faults)
+        self._found: set[Bypass] = set()
+        self._problem = ""
+
+    async def run(self, faults: Sequence[FaultEvent]) -> None:
+        """Sample the sockets whenever the growing list `faults` has new events, until cancelled."""
+        seen = 0
+        while self._relies_on_proxies:
+            await asyncio.sleep(INTERVAL_S)
+            if len(faults) > seen:
+                seen = len(faults)
+                await self._sample()
+
+    async def finish(self, recovery: Recovery, recorder: Recorder) -> Claims:
+        """Probe the healed cluster while the load is running, and return the observations. Raises ClusterError."""
+        bypasses = await self.find_bypasses() if self._relies_on_proxies else []
+        return Claims(bypasses=bypasses, unserved=await self._unserved(recovery, recorder))
+
+    async def find_bypasses(self) -> list[str]:
+        """Describe the direct traffic that is seen now, under load, or was seen earlier. Raises ClusterError."""
+        for node in sorted(await self._sample()):
+            if not self._found:
+                async with self._paused([node]):
+                    await asyncio.sleep(PAUSE_S)
+                    await self._sample()
+        return describe_bypasses(self._found, self._cluster.driver.ports) or list(filter(None, [self._problem]))
+
+    async def _unserved(self, recovery: Recovery, recorder: Recorder) -> str:
+        """Return a workload that never had an error, and whose writes succeed while all nodes are paused, or ""."""
+        writes = {part: one for part, one in recovery.parts.items() if part.access == "write" and part.node is None}
+        suspects = {part.service: one for part, one in writes.items() if one.error in ("", "mismatch")}
+        if not (self._has_faults and suspects):
+            return ""
+        async with self._paused(self._cluster.nodes):
+            began_ns = recorder.now_ns()
+            await asyncio.sleep(PAUSE_S)
+            return next((service for service, one in suspects.items() if one.acknowledged_ns > began_ns), "")
+
+    @asynccontextmanager
+    async def _paused(self, nodes: Sequence[int]) -> AsyncIterator[None]:
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                if self._cluster.node_state(node).state == "running":
+                    await self._cluster.pause(node)
+                    stack.push_async_callback(self._cluster.resume, node)
+            yield
+
+    async def _sample(self) -> set[int]:
+        """Record the bypasses among the nodes and within each companion. Return the nodes with brief connections."""
+        services = [
+            {node: cluster.node_state(node).pid for node in cluster.nodes if cluster.node_state(node).state != "down"}
+            for cluster in (self._cluster, *self._cluster.companions.values())
+        ]
+
+        def look() -> list[Sockets]:
+            return [Sockets({node: family(pid) for node, pid in pids.items()}) for pids in services]
+
+        try:
+            sockets = await asyncio.to_thread(look)
+        except PermissionError as error:
+            self._problem = f"the nodes' connections could not be examined ({error}); use --env netns"
+            return set()
+        self._found.update(bypass for each in sockets for bypass in each.bypasses())
+        return sockets[0].with_brief_connections()

@@ -1,0 +1,1 @@
+"""Starts trials: one, many with consecutive seeds, or ever smaller ones."""

@@ -1,0 +1,334 @@
+"""`seatrial run --repeat 500` or `--budget 30m`: runs a trial with consecutive seeds, locally or on a Dask cluster.
+
+Each run is a `seatrial run` in a separate process. Its directory is `seed-N`, and is kept unless the run was VALID. The
+overall verdict is the worst of all runs. A run that ended without a verdict is UNKNOWN.
+"""
+
+from __future__ import annotations
+
+import json as json_library
+import math
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from itertools import count, islice, takewhile
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from seatrial.checkers import assertions
+from seatrial.env import RealClock
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
+from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.output.report.junit import junit
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.verdict import write_with_report
+from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
+from seatrial.harness.trial.runners.dask_runner import NoWorkers, on_workers
+from seatrial.harness.trial.runners.process_pool import in_batches, init_worker
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.text.terminal import printable
+
+OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
+PROGRESS_EVERY_S: Final = 10.0
+PROGRESS_WIDTH: Final = 100
+TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
+
+Verdict = dict[str, Any]
+Files = dict[str, bytes]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Repeats:
+    """The settings for running a trial repeatedly with consecutive seeds.
+
+    `runs` limits the number of runs, and `budget_s` the time in which new runs are started. The runs use `jobs` local
+    processes, or the Dask scheduler at the address `on`.
+    """
+
+    runs: int | None = None
+    budget_s: float | None = None
+    jobs: int = 1
+    on: str | None = None
+    keep_going: bool = False
+
+    def __post_init__(self) -> None:
+        if self.runs is None and self.budget_s is None:
+            raise BadTrial("--jobs and --on apply only to repeated runs; add --repeat 20 or --budget 30m")
+        if any(number is not None and number <= 0 for number in (self.runs, self.budget_s, self.jobs)):
+            raise BadTrial("--repeat, --budget and --jobs must be greater than 0")
+
+    def seeds(self, first: int) -> Iterator[int]:
+        clock = RealClock()
+        end_us = clock.now_us() + (self.budget_s or float("inf")) * 1e6
+        return takewhile(lambda seed: seed == first or clock.now_us() < end_us, islice(count(first), self.runs))
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """One run of a trial with a seed.
+
+    The worker calls `examine` before it deletes any file. The result becomes the verdict's key "examination". The
+    directory of a VALID run is deleted, unless `keeps` is true of that result. With `shows_progress`, the worker
+    prints the run's progress line to its stderr at intervals.
+    """
+
+    trial: Trial
+    seed: int
+    examine: Callable[[RunDirectory, Verdict], object] | None = None
+    keeps: Callable[[Any], bool] | None = None
+    shows_progress: bool = False
+
+
+def repeat_command(
+    trial: Trial,
+    repeats: Repeats,
+    *,
+    out: Path | None,
+    json: bool,
+    junit_file: Path | None,
+    then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
+    lcov: Path | None = None,
+) -> int:
+    """Run the trial with each seed, print the failures, and return the exit status.
+
+    `then` is called at the end with the directory and the verdict of the first INVALID run, if there is one. Raises
+    BadTrial.
+    """
+    Prepared.of(trial)
+    require_place_for_junit(junit_file)
+    require_coverage(lcov, trial.environment)
+    with run_output(out, fresh_directory(trial)) as directory:
+        trial.save(directory.trial)
+        status = _repeat(trial, repeats, directory.root, json=json, junit_file=junit_file, then=then)
+    write_lcov(directory.root, lcov)
+    return status
+
+
+def _repeat(
+    trial: Trial,
+    repeats: Repeats,
+    root: Path,
+    *,
+    json: bool,
+    junit_file: Path | None,
+    then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
+) -> int:
+    print(f"seeds from {trial.seed} on, in {root}", file=sys.stderr, flush=True)
+    runs, problem = [], ""
+    coverage = Coverage()
+    jobs = (Job(trial, seed, _coverage_of) for seed in repeats.seeds(trial.seed))
+    try:
+        for _, verdict in run_jobs(jobs, repeats, root):
+            coverage = coverage.merged(verdict.get("examination", coverage))
+            runs.append(_in_short(verdict))
+            print(f"{len(runs):>4}  {_described(runs[-1])}", file=sys.stderr, flush=True)
+            if len(runs) == TRIES and all(run["stats"] is None for run in runs):
+                print_error(problem := f"none of the first {TRIES} runs could be completed, so no more are started")
+                break
+    except (KeyboardInterrupt, NoWorkers) as error:
+        print_error(problem := str(error) or INTERRUPTED)
+    if coverage.programs:
+        coverage.save(root)
+    runs.sort(key=lambda run: run["seed"])
+    counts = Counter(run["validity"] for run in runs)
+    outcomes = {*counts, "UNKNOWN"} if problem else set(counts)
+    validity = next(word for word in EXIT_STATUS if word in outcomes)
+    in_system = assertions.merged(run["assertions"] for run in runs if "assertions" in run)
+    if json:
+        more = {"assertions": in_system} if in_system else {}
+        failure = error_object(problem) if problem else {}
+        print(json_library.dumps({**failure, "validity": validity, "reason": problem, "runs": runs, **more}))
+    else:
+        print(_summary(validity, counts, runs))
+        if in_system:
+            print(printable(f"assertions in all runs: {assertions.describe(in_system)}"))
+    if junit_file is not None:
+        cases = [{**run, "checker": f"seed {run['seed']}"} for run in runs]
+        cases += [{"checker": "all seeds", "validity": "UNKNOWN", "reason": problem}] if problem else []
+        junit_file.write_bytes(junit({"checkers": cases}))
+    if then is not None and validity == "INVALID" and not problem:
+        first = _directory(root, next(run["seed"] for run in runs if run["validity"] == validity))
+        then(first, json_library.loads(first.verdict.read_bytes()))
+    return EXIT_STATUS[validity]
+
+
+def _coverage_of(run: RunDirectory, verdict: Verdict) -> Coverage:
+    return Coverage.of_run(run.root)
+
+
+def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Verdict]]:
+    """Yield the verdicts as the runs end. A job is taken only when a worker is free. Raises NoWorkers."""
+    options = ["--keep-going"] if repeats.keep_going else []
+    if repeats.on is None:
+        for job, result in in_batches(jobs, partial(_run_here, root, options), repeats.jobs, batch=1, ahead=1):
+            verdict = _unknown(result) if isinstance(result, str) else result
+            yield job, _at_home(job.trial, job.seed, root, verdict, {})
+        return
+    parcels = map(_with_files, jobs)
+    for (job, _), (verdict, files) in on_workers(repeats.on, partial(_run_elsewhere, options), parcels, ahead=1):
+        yield job, _at_home(job.trial, job.seed, root, verdict, files)
+
+
+def _with_files(job: Job) -> tuple[Job, Files]:
+    with tempfile.TemporaryDirectory() as directory:
+        job.trial.keep(Path(directory))
+        return job, _packed(Path(directory))
+
+
+def _directory(root: Path, seed: int) -> RunDirectory:
+    return RunDirectory(root / f"seed-{seed}")
+
+
+def _unknown(reason: str) -> Verdict:
+    return {"validity": "UNKNOWN", "reason": reason}
+
+
+def _run_here(root: Path, options: list[str], job: Job) -> Verdict:
+    with tempfile.NamedTemporaryFile(dir=root, prefix=".trial-", suffix=".toml") as file:
+        job.trial.save(Path(file.name))
+        return _run(Path(file.name), _directory(root, job.seed), options, job)
+
+
+def _run(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
+    """Run a job whose trial is in the file `stored`, and add its CPU time to the verdict."""
+    before_s = _cpu_s()
+    verdict = _verdict_of(stored, run, options, job)
+    if job.examine is not None:
+        verdict["examination"] = job.examine(run, verdict)
+    if verdict["validity"] == "VALID" and not (job.keeps and job.keeps(verdict["examination"])):
+        shutil.rmtree(run.root)
+    return verdict | {"cpu_s": round(_cpu_s() - before_s, 2)}
+
+
+def _cpu_s() -> float:
+    """Return the CPU time of this process and of its children that have ended."""
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
+
+
+def _verdict_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
+    seconds = job.trial.duration_s + OVERTIME_S
+    argv = [sys.executable, "-m", "seatrial", "run", "--json", "--one-of-many", *options]
+    argv += [f"--seed={job.seed}", f"--out={run.root}"]
+    with subprocess.Popen(
+        [*argv, *(["--verbose"] if job.shows_progress else []), "--", stored],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        preexec_fn=partial(init_worker, os.getpid()),
+    ) as process:
+        try:
+            stdout, stderr = _output_of(process, job, seconds)
+        except TimeoutError:
+            return _unknown(f"it did not end within {seconds:g} s")
+        finally:
+            process.kill()
+    try:  # Ignore earlier output, which a user's client may have printed.
+        verdict: Verdict = json_library.loads(stdout.splitlines()[-1])
+    except (IndexError, ValueError):
+        return _unknown(f"it ended with status {process.returncode}: {stderr.decode(errors='replace')[-2000:]}")
+    return verdict
+
+
+def _output_of(process: subprocess.Popen[bytes], job: Job, seconds: float) -> tuple[bytes, bytes]:
+    """Wait for a run to end, and return its stdout and stderr. Raises TimeoutError after about `seconds`.
+
+    If the job shows progress, the run's latest line on stderr is printed at intervals.
+    """
+    for _ in range(math.ceil(seconds / PROGRESS_EVERY_S)):
+        try:
+            return process.communicate(timeout=min(seconds, PROGRESS_EVERY_S))
+        except subprocess.TimeoutExpired as running:
+            lines = (running.stderr or b"").decode(errors="replace").splitlines()
+            if job.shows_progress and lines:
+                line = f"    seed {job.seed}: {printable(' '.join(lines[-1].split()))}"
+                print(line[:PROGRESS_WIDTH], file=sys.stderr, flush=True)
+    raise TimeoutError
+
+
+def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Verdict, Files]:
+    """Run a job, which comes with its trial's files, on a Dask worker.
+
+    Returns the verdict and the files of the run directory, without the nodes' data directories.
+    """
+    with tempfile.TemporaryDirectory(prefix="seatrial-repeat-") as directory:
+        root = Path(directory)
+        job, sent = parcel
+        _unpack(sent, root)
+        run = _directory(root, job.seed)
+        verdict = _run(RunDirectory(root).trial, run, options, job)
+        for data in run.root.glob("nodes/*/data"):
+            shutil.rmtree(data)
+        return verdict, _packed(run.root)
+
+
+def _packed(root: Path) -> Files:
+    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+
+
+def _unpack(files: Files, root: Path) -> None:
+    for name, content in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_bytes(content)
+
+
+def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files) -> Verdict:
+    """Store the files that a worker sent, and return the verdict with local paths."""
+    run, stored = _directory(root, seed), RunDirectory(root).trial
+    _unpack(files, run.root)
+    if run.trial.exists():  # An exact run repeats only with the recording that is beside its own trial file.
+        replay = replace(trial, seed=seed).command(run.trial)
+    else:
+        replay = replace(trial, seed=seed).command(stored)
+        replay += f" --seed {seed}" if replay == shlex.join(["seatrial", "run", str(stored)]) else ""
+    verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
+    if run.verdict.name in files:
+        write_with_report(run, {key: value for key, value in verdict.items() if key not in ("examination", "cpu_s")})
+    return verdict
+
+
+def _in_short(verdict: Verdict) -> Verdict:
+    """Reduce one run's verdict to the fields that `--json` prints for each seed."""
+    checkers = verdict.get("checkers", ())
+    reasons = [checker["reason"] for checker in checkers if checker["validity"] == "UNKNOWN"]
+    anomalies = [anomaly for checker in checkers for anomaly in checker["anomalies"][:1]]
+    return {
+        **{name: verdict.get(name) for name in ("seed", "validity", "replay", "stats", "faults")},
+        **{one["checker"]: one["stats"] for one in checkers if one["checker"] == assertions.NAME},
+        "reason": verdict.get("reason", "; ".join(reasons)),
+        "anomalies": [{"name": anomaly["name"], "message": anomaly["message"]} for anomaly in anomalies],
+        **{name: verdict[name] if Path(verdict[name]).exists() else None for name in ("run_directory", "report")},
+    }
+
+
+def _described(run: Verdict) -> str:
+    why = "{name}: {message}".format(**run["anomalies"][0]) if run["anomalies"] else run["reason"]
+    return f"{run['validity']:<7}  seed {run['seed']}  {printable(' '.join(why.split()))}".rstrip()
+
+
+def _summary(validity: str, counts: Counter[str], runs: Iterable[Verdict]) -> str:
+    each = ", ".join(f"{counts[word]:,} {word}" for word in EXIT_STATUS if counts[word])
+    lines = [f"{validity}  {counts.total():,} runs: {each or 'none ended'}"]
+    bit: Counter[str] = Counter()
+    for run in runs:
+        bit.update(run["faults"]["bit"] if run["faults"] else {})
+        if run["validity"] != "VALID":
+            lines += ["", _described(run), f"  replay  {run['replay']}"]
+            lines += [f"  report  {shlex.quote(run['report'])}"] if run["report"] else []
+    if bit:
+        lines += [
+            "",
+            "faults that took effect: " + ", ".join(f"{kind} {times:,}" for kind, times in sorted(bit.items())),
+        ]
+    return "\n".join(lines)

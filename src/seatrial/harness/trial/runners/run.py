@@ -1,0 +1,236 @@
+"""Runs a trial on real processes, and produces the verdict and report for a trial in any environment.
+
+Invariant: whatever happens, the records so far are in the run directory, and nothing is left running. An incomplete run
+is UNKNOWN, never VALID.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, closing
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+from typing import Protocol
+
+from seatrial.checkers.base import Evidence
+from seatrial.checkers.registry import by_model
+from seatrial.env import RealClock
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.diagnosis import with_diagnosis
+from seatrial.harness.environments.local.machine_faults import needed_at_start
+from seatrial.harness.environments.registry import of_processes
+from seatrial.harness.faults.clients import CutClients, SlowClients
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.output.record_file import FileHistory, RecordFile
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.fault_effects import objection_to
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.judge.sanitizers import with_sanitizers
+from seatrial.harness.trial.judge.verdict import (
+    amended,
+    claims_of,
+    described,
+    document,
+    nearly_full,
+    with_system,
+    write,
+    write_with_report,
+)
+from seatrial.harness.trial.live import loop_watchdog
+from seatrial.harness.trial.live.crash_watch import CrashWatch, store_crashes
+from seatrial.harness.trial.live.log_sizes import sampling_logs
+from seatrial.harness.trial.live.online_check import checked_online
+from seatrial.harness.trial.live.phases import Collected, CouldNotRun, carry_out, files_of, prepare
+from seatrial.harness.trial.live.probes import Probes
+from seatrial.harness.trial.live.quiet_check import convergence_timeout
+from seatrial.harness.trial.live.recovery import LONGER_WAIT
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared, options_of
+from seatrial.harness.trial.settings.sizing import omitted_obligations, with_generated
+from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.history import Assertion, FaultEvent, History, Json, Op, StatusSample
+from seatrial.lifetimes import cancellation
+
+
+def run_trial(prepared: Prepared, run: RunDirectory, *, console: Console, keep_going: bool = False) -> dict[str, Json]:
+    """Run the trial on real processes and return the JSON object of verdict.json.
+
+    With `keep_going`, the run continues after a violation. Raises CouldNotRun, CannotRecord or BadTrial.
+    """
+    started = begin(prepared, run)
+    with client_log_of(run):
+        collected, cluster = cancellation.run(on_processes(prepared, run, console, keep_going))
+    # Check outside the event loop, where an interrupt would have to wait for the last checker.
+    console.phase("checking")
+    return conclude(prepared, run, collected, cluster, started)
+
+
+async def on_processes(
+    prepared: Prepared, run: RunDirectory, console: Console, keep_going: bool
+) -> tuple[Collected, Cluster]:
+    """Start the processes, run the trial, and stop them."""
+    async with AsyncExitStack() as stack:
+        console.phase("starting the cluster")
+        spec = _spec(prepared.trial, run, prepared.plan)
+        environment = of_processes(prepared.trial.environment)
+        try:
+            cluster = await stack.enter_async_context(environment.start(spec, driver=prepared.driver))
+        except (ClusterError, ValueError, TimeoutError, OSError) as error:
+            raise CouldNotRun(str(error)) from error
+        # The watchdog does not cover the start, because a driver may need a long time to build its system.
+        endpoints = await loop_watchdog.watched(_set_up(cluster, prepared.workloads, console))
+        standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
+        sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write, are_only_copy=True)
+        violation = None if keep_going else await stack.enter_async_context(checked_online(run))
+        sample_logs = await stack.enter_async_context(sampling_logs(run))
+        under_way = carry_out(
+            prepared,
+            cluster,
+            endpoints,
+            clock=RealClock(),
+            sinks=sinks,
+            audience=console,
+            begun=lambda collected: sample_logs(collected.recorder.now_ns),
+            violation=violation,
+            watch=CrashWatch(cluster, run, console.notice),
+            probes=Probes(cluster, prepared.plan),
+        )
+        collected = await loop_watchdog.watched(under_way)
+    return collected, cluster
+
+
+async def _set_up(cluster: ProcessCluster, workloads: Sequence[Workload], console: Console) -> list[Endpoint]:
+    """Set up the workloads and return the nodes' endpoints.
+
+    Raises CouldNotRun if the setup fails. If a process exits meanwhile, it is raised without waiting for a timeout.
+    """
+    try:
+        return await cluster.unless_exited(prepare(cluster, workloads, console))
+    except (NodeExited, CouldNotRun) as error:
+        raise CouldNotRun(with_diagnosis(cluster, error)) from error
+
+
+def begin(prepared: Prepared, run: RunDirectory) -> str:
+    """Create the run directory, store the trial and its plan in it, and return the start time. Raises CannotRecord."""
+    stored = with_generated(prepared.trial, prepared.generated, prepared.workloads)
+    with writing(run.trial):
+        run.root.mkdir(parents=True, exist_ok=True)
+        stored.keep(run.root)
+    return datetime.now(UTC).isoformat(timespec="seconds")
+
+
+def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
+    needs = {need for fault in plan.faults for need in fault.needs}
+    # A triggered power failure cannot wait for tracking to start, so unsynced writes are tracked from the start.
+    tracked = {"power" for fault in plan.faults if fault.when and "power" in fault.needs}
+    return ClusterSpec(
+        system=trial.system,
+        nodes=trial.nodes,
+        version=trial.version,
+        options=options_of(trial, plan),
+        clients="clients" in needs or ("messages" in needs and trial.system != "own"),
+        forwards_clients=trial.runs_in.has_engine and not any(map(_needs_client_proxy, plan.faults)),
+        needs=() if trial.runs_in.has_engine else needed_at_start(needs) | tracked,
+        seed=trial.seed,
+        directory=run.root,
+    )
+
+
+def _needs_client_proxy(fault: PlannedFault) -> bool:
+    """Return whether the fault needs a proxy between the clients and the nodes, even with `--env exact`.
+
+    That environment can cut and delay the clients' connections itself. Any other fault on them requires a proxy.
+    """
+    other_kinds = {by_name(kind) for kind in fault.kinds} - {CutClients, SlowClients}
+    return any(kind.needs in ("clients", "messages") for kind in other_kinds)
+
+
+class Tested(Protocol):
+    """The parts of a cluster that the checks need."""
+
+    @property
+    def driver(self) -> Driver: ...
+
+    @property
+    def nodes(self) -> tuple[int, ...]: ...
+
+    def assertions(self) -> Sequence[Assertion]: ...
+
+
+def conclude(
+    prepared: Prepared,
+    run: RunDirectory,
+    collected: Collected,
+    cluster: Tested,
+    started: str,
+    environment: EnvironmentRecord | None = None,
+) -> dict[str, Json]:
+    """Store and judge the record of a finished run, and return the content of verdict.json.
+
+    The verdict is written first, and then its explanations and the report. `started` is the run's start time.
+    """
+    trial, driver = prepared.trial, cluster.driver
+    evidence = _evidence(run, collected, cluster)
+    ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
+    claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
+    observed = Observations(
+        nodes=tuple(cluster.nodes),
+        events=collected.recorder.events,
+        faults_ns=collected.faults_ns,
+        statuses=StatusTraits.of(driver),
+        claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
+        unfinished=collected.unfinished,
+        wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
+        environment=with_sanitizers(environment or EnvironmentRecord(), run, cluster.nodes),
+        host_warning=nearly_full(run) or "",
+    )
+    if collected.crashes or run.crashes.exists():
+        store_crashes(run, collected.crashes)
+    observed.store(run)
+    extra = map(by_model, trial.checkers)
+    gap_max_s = trial.unavailability_max_s
+    checks = Checks.of(observed.statuses, prepared.workloads, extra, statuses=evidence.statuses, gap_max_s=gap_max_s)
+    verdicts = judge(RunRecord(evidence, collected.crashes, observed), checks).verdicts
+    verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
+    with writing(run.root):
+        write(run, verdict)
+        verdict = described(verdict, verdicts, evidence)
+        of_system = partial(with_system, verdict, driver, run, verdicts, evidence)
+        return write_with_report(run, amended(verdict, "the description of the system", of_system))
+
+
+def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evidence:
+    history: History = collected.recorder.history
+    statuses: Sequence[StatusSample] = collected.statuses
+    if collected.in_files:
+        history, statuses = FileHistory(RecordFile(run.history, Op)), RecordFile(run.status, StatusSample)
+        if (stored := len(history)) != collected.recorder.events:
+            collected.unfinished.append(
+                f"{run.history} has {stored:,} of {collected.recorder.events:,} recorded events"
+            )
+    return Evidence(
+        history=history,
+        faults=collected.faults,
+        statuses=statuses,
+        standstills=collected.standstills,
+        nodes=cluster.nodes,
+        duration_ns=collected.faults_ns,
+        assertions=cluster.assertions(),
+    )
+
+
+def _omitted(prepared: Prepared, events: Sequence[FaultEvent]) -> list[str]:
+    """Return the obligations for which the run had no time."""
+    if not any(fault.episode_name for fault in prepared.generated.faults):
+        return []
+    injected = {event.id for event in events if event.type == "inject" or objection_to(event)}
+    faults = [fault for number, fault in enumerate(prepared.plan.faults) if number in injected]
+    return omitted_obligations(prepared.trial, prepared.driver, faults)

@@ -1,0 +1,1 @@
+"""Describes a trial, fills in its defaults and resolves its names."""

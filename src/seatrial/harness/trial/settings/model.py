@@ -1,0 +1,254 @@
+"""The description of a trial: the system, workloads, faults, duration and seed.
+
+Invariant: a trial file is complete. The same file, environment and versions produce the same plan.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import shlex
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Literal, Self
+
+import msgspec
+
+from seatrial.harness.environments.registry import ENVIRONMENTS, Environment
+from seatrial.harness.trial.settings.checkout import relocation, store_places
+from seatrial.harness.trial.settings.table import SETTINGS, parse_fields
+from seatrial.harness.trial.settings.table import BadTrial as BadTrial
+from seatrial.harness.trial.settings.table import option_text as option_text
+from seatrial.harness.trial.settings.table import parse_duration as parse_duration
+from seatrial.harness.trial.settings.table import parse_duration_range as parse_duration_range
+from seatrial.harness.trial.settings.table import words as words
+from seatrial.inputs.files import read_settings, toml_of
+from seatrial.inputs.plugins import file_of, local_imports
+from seatrial.inputs.structs import parse_struct
+from seatrial.inputs.suggestions import invalid_choice_message
+
+FORMAT = 2
+RECORDING = "exact.json"
+LOAD_SHAPES = ("steady", "varied", "bursts")
+CLIENTS_MAX = 256
+RATE_MIN = 1.0
+VALUE_SIZE_MAX = 512 << 10  # Kafka, etcd, NATS and ZooKeeper all limit a request to about 1 MB by default
+
+
+class Generated(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The values that a run derived from its trial, which its run directory stores.
+
+    A replay uses `plan` instead of generating one, unless the settings that it came from (`inputs`) have changed.
+    `levels` holds the consistency level of each transactional workload, so that `check` needs no client.
+    """
+
+    inputs: str = ""
+    levels: dict[str, str] = {}
+    plan: tuple[dict[str, Any], ...] = ()
+
+
+class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """All the parameters of a run.
+
+    `faults` and `workloads` are names from `seatrial list`. `options` go to the driver (for "builtin": `unsafe`,
+    `durability` and other settings of `seatrial serve`). `read_from` applies to the workload `log`. `client`
+    (user-defined, as `file.py:Name`) applies to `kv`, `set`, `txn`, `bank`, `queue`, `stream` and user-defined
+    workloads. `checkers` run in addition to those of the workloads. `plan` schedules faults at fixed times, in addition
+    to those generated for `faults`.
+
+    A setting means the same here and on the command line, which overrides it. `--option` replaces only the key that it
+    names. The default seed of a file is 0.
+    """
+
+    format: int | None = None  # written by a run, which has filled in the defaults; omit it in a handwritten file
+    system: str = "own"
+    version: str | None = None
+    nodes: int = 3
+    environment: str = "local"
+    workloads: tuple[str, ...] = ("log", "kv")
+    faults: tuple[str, ...] = ()
+    duration_s: float = 30.0
+    seed: int = 0
+    unavailability_max_s: float | None = None
+    convergence_timeout_s: float | None = None  # the wait for a healed cluster to recover; None: at least 30 s
+    clients: int | None = None  # for each workload; None uses the workload's own number
+    rate: float | None = None  # operations per second of each workload; 0 means no limit
+    value_size: int | None = None  # in bytes
+    load_shape: Literal["steady", "varied", "bursts"] | None = None  # None: steady, but quiet during the last fault
+    read_from: Literal["leader", "followers"] = "leader"
+    client: str | None = None
+    # The consistency level for checking transactions. None uses the level that the client declares.
+    consistency: str | None = None
+    checkers: tuple[str, ...] = ()
+    options: dict[str, str] = {}
+    plan: tuple[dict[str, Any], ...] = ()
+    fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
+    planner: Literal[1, 2] | None = None  # 1: one fault after another; 2: episodes (the default)
+    tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
+    generated: Generated | None = None  # written by a run: its plan, which a replay uses
+    recording: str | None = None  # the execution that a run with `--env exact` must repeat
+    bundle: bool | None = None  # False: a run with `--env exact` neither stores a bundle nor replays from one
+
+    def __post_init__(self) -> None:
+        if self.environment not in ENVIRONMENTS:
+            raise BadTrial(f"environment: {invalid_choice_message(self.environment, ENVIRONMENTS)}")
+        most = self.runs_in.nodes_max
+        if not 1 <= self.nodes <= most:
+            raise BadTrial(f"nodes = {self.nodes}: a cluster has 1 to {most} nodes")
+        if not 0 < self.duration_s <= 24 * 3600:
+            raise BadTrial(f"duration = {self.duration_s:g} s: it must be between 0 and 24 h")
+        if self.fault_duration_s and not 0.001 <= self.fault_duration_s[0] <= self.fault_duration_s[1] <= 3600:
+            shortest, longest = self.fault_duration_s
+            raise BadTrial(
+                f"fault duration {shortest:g}s-{longest:g}s: give an ascending range between 1ms and 1h, such as 2s-20s"
+            )
+        if not self.workloads:
+            raise BadTrial("no workload was given: name at least one from `seatrial list workloads`")
+        if self.read_from not in ("leader", "followers"):
+            raise BadTrial(f"read_from: {invalid_choice_message(self.read_from, ('leader', 'followers'))}")
+        if self.convergence_timeout_s is not None and not 1 <= self.convergence_timeout_s <= 3600:
+            raise BadTrial(f"--convergence-timeout {self.convergence_timeout_s:g}s: give a time from 1s to 1h")
+        self._validate_load()
+        if self.planner not in (None, 1, 2):
+            raise BadTrial(f"--planner {self.planner}: give 1 or 2")
+        if self.seed < 0:
+            raise BadTrial(f"seed {self.seed}: the seed must be 0 or more")
+
+    def _validate_load(self) -> None:
+        if self.clients is not None and not 1 <= self.clients <= CLIENTS_MAX:
+            raise BadTrial(f"--clients {self.clients}: give a number from 1 to {CLIENTS_MAX}")
+        if self.rate is not None and self.rate != 0 and not RATE_MIN <= self.rate < math.inf:
+            raise BadTrial(f"--rate {self.rate:g}: give at least {RATE_MIN:g} operation per second, or max")
+        if self.value_size is not None and not 1 <= self.value_size <= VALUE_SIZE_MAX:
+            raise BadTrial(f"--value-size {self.value_size}: give a size from 1 byte to {VALUE_SIZE_MAX >> 10}KiB")
+        if self.load_shape not in (None, *LOAD_SHAPES):
+            raise BadTrial(f"--load-shape: {invalid_choice_message(self.load_shape, LOAD_SHAPES)}")
+
+    @property
+    def runs_in(self) -> Environment:
+        return ENVIRONMENTS[self.environment]
+
+    @property
+    def plan_inputs(self) -> str:
+        """A digest of the settings from which the fault plan is generated. It ignores where the user's files are."""
+        names = [Path(name).name for name in (self.system, *self.faults)]
+        inputs = (names, self.nodes, self.seed, float(self.duration_s), self.planner or 1)
+        limits = [float(limit) for limit in self.fault_duration_s or ()]
+        return hashlib.sha256(msgspec.json.encode([inputs, limits])).hexdigest()[:16]
+
+    @property
+    def stored_plan(self) -> tuple[dict[str, Any], ...]:
+        """The generated plan that a run stored, or () if there is none or its settings have changed since."""
+        return self.generated.plan if self.generated and self.generated.inputs == self.plan_inputs else ()
+
+    @classmethod
+    def load(cls, path: Path) -> Self:
+        """Read a trial file. Raises BadTrial, whose message names the file and the field."""
+        return cls(**cls.read_fields(path))
+
+    @classmethod
+    def read_fields(cls, path: Path) -> dict[str, Any]:
+        """Return only the fields that a trial file sets. Raises BadTrial, which names the file and the field."""
+        try:
+            table = toml_of(read_settings(path))
+            trial = cls.of_table(table, path.resolve().parent)
+        except OSError as error:
+            raise BadTrial(f"cannot read {path}: {error.strerror}") from error
+        except ValueError as error:
+            raise BadTrial(f"{path}: {error}") from error
+        fields = {field: value for field, value in msgspec.structs.asdict(trial).items() if field in table}
+        is_recorded = path.name == "trial.toml" and path.with_name(RECORDING).exists()
+        return fields | ({"recording": str(path.with_name(RECORDING).absolute())} if is_recorded else {})
+
+    @classmethod
+    def of_table(cls, table: dict[str, Any], directory: Path) -> Self:
+        """Build a trial from a parsed trial file. The user's files that it names are looked up in `directory` first.
+
+        Raises ValueError, whose message names the field.
+        """
+        if table.get("format", FORMAT) != FORMAT:
+            raise BadTrial(f"format = {table['format']!r}: this release reads format {FORMAT}; upgrade Seatrial")
+        trial = parse_struct(parse_fields(table), cls)
+
+        def found(name: str) -> str:
+            file = file_of(name)
+            return name.replace(str(file), str(directory / file), 1) if file and (directory / file).is_file() else name
+
+        relocated = relocation(directory)
+        options = {key: relocated(value) for key, value in trial.options.items()}
+        return msgspec.structs.replace(trial, options=options).renamed(relocated).renamed(found)
+
+    def renamed(self, name: Callable[[str], str]) -> Self:
+        """Return a copy of the trial with the function `name` applied to each name that may refer to a user's file.
+
+        These are the names of the system, the workloads, the client, the faults and the checkers.
+        """
+
+        def in_plan(plan: tuple[dict[str, Any], ...]) -> tuple[dict[str, Any], ...]:
+            return tuple({**fault, "kind": name(fault["kind"])} if "kind" in fault else fault for fault in plan)
+
+        generated = self.generated and msgspec.structs.replace(
+            self.generated,
+            plan=in_plan(self.generated.plan),
+            levels={name(workload): level for workload, level in self.generated.levels.items()},
+        )
+        return msgspec.structs.replace(
+            self,
+            generated=generated,
+            system=name(self.system),
+            workloads=tuple(map(name, self.workloads)),
+            client=None if self.client is None else name(self.client),
+            faults=tuple(map(name, self.faults)),
+            checkers=tuple(map(name, self.checkers)),
+            plan=in_plan(self.plan),
+        )
+
+    def keep(self, directory: Path) -> None:
+        """Save the trial as trial.toml in `directory`, so that it can be replayed on another host.
+
+        The Python files that the trial refers to are copied there too, along with the local files that they import. A
+        system's TOML file is not copied, because it must stay beside the programs that it refers to.
+        """
+
+        def kept(name: str) -> str:
+            file = file_of(name)
+            if file is None or not file.is_file():
+                return name
+            if file.suffix != ".py":
+                return str(file.resolve())
+            same = True
+            for source in (file, *local_imports(file)):
+                copy = directory / source.relative_to(file.parent)
+                if not copy.exists():
+                    copy.parent.mkdir(parents=True, exist_ok=True)
+                    shutil.copy(source, copy)
+                same &= copy.read_bytes() == source.read_bytes()
+            return name.replace(str(file), file.name if same else str(file.resolve()), 1)
+
+        self.renamed(kept).save(directory / "trial.toml")
+        store_places(directory)
+
+    def save(self, path: Path) -> None:
+        fields = {k: v for k, v in msgspec.to_builtins(self).items() if v is not None and k != "recording"}
+        path.write_bytes(msgspec.toml.encode(fields))
+
+    def command(self, stored: Path) -> str:
+        """Return the shell command that repeats this trial.
+
+        A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
+        trial file `stored`.
+        """
+        if self.plan or self.stored_plan or self.runs_in.has_engine:  # Its recording is beside the file.
+            return shlex.join(["seatrial", "run", str(stored)])
+        # A value is omitted if the resolver would give it anyway.
+        implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))
+        implied["planner"] = 2 if self.faults else 1
+        values = msgspec.structs.asdict(self) | {"planner": self.planner or 1}
+        command = ["seatrial", "run"]
+        for setting in SETTINGS:
+            if values[setting.field] != implied[setting.field]:
+                command += [f"--{setting.option}", setting.format(values[setting.field])]
+        for key, value in sorted(self.options.items()):
+            command += ["--option", f"{key}={value}"]
+        return shlex.join(command)

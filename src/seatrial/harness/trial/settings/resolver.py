@@ -1,0 +1,215 @@
+"""Turns a request, from options or a trial file, into a trial in which every default is filled in.
+
+Invariant: a setting means the same in a file and as an option. A stored trial keeps its plan, its tunables and the
+shape of its load, as long as the settings that they came from are unchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from seatrial.env import fresh_seed
+from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.drivers import older_build
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
+from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
+from seatrial.harness.faults.registry import by_name as fault_by_name
+from seatrial.harness.faults.targets import qualified
+from seatrial.harness.trial.settings.earlier_releases import upgraded
+from seatrial.harness.trial.settings.model import FORMAT, BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.sizing import setting_of, tuned, with_fitted_durations
+from seatrial.inputs import plugins
+
+EXACT_RATE = 20.0  # The default under the engine, where requests cost most of the CPU time.
+
+
+def resolve(
+    options: Mapping[str, Any],
+    file: Mapping[str, Any] | None = None,
+    binary: Path | None = None,
+    upgrade_from: str | None = None,
+) -> Trial:
+    """Return the trial to run. Both arguments hold fields of `Trial`, and the options override the file.
+
+    The default seed of a file is 0 instead of a new one. `binary` is the user's build of the system, and
+    `upgrade_from` the older one. Raises BadTrial.
+    """
+    try:
+        fields = {"seed": fresh_seed()} if file is None else upgraded(file, options)
+        request = _merged(fields, options)
+        if upgrade_from is not None:
+            request["options"] = _with_older_build(request, upgrade_from)
+        trial = _with_absolute_path(_with_program(Trial(**request), options, binary))
+        return _with_defaults(trial, request, _with_absolute_path(Trial(**fields)))
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _merged(file: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the file's fields with the options in their place. The system's options are merged key by key."""
+    kept = dict(file)
+    system_options = dict(file.get("options", {}))
+    replaces_system = "system" in file and "system" in options and options["system"] != file["system"]
+    if replaces_system:  # A version and a build belong to the system that was replaced.
+        kept.pop("version", None)
+        system_options.pop(PROGRAM_OPTION, None)
+    return {**kept, **options, "options": system_options | options.get("options", {})}
+
+
+def _with_older_build(request: Mapping[str, Any], source: str) -> dict[str, str]:
+    """Return the system's options with the value of `--upgrade-from`. Raises ValueError."""
+    planned = [fault.get("kind") for fault in request.get("plan", ())]
+    if planned and "upgrade" not in (*planned, *request.get("faults", ())):
+        raise BadTrial("--upgrade-from: the plan has no fault of the kind upgrade; add one, or --faults upgrade")
+    return {**request["options"], older_build.OPTION: older_build.resolved(source)}
+
+
+def _with_absolute_path(trial: Trial) -> Trial:
+    """Return the trial with the absolute path of its system's file, so that a replay works from any directory."""
+    if plugins.suffix_of(trial.system) not in plugins.SYSTEM_SUFFIXES:
+        return trial
+    return replace(trial, system=str(Path(trial.system).expanduser().absolute()))
+
+
+def _with_defaults(trial: Trial, request: Mapping[str, Any], from_file: Trial) -> Trial:
+    """Return the trial with defaults for the fields that the user did not set.
+
+    Args:
+        request: The fields that were set, in the trial file or on the command line.
+        from_file: The trial as the file alone describes it. It has a `format` if an earlier run stored the file.
+    """
+    driver = systems.by_name(trial.system, trial.version, trial.options)
+    trial = _with_defaults_of(driver, trial, request)
+    # `--env exact` (the engine) has its own default rate. A trial that such a run stored keeps its rate, even None.
+    has_stored_rate = from_file.format is not None and from_file.runs_in.has_engine
+    if trial.runs_in.has_engine and trial.rate is None and not has_stored_rate:
+        trial = replace(trial, rate=EXACT_RATE)
+    if not _has_stored_fault_durations(trial, from_file):
+        trial = with_fitted_durations(trial, driver, may_grow="duration_s" not in request)
+        trial = _with_load_shape(trial)  # Its default depends on the durations, and is stored together with them.
+    # The seed picks values for the system's tunable options, so they are picked again for another seed or system.
+    if trial.tunables is None or (from_file.seed, from_file.system) != (trial.seed, trial.system):
+        trial = tuned(trial, driver)
+    return replace(trial, format=FORMAT)
+
+
+def _has_stored_fault_durations(trial: Trial, from_file: Trial) -> bool:
+    """Return whether the trial file holds fault durations that an earlier run chose, and that still suit `trial`.
+
+    They do if the settings from which the faults are planned are unchanged, apart from the seed.
+    """
+    was_planned_by_a_run = from_file.format is not None and from_file.planner is not None
+    if not was_planned_by_a_run:
+        return False
+    return replace(from_file, seed=trial.seed).plan_inputs == trial.plan_inputs
+
+
+def _with_load_shape(trial: Trial) -> Trial:
+    # The short faults of planner 1 leave the system no time to react while the clients are quiet.
+    may_vary = trial.planner == 2 or trial.fault_duration_s is not None
+    if trial.load_shape is None and trial.faults and may_vary:
+        return replace(trial, load_shape="varied")
+    return trial
+
+
+def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) -> Trial:
+    """Return the trial with the settings that its system decides. `request` holds the fields that the user set."""
+    if driver.node_count is not None:
+        if request.get("nodes", driver.node_count) != driver.node_count:
+            raise BadTrial(f"{trial.system} has {driver.node_count} replicas; omit --nodes")
+        trial = replace(trial, nodes=driver.node_count)
+    if needed := driver.required_environment:
+        if request.get("environment", needed) != needed and not trial.runs_in.has_engine:
+            raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
+        trial = replace(trial, environment=request.get("environment", needed))
+    if trial.version is None and not driver.is_user_build and trial.system in systems.BUILT_IN:
+        trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
+    if "workloads" not in request:
+        trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
+    faults = _expanded_faults(trial, driver)
+    if driver.older_build and not trial.plan and not any(name.partition(":")[0] == "upgrade" for name in faults):
+        faults = (*faults, "upgrade")
+    return replace(trial, faults=faults)
+
+
+def _with_program(trial: Trial, options: Mapping[str, Any], binary: Path | None) -> Trial:
+    """Return the trial with the user's build, and without a version that belongs to another program."""
+    if binary is not None:
+        return replace(trial, version=options.get("version"), options=with_binary(trial.system, trial.options, binary))
+    if "version" in options or PROGRAM_OPTION in trial.options:
+        return replace(trial, version=options.get("version"))
+    return trial
+
+
+def compose_system(file: Path, other: str | None) -> str:
+    """Return the system that `--compose` names. `other` is a system that was named too. Raises BadTrial."""
+    if other is not None or plugins.suffix_of(file) not in plugins.COMPOSE_SUFFIXES:
+        raise BadTrial(f"--compose {file}: give a file that ends in .yaml or .yml, and no other system")
+    return str(file)
+
+
+def with_binary(system: str, options: Mapping[str, str], binary: Path | None) -> dict[str, str]:
+    """Return the options of a system with the path of `--system-binary`, if there is one. Raises BadTrial."""
+    if binary is None:
+        return dict(options)
+    if system not in (*systems.DRIVERS, *systems.BUILT_IN):
+        raise BadTrial(f"--system-binary requires a system from `seatrial list systems`, not {system}")
+    return {**options, PROGRAM_OPTION: str(binary.absolute())}
+
+
+def default_workloads(system: str, driver: Driver, *, has_client: bool = False) -> tuple[str, ...]:
+    """Return the workloads that run if none is named. `has_client` is whether the user has given a client."""
+    if has_client and "log" not in driver.default_workloads:  # A user's client runs beside the Kafka clients.
+        return ("kv",)
+    if driver.default_workloads:
+        return tuple(driver.default_workloads)
+    speaks_kafka_alone = "kafka" in driver.ports and "http" not in driver.ports
+    first = next(iter(driver.clients), "log" if speaks_kafka_alone else "kv")
+    # Overwriting a key hides lost writes. A key that is written only once reveals them.
+    return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
+
+
+def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
+    """Return the trial's faults without `all` and `none`, so that it keeps its meaning when new kinds are added."""
+    if trial.faults == (NO_KINDS,):
+        return ()
+    omitted = [name for name in trial.faults if name.startswith("-")]
+    wanted = [name for name in trial.faults if name not in omitted]
+    if wanted != [ALL_KINDS]:
+        if omitted:
+            raise BadTrial(f"--faults {','.join(trial.faults)}: only all can leave a fault out, as in all,{omitted[0]}")
+        for word in {ALL_KINDS, NO_KINDS}.intersection(trial.faults):
+            raise BadTrial(f"--faults {','.join(trial.faults)}: {word} cannot be combined with other faults")
+        parts = (fault.partition(":") for fault in trial.faults)
+        return tuple(kind + colon + qualified(target, driver.named_nodes) for kind, colon, target in parts)
+    # Packet faults are excluded, so that a seed has the same plan in every environment with real processes.
+    has = {"links", *({"messages"} if trial.system == "own" else ())}
+    has |= {need for need in (*NEEDS, "clients", "companions") if trial.runs_in.lacks(driver, need) is None}
+    if trial.system != "own":  # The plans of the built-in server stay the same in every release.
+        has |= {need for need in DRIVER_NEEDS if trial.runs_in.lacks(driver, need) is None}
+    kinds = every_kind(nodes=trial.nodes + sum(map(len, setting_of(trial, driver).service_groups)), has=has)
+    left_out = [fault_by_name(name.removeprefix("-")) for name in omitted]
+    return tuple(kind for kind in kinds if fault_by_name(kind) not in left_out)
+
+
+def describe_plan(prepared: Prepared) -> Iterator[str]:
+    """Yield a line on the generated plan, and a warning if none of its faults can outlast a failover."""
+    trial, driver = prepared.trial, prepared.driver
+    faults = prepared.generated.faults
+    if not faults:
+        return
+    lengths = [fault.duration_us / 1e6 for fault in faults]
+    count = f"{len(faults)} fault{'s' if len(faults) > 1 else ''}"
+    yield f"plan    {count} of {min(lengths):.2g} to {max(lengths):.2g} s, by planner {trial.planner or 1}"
+    outages = [fault.duration_us / 1e6 for fault in faults if fault.has(Trait.OUTAGE)]
+    if outages and trial.nodes > 1 and max(outages) < (driver.failover_time or 0):
+        remedy = "a longer --duration or --fault-duration" if trial.planner == 2 else "--planner 2"
+        yield f"warning no fault outlasts a failover, which takes {driver.failover_time:g} s; use {remedy}"

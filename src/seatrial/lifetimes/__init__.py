@@ -1,0 +1,1 @@
+"""Ends tasks and processes when their owner ends."""

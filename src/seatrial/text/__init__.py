@@ -1,0 +1,1 @@
+"""Formats text for messages and terminals."""
