@@ -5,11 +5,12 @@ the same for each."""
 from __future__ import annotations
 
 import atexit
+import functools
 import gc
-import hashlib
 import os
 import random
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -76,17 +77,16 @@ def _is_in(item, ids):
     return not ids.isdisjoint((item.nodeid, item.nodeid.partition("[")[0], item.nodeid.partition("::")[0]))
 
 
+@functools.cache
 def _seed_of_the_sample():
-    """Return a seed that changes with the server and with each release, but not with each commit.
-
-    A failure in CI can therefore be repeated, and the fix is tested with the same sample.
-    """
-    digest = hashlib.sha256()
-    for package in ("server", "sim", "simtest"):
-        for source in sorted((TESTS.parent / "src/seatrial" / package).rglob("*.py")):
-            digest.update(source.read_bytes())
-    releases = sorted(archive.stem for archive in (TESTS / "released").glob("*.zip"))
-    return digest.hexdigest() + "".join(releases)
+    """Return SEATRIAL_SAMPLE_SEED, or else the commit. Each commit thus runs another sample, which can be repeated."""
+    if seed := os.environ.get("SEATRIAL_SAMPLE_SEED"):
+        return seed
+    try:
+        commit = subprocess.run(["git", "rev-parse", "HEAD"], cwd=TESTS, capture_output=True, text=True).stdout
+    except FileNotFoundError:
+        commit = ""
+    return commit[:12] or "no-commit"
 
 
 def _sample(items, config):
@@ -123,8 +123,11 @@ def pytest_collection_modifyitems(config, items):
 
 
 def pytest_terminal_summary(terminalreporter, config):
-    """Record skipped tests without their parameters, which may differ once the missing program is installed."""
+    """Print the seed of the sample, and record the skipped tests."""
+    if config.getoption("sample"):
+        terminalreporter.write_line(f"to repeat this sample, set SEATRIAL_SAMPLE_SEED={_seed_of_the_sample()}")
     if record := config.getoption("record_skipped"):
+        # A test's parameters may differ once the missing program is installed.
         skipped = {report.nodeid.partition("[")[0] for report in terminalreporter.stats.get("skipped", ())}
         record.write_text("".join(f"{test}\n" for test in sorted(skipped)))
 

@@ -1,9 +1,9 @@
-"""The interface and the stored runs of 10572d9d (0.2.0), f97a83e3 (0.3.0) and 1268d4fa (0.4.0) still work.
+"""The interface and the stored runs of 10572d9d (0.2.0), f97a83e3 (0.3.0), 1268d4fa (0.4.0) and 6c81ff5d (0.5.0) work.
 
 Each archive lists the interface in api.txt, one `KIND item` a line, and explored/ is an exploration of journal.py with
 one finding. In 0.2.0, episodes/ is a simulated run with a plan of episodes. Since 0.3.0, planned/ is a VALID run of a
 TOML system, and exact/ an INVALID one. 0.4.0 adds a search, searched/, and an exploration of a request, requested/.
-test_aaf3af6.py checks data/.
+0.5.0 adds stormed/, a VALID run with a storm, and its runs test examples/raftkv.c. test_aaf3af6.py checks data/.
 """
 
 import enum
@@ -18,6 +18,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import tomllib
 import zipfile
 from pathlib import Path
 
@@ -27,7 +28,7 @@ from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
-RELEASES = ("10572d9d", "f97a83e3", "1268d4fa")
+RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d")
 ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
 LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
 API = [line.split(maxsplit=1) for line in sorted(LINES)]
@@ -47,7 +48,7 @@ def printed_words(capsys, *arguments):
 def seatrial(directory, *arguments, **environment):
     command = [sys.executable, "-m", "seatrial", *arguments]
     done = subprocess.run(
-        command, cwd=directory, env=os.environ | environment, capture_output=True, text=True, timeout=300
+        command, cwd=directory, env=os.environ | environment, capture_output=True, text=True, timeout=600
     )
     return done.returncode, done.stdout + done.stderr
 
@@ -55,10 +56,26 @@ def seatrial(directory, *arguments, **environment):
 @pytest.fixture(params=ARCHIVES)
 def release(tmp_path, request):
     ARCHIVES[request.param].extractall(tmp_path)
-    for pattern in ("**/trial.toml", "**/exact.json", "**/paths.json", "*/findings/*/replay.json"):
+    for pattern in ("**/trial.toml", "**/exact.json", "**/paths.json", "*/findings/*/replay.json", "searched/*.json"):
         for file in tmp_path.glob(pattern):
             file.write_text(file.read_text().replace("/home/user/store", str(tmp_path)))
     return tmp_path
+
+
+@pytest.fixture
+def with_raftkv(release):
+    """Return the files of 0.5.0, with the store that its runs tested."""
+    if shutil.which("cc") is None:
+        pytest.skip("the stored system requires a C compiler")
+    subprocess.run(["cc", "-g", "-O1", "-o", "raftkv", "raftkv.c"], cwd=release / "examples", check=True, timeout=120)
+    return release
+
+
+OF_0_5 = pytest.mark.parametrize("release", ["6c81ff5d"], indirect=True)
+NEEDS_ENGINE = pytest.mark.skipif(
+    platform.machine() != "x86_64" or without_namespaces() is not None,
+    reason="the engine requires x86-64 and user namespaces",
+)
 
 
 def test_every_option_is_still_offered():
@@ -145,8 +162,14 @@ def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(rel
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize("release", ["1268d4fa"], indirect=True)
-@pytest.mark.parametrize("run", ["exact", "searched/seed-2", "explored", "requested"])
+@pytest.mark.parametrize(
+    ("release", "run"),
+    [
+        *(("1268d4fa", run) for run in ("exact", "searched/seed-2", "explored", "requested")),
+        *(("6c81ff5d", run) for run in ("exact", "searched/retry-3/seed-1", "explored", "requested")),
+    ],
+    indirect=["release"],
+)
 def test_a_stored_failure_is_reported_and_stays_invalid(release, run):
     status, output = seatrial(release, "report", run)
     assert status == 0 and (release / run / "report.html").exists(), output
@@ -165,32 +188,108 @@ def test_the_stored_trial_of_a_search_can_run(release):
 
 
 @pytest.mark.slow
+@pytest.mark.full
+@OF_0_5
+def test_the_stored_runs_of_the_small_raft_pass_and_their_trials_can_run(with_raftkv):
+    for arguments in ("report planned", "check planned", "report stormed", "check stormed"):
+        status, output = seatrial(with_raftkv, *arguments.split())
+        assert status == 0, output
+    for run, fault in (("stormed", "storm"), ("searched/retry-3/seed-1", "partition")):
+        status, output = seatrial(with_raftkv, "run", "--dry-run", f"{run}/trial.toml")
+        assert status == 0 and fault in output, output
+
+
+@pytest.mark.slow
+@pytest.mark.sampled
+@OF_0_5
+def test_the_stored_plan_of_the_small_raft_injects_the_same_faults(with_raftkv):
+    status, output = seatrial(with_raftkv, "run", "planned/trial.toml", "--out", "again")
+    assert status == 0, output
+    assert injected(with_raftkv / "again") == injected(with_raftkv / "planned")
+
+
+def search_again(directory, *options):
+    """Continue the stored search of 0.5.0. Return the exit status and the contents of search.json."""
+    words = "--system examples/raftkv.toml --faults kill,partition --nodes 3 --seed 1 --repeat 1 --out again"
+    status, output = seatrial(directory, "search", *words.split(), "--findings", "searched/findings.toml", *options)
+    assert (directory / "again/search.json").exists(), output
+    return status, json.loads((directory / "again/search.json").read_text())
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.timeout(660)
+@NEEDS_ENGINE
+@OF_0_5
+def test_a_search_recognizes_the_stored_finding_and_writes_the_stored_keys(with_raftkv):
+    stored = json.loads((with_raftkv / "searched/search.json").read_text())
+    status, result = search_again(with_raftkv, "--option", "mistake=local-reads")
+    known = [finding for finding in result["findings"] if not finding["is_new"]]
+    assert status == 1 and known, result
+    assert stored.keys() <= result.keys()
+    assert stored["findings"][0].keys() <= known[0].keys()
+
+
+@pytest.mark.slow
+@pytest.mark.sampled
+@pytest.mark.timeout(660)
+@NEEDS_ENGINE
+@OF_0_5
+def test_a_resumed_search_keeps_a_fixed_finding_and_what_was_learned(with_raftkv):
+    shutil.copytree(with_raftkv / "searched", with_raftkv / "resumed")
+    status, result = search_again(with_raftkv, "--resume", "resumed")
+    entries = tomllib.loads((with_raftkv / "again/findings.toml").read_text())["finding"]
+    assert status == 0, result
+    assert result["no_longer_seen"] == [entry["title"] for entry in entries] == ["nonlinearizable after partition"]
+    before, now = (json.loads((with_raftkv / name / "learned.json").read_text()) for name in ("searched", "resumed"))
+    assert now["drawn"] + now["varied"] > before["drawn"] + before["varied"]
+    assert {name for name in before["hits"] if name.startswith("log ")} <= now["hits"].keys()
+
+
+def record_with(commit, directory, words):
+    """Record a failure in `recorded` with a release from the git history, and then delete that release."""
+    archive = subprocess.run(["git", "archive", commit, "src"], cwd=Path(__file__).parents[2], capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"the sources of {commit} are not in this checkout's history")
+    old = directory / "old"
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(old, filter="data")
+    environment = {"PYTHONPATH": str(old / "src"), "XDG_CACHE_HOME": str(old / "cache")}
+    status, output = seatrial(directory, "run", "--env", "exact", *words.split(), "--out", "recorded", **environment)
+    assert status == 1, output
+    assert (old / "cache").exists(), "it is the release that recorded"
+    shutil.rmtree(old)
+
+
+def assert_replays_exactly(directory):
+    status, output = seatrial(directory, "run", "recorded/trial.toml", "--allow-code", "--out", "again")
+    assert status == 1, output
+    recorded, again = (json.loads((directory / run / "exact.json").read_text()) for run in ("recorded", "again"))
+    assert (again["digest"], again["calls"]) == (recorded["digest"], recorded["calls"])
+
+
+@pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.timeout(660)
 @pytest.mark.skipif(shutil.which("node") is None, reason="the recorded system requires Node.js")
-def test_a_bundle_that_a_release_recorded_replays_exactly(tmp_path):
-    """Bundles hold programs, so none is stored. The release comes from the git history, and is deleted afterwards."""
-    if platform.machine() != "x86_64" or without_namespaces():
-        pytest.skip("the engine requires x86-64 and user namespaces")
-    command = ["git", "archive", "1268d4fa", "src", "examples"]
-    archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True)
-    if archive.returncode:
-        pytest.skip("the sources of 1268d4fa are not in this checkout's history")
-    old = tmp_path / "old"
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(old, filter="data")
-    shutil.copytree(old / "examples", tmp_path / "examples")
-    words = (
-        "--env exact --system examples/registers-quick.toml --faults partition --duration 3s --seed 5 --out recorded"
-    )
-    environment = {"PYTHONPATH": str(old / "src"), "XDG_CACHE_HOME": str(old / "cache")}
-    status, output = seatrial(tmp_path, "run", *words.split(), **environment)
-    assert status == 1, output
-    assert "format" not in (tmp_path / "recorded/trial.toml").read_text(), "it is the release that recorded"
-    shutil.rmtree(old)
-    (tmp_path / "examples/registers.js").unlink()
+@NEEDS_ENGINE
+@pytest.mark.parametrize("release", ["1268d4fa"], indirect=True)
+def test_a_bundle_that_a_release_recorded_replays_exactly(release):
+    """Bundles hold programs, so none is stored."""
+    record_with("1268d4fa", release, "--system examples/registers-quick.toml --faults partition --duration 3s --seed 5")
+    (release / "examples/registers.js").unlink()
+    assert_replays_exactly(release)
 
-    status, output = seatrial(tmp_path, "run", "recorded/trial.toml", "--allow-code", "--out", "again")
-    assert status == 1, output
-    recorded, again = (json.loads((tmp_path / run / "exact.json").read_text()) for run in ("recorded", "again"))
-    assert (again["digest"], again["calls"]) == (recorded["digest"], recorded["calls"])
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.timeout(660)
+@NEEDS_ENGINE
+@OF_0_5
+def test_a_recorded_storm_keeps_its_coverage_and_replays_exactly(with_raftkv):
+    words = "--system examples/raftkv.toml --option mistake=local-reads --plan storm.toml --duration 6s --seed 5"
+    record_with("6c81ff5d", with_raftkv, words)
+    status, output = seatrial(with_raftkv, "report", "recorded", "--lcov", "lines.info")
+    assert status == 0 and "raftkv.c" in (with_raftkv / "lines.info").read_text(), output
+    (with_raftkv / "examples/raftkv").unlink()
+    assert_replays_exactly(with_raftkv)

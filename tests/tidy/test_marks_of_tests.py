@@ -1,5 +1,6 @@
 """A test's marks decide when it runs."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -49,22 +50,30 @@ def test_the_remainder_has_the_tests_that_were_omitted_or_skipped(tmp_path):
     assert passed("--resume=passed") == {"test_long"}
 
 
-def test_the_sample_changes_only_with_the_server(tmp_path):
-    tests, server = tmp_path / "tests", tmp_path / "src/seatrial/server"
-    tests.mkdir()
-    server.mkdir(parents=True)
-    shutil.copy(CONFTEST, tests)
-    (tests / "test_suite.py").write_text(SAMPLED)
+def test_the_sample_changes_with_each_commit_and_its_seed_repeats_it(tmp_path, monkeypatch):
+    if shutil.which("git") is None:
+        pytest.skip("git is not installed")
+    monkeypatch.delenv("SEATRIAL_SAMPLE_SEED", raising=False)
+    shutil.copy(CONFTEST, tmp_path)
+    (tmp_path / "test_suite.py").write_text(SAMPLED)
+
+    def commit():
+        author = ("-c", "user.name=a", "-c", "user.email=a@example.com", "-c", "commit.gpgsign=false")
+        dates = dict.fromkeys(("GIT_AUTHOR_DATE", "GIT_COMMITTER_DATE"), "2020-01-01T00:00:00Z")
+        for words in (["init", "-q"], [*author, "commit", "-q", "--allow-empty", "-m", "empty"]):
+            subprocess.run(["git", *words], cwd=tmp_path, env={"PATH": os.environ["PATH"], **dates}, check=True)
 
     def selected(*arguments):
         command = [sys.executable, "-m", "pytest", "-q", "--collect-only", *arguments]
-        output = subprocess.run(command, cwd=tests, capture_output=True, text=True).stdout
-        return {line.partition("::")[2] for line in output.splitlines() if line.startswith("test_suite.py::")}
+        output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
+        tests = {line.partition("::")[2] for line in output.splitlines() if line.startswith("test_suite.py::")}
+        return tests, output
 
-    assert selected("-m", "not full") == {"test_quick"}
-    sample = selected("--sample=10")
+    commit()
+    assert selected("-m", "not full")[0] == {"test_quick"}
+    sample, output = selected("--sample=10")
     assert "test_quick" in sample and 5 < len(sample) < 50
-    (server.parent / "cli.py").write_text("changed = True")
-    assert selected("--sample=10") == sample
-    (server / "node.py").write_text("changed = True")
-    assert selected("--sample=10") != sample
+    commit()
+    assert selected("--sample=10")[0] != sample
+    monkeypatch.setenv("SEATRIAL_SAMPLE_SEED", output.partition("SEATRIAL_SAMPLE_SEED=")[2].split()[0])
+    assert selected("--sample=10")[0] == sample
