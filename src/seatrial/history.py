@@ -58,6 +58,10 @@ class Op:
         return f"op {self.index}"
 
 
+STORM = "storm"  # the fault whose events enclose those of a storm's faults
+HANDWRITTEN = "handwritten"  # in the evidence of a storm's injection, if the user's own plan asked for it
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FaultEvent:
     """The injection, healing or skipping of a fault, with the evidence that it took effect."""

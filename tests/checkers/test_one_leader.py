@@ -131,3 +131,35 @@ def following(term, time_ns, applied, **fields):
 def test_a_leader_without_progress_counts_if_its_campaign_was_seen(before, is_reported):
     verdict = check(EARLIER + FIRST + before + leading(2, 2, 105, 4))
     assert [one.name for one in verdict.anomalies] == ["two-leaders-in-one-term"] * is_reported
+
+
+def writes(*timings):
+    """Return the acknowledged writes (node, time of the invocation), each of which takes 1 ns."""
+    events = sorted(
+        (begin + step, node, kind) for node, begin in timings for step, kind in enumerate([OpType.INVOKE, OpType.OK])
+    )
+    return [
+        Op(index=n, time_ns=time_ns, client=node, type=kind, f="write", node=node)
+        for n, (time_ns, node, kind) in enumerate(events)
+    ]
+
+
+BUSY = leading(1, 2, 100, 5, 6, 7, 8, 9, 9)
+BOTH_WRITE = writes((1, 111), (1, 114), (2, 106), (2, 116))
+
+
+@pytest.mark.parametrize(
+    ("statuses", "ops", "is_reported"),
+    [
+        (BUSY + leading(2, 2, 105, 5, 6, 7, 8, 9), BOTH_WRITE, True),
+        (BUSY + leading(2, 2, 200, 10, 11, 11), writes((1, 111), (1, 114), (2, 201), (2, 204)), False),
+        (BUSY + leading(2, 2, 105, 5, 6, 7, 8, 9), writes((1, 101), (1, 111), (2, 106), (2, 116)), False),
+        (leading(1, 2, 100, 5, 6, 6, 6, 6, 6) + leading(2, 2, 105, 6, 7, 8, 9, 9), BOTH_WRITE, False),
+    ],
+    ids=["concurrent", "successive", "in flight", "forwarded"],
+)
+def test_without_a_declaration_only_leaders_that_commit_concurrently_are_reported(statuses, ops, is_reported):
+    assert check(EARLIER + statuses, ops, leaders_share_terms=False).validity is Validity.INVALID
+    verdict = check(EARLIER + statuses, ops, leaders_share_terms=None)
+    assert (verdict.validity is Validity.INVALID) is is_reported
+    assert ("leaders_share_terms = false" in str(verdict.stats)) is not is_reported

@@ -1,6 +1,7 @@
 """Input that cannot work is rejected before anything starts, and no option or file of the user is lost."""
 
 import json
+import logging
 import shlex
 from pathlib import Path
 
@@ -8,6 +9,7 @@ import click
 import pytest
 
 from seatrial.cli.parser import COMMAND_SECTIONS, command_line, run_arguments
+from seatrial.harness.output.rundir import client_log_of
 from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.trial.settings.output_directory import claimed, run_output
 from seatrial.inputs.files import SETTINGS_MAX
@@ -45,13 +47,10 @@ def test_no_repeated_option_is_ignored_in_silence(name, capsys):
         if not isinstance(option, click.Option) or option.is_flag:
             continue
         flag = option.opts[0]
-        try:
-            context = command.make_context(name, [*arguments, f"{flag}=11", f"{flag}=22"])
-        except click.UsageError as error:
-            assert f"{flag} takes one value" in error.message
-            continue
+        context = command.make_context(name, [*arguments, f"{flag}=11", f"{flag}=22"])
+        assert "22" in str(context.params[option.name])
         is_honored = "11" in str(context.params[option.name])
-        assert is_honored or f"{flag} was given more than once; using 22" in capsys.readouterr().err, flag
+        assert is_honored or f"{flag} was given more than once; using" in capsys.readouterr().err, flag
 
 
 def test_repeated_lists_are_joined_and_a_repeated_amount_is_replaced(capsys):
@@ -60,15 +59,28 @@ def test_repeated_lists_are_joined_and_a_repeated_amount_is_replaced(capsys):
     assert said == "seatrial: --seed was given more than once; using 2\n"
 
 
-def test_a_second_system_is_rejected(capsys):
-    assert "--system takes one value" in rejection(capsys, "up --system postgres --system redis")
+@pytest.mark.parametrize(
+    ("words", "key", "value"),
+    [
+        ("--faults all --faults none", "faults", []),
+        ("--faults none --faults kill", "faults", ["kill"]),
+        ("--faults all,-kill --faults pause", "faults", ["pause"]),
+        ("--system http.toml --faults messages --faults kill", "faults", ["kill"]),
+        ("--system http.toml --workload log --workload kv", "workloads", ["kv"]),
+        ("--workload kv,set --workload kv", "workloads", ["kv"]),
+        ("--env local --env sim", "environment", "sim"),
+    ],
+)
+def test_the_last_value_counts_if_the_values_cannot_be_joined(words, key, value, capsys):
+    trial, said = dry_run(capsys, words)
+    flag, last = words.split()[-2:]
+    assert trial.get(key, []) == value
+    assert f"seatrial: {flag} was given more than once; using {last}\n" in said
 
 
-def test_the_proxy_rejects_a_repeated_option(capsys):
-    assert proxy_parser().parse_args(["--seed", "1", "--seed", "1"]).seed == 1
-    with pytest.raises(SystemExit, match="64"):
-        proxy_parser().parse_args(["--config", "a.json", "--config", "b.json"])
-    assert "--config was given twice" in capsys.readouterr().err
+def test_the_proxy_uses_the_last_value_of_an_option(capsys):
+    assert proxy_parser().parse_args(["--seed", "1", "--seed", "2"]).seed == 2
+    assert "--seed was given more than once; using 2" in capsys.readouterr().err
 
 
 def test_an_option_from_the_environment_may_have_spaces(monkeypatch):
@@ -84,13 +96,25 @@ def test_an_oversized_file_is_rejected(words, capsys):
 
 
 @pytest.mark.parametrize("more", ["", "--repeat 2"])
-@pytest.mark.parametrize("name", ["trial.toml", "report.html", "log.txt", "nodes/notes", "seed-1/notes"])
+@pytest.mark.parametrize("name", ["trial.toml", "report.html", "nodes/notes", "seed-1/notes"])
 def test_a_run_overwrites_no_file(name, more, capsys):
     mine = Path("out", name)
     mine.parent.mkdir(parents=True)
     mine.write_text("mine")
     assert "would overwrite out/" in rejection(capsys, f"run --seed 1 --out out {more}")
     assert mine.read_text() == "mine"
+
+
+@pytest.mark.parametrize("text", ["", "mine\n"])
+def test_the_log_of_a_script_is_kept_apart_from_that_of_the_clients(text):
+    Path("out/nodes").mkdir(parents=True)
+    Path("out/seed-1.log").write_text("mine")
+    Path("out/verdict.json").touch()
+    Path("out/log.txt").write_text(text)
+    with run_output(Path("out"), Path("unused")) as run, client_log_of(run):
+        logging.getLogger("library").error("lost its connection")
+    assert Path("out/log.txt").read_text() == text
+    assert "lost its connection" in Path("out/clients.log").read_text()
 
 
 def test_a_run_shares_its_directory_with_other_files_but_not_with_another_command(capsys):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
+from seatrial.history import HANDWRITTEN, STORM
 from seatrial.inputs import plugins
 
 
@@ -15,12 +17,35 @@ def as_checker(given: Any) -> Checker:
         given = given()
     if hasattr(given, "check"):
         checker: Checker = given
-        return checker
+        return checker if type(checker).__module__.startswith("seatrial.") else _Object(checker)
     if not callable(given):
         raise plugins.BadExtension(
             f"{given!r} is not a checker: write a function that takes the run and yields anomalies"
         )
     return _Function(given)
+
+
+def _as_requested(evidence: Evidence) -> Evidence:
+    """Return the evidence with the faults of each generated storm, but without the events that enclose them.
+
+    A user's checker expects only the kinds of fault that the user asked for.
+    """
+    storms = [event for event in evidence.faults if event.fault == STORM]
+    requested = {event.id for event in storms if (event.evidence or {}).get(HANDWRITTEN)}
+    generated = {event.id for event in storms} - requested
+    return replace(evidence, faults=[event for event in evidence.faults if event.id not in generated])
+
+
+class _Object:
+    def __init__(self, checker: Checker) -> None:
+        self._checker = checker
+
+    @property
+    def name(self) -> str:
+        return self._checker.name
+
+    def check(self, evidence: Evidence) -> Verdict:
+        return self._checker.check(_as_requested(evidence))
 
 
 class _Function:
@@ -29,7 +54,7 @@ class _Function:
         self.name = getattr(function, "__name__", type(function).__name__).replace("_", "-")
 
     def check(self, evidence: Evidence) -> Verdict:
-        found = tuple(self._function(evidence) or ())
+        found = tuple(self._function(_as_requested(evidence)) or ())
         for anomaly in found:
             if not isinstance(anomaly, Anomaly):
                 raise TypeError(f"{self.name} must yield anomalies, not {anomaly!r:.200}")

@@ -52,11 +52,24 @@ class Tenure:
         before_last_claim = self.samples[-2]
         return self._made_progress_by(before_last_claim, history, terms_lag=terms_lag)
 
+    def commits_during(self, other: Tenure, history: History) -> bool:
+        """Return whether the node kept committing writes as the leader while the other one claimed to lead.
+
+        A deposed leader may still complete what was in flight, so two writes in succession are required.
+        """
+        begin_ns, end_ns = other.first.time_ns, other.samples[-1].time_ns
+        shared = Tenure([sample for sample in self.samples if begin_ns <= sample.time_ns <= end_ns])
+        if not shared.is_confirmed(history, terms_lag=False):
+            return False
+        node, until_ns = self.first.node, shared.samples[-2].time_ns
+        first_ns = _first_acknowledgement_ns(history, node, shared.first.time_ns, until_ns)
+        return first_ns is not None and _first_acknowledgement_ns(history, node, first_ns, until_ns) is not None
+
     def _made_progress_by(self, status: StatusSample, history: History, *, terms_lag: bool) -> bool:
         """Return whether the node committed a new entry between the start of this tenure and `status`."""
         reached_index = status.commit_index if status.last_applied is None else status.last_applied
         if reached_index is None:  # Without an index, only a write that the node acknowledged can show progress.
-            return _acknowledged_a_write(history, self.first.node, self.first.time_ns, status.time_ns)
+            return _first_acknowledgement_ns(history, self.first.node, self.first.time_ns, status.time_ns) is not None
         return reached_index > self._last_inherited_index(terms_lag=terms_lag)
 
     def _last_inherited_index(self, *, terms_lag: bool) -> int:
@@ -72,7 +85,8 @@ class Tenure:
         return next((index for index in committed_indexes if index > initial_index), initial_index)
 
 
-def _acknowledged_a_write(history: History, node: int, begin_ns: int, end_ns: int) -> bool:
+def _first_acknowledgement_ns(history: History, node: int, begin_ns: int, end_ns: int) -> int | None:
+    """Return when the node first acknowledged a write that began and ended in this interval, if it did."""
     writers = set()
     for op in history.since(begin_ns):
         if op.time_ns >= end_ns:
@@ -80,10 +94,10 @@ def _acknowledged_a_write(history: History, node: int, begin_ns: int, end_ns: in
         if op.type is OpType.INVOKE and access_of(op) == "write":
             writers.add(op.client)
         elif op.type is OpType.OK and op.client in writers and op.node == node:
-            return True
+            return op.time_ns
         else:
             writers.discard(op.client)
-    return False
+    return None
 
 
 def tenures_of(samples: Iterable[StatusSample]) -> list[Tenure]:
@@ -127,6 +141,18 @@ def _shows_campaign(before: Sequence[StatusSample], leading: StatusSample) -> bo
     knew_no_leader = all(status.leader is None and status.role != "leader" for status in campaign)
     term_increased = baseline.term < (leading.term or 0)
     return applied_nothing and knew_no_leader and term_increased
+
+
+def have_committed_concurrently(tenures: Sequence[Tenure], history: History) -> bool:
+    """Return whether two leaders of one term committed writes at the same time.
+
+    Protocols in which leaders share a term, such as Paxos with its rounds, order them, and only the later can commit.
+    """
+    by_term: dict[tuple[str, int | None], list[Tenure]] = defaultdict(list)
+    for tenure in tenures:
+        by_term[tenure.first.group, tenure.first.term].append(tenure)
+    pairs = (pair for same_term in by_term.values() for pair in combinations(same_term, 2))
+    return any(one.commits_during(other, history) and other.commits_during(one, history) for one, other in pairs)
 
 
 def two_leaders(tenures: Sequence[Tenure], *, atomic: bool) -> Iterator[Anomaly]:

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
-from seatrial.checkers.one_leader import Tenure, tenures_of, two_leaders
+from seatrial.checkers.one_leader import Tenure, have_committed_concurrently, tenures_of, two_leaders
 from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent, Json, StatusSample
 
@@ -30,12 +30,12 @@ class RaftInvariants:
 
     Set `atomic` to false if the fields of a status may have been read at different instants. Set `rolls_back` if the
     system may legitimately lower the indexes of a running node. Its term must still never decrease. Set
-    `leaders_share_terms` if its protocol may elect several leaders in one term.
+    `leaders_share_terms` if its protocol may elect several leaders in one term, or to None if that is unknown.
     """
 
     atomic: bool = True
     rolls_back: bool = False
-    leaders_share_terms: bool = False
+    leaders_share_terms: bool | None = False
     name = "raft-invariants"
 
     def check(self, evidence: Evidence) -> Verdict:
@@ -48,7 +48,10 @@ class RaftInvariants:
         found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
         claimed = [] if self.leaders_share_terms else tenures_of(samples)
         tenures = claimed if self.atomic else self._confirmed_tenures(claimed, evidence)
-        found.extend(two_leaders(tenures, atomic=self.atomic))
+        shared_terms = list(two_leaders(tenures, atomic=self.atomic))
+        is_declared = self.atomic or self.leaders_share_terms is not None
+        is_excused = shared_terms and not is_declared and not have_committed_concurrently(tenures, evidence.history)
+        found.extend(() if is_excused else shared_terms)
         if self.atomic:
             found.extend(anomaly for sample in samples for anomaly in _wrong_order_within(sample))
             found.extend(_leader_lacks_committed(samples))
@@ -58,6 +61,9 @@ class RaftInvariants:
         if not tenures and len({one.node for one in samples}) > 1:
             reason = self._why_leaders_are_unchecked(samples)
             stats["notes"] = [f"one leader per term was not checked: {reason}"]
+        if is_excused:
+            advice = "if your protocol does not, set leaders_share_terms = false"
+            stats["notes"] = [f"{shared_terms[0].message}, which Paxos allows; {advice}"]
         return found.verdict(stats)
 
     def _confirmed_tenures(self, tenures: Sequence[Tenure], evidence: Evidence) -> list[Tenure]:

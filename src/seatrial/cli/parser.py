@@ -22,6 +22,7 @@ from seatrial.cli.options.search import search
 from seatrial.cli.options.server import members, serve, sim
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options, words
+from seatrial.inputs.argparse_errors import print_repetition
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
 from seatrial.inputs.system_names import BUILTIN, system_name
 
@@ -91,8 +92,9 @@ def command_line() -> click.Group:
     """Return the group of all commands, for `main` and for the generated reference."""
     # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
     plain = (doctor, search, debug, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
-    commands = [command_of(function) for function in (*plain, serve, members, sim)]
-    commands += [command_of(run, sections=RUN_SECTIONS), command_of(catalogue, "list")]
+    command = partial(command_of, rejection=BadTrial)
+    commands = [command(function) for function in (*plain, serve, members, sim)]
+    commands += [command(run, sections=RUN_SECTIONS), command(catalogue, "list")]
     order = " ".join(COMMAND_SECTIONS.values()).split()
     group = CommandGroup(
         help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
@@ -396,6 +398,9 @@ def explore(
     from seatrial.harness.explore.explorer import Limits
 
     systems = system or []
+    if request is None and len(systems) > 1:  # Only a request can use several systems.
+        systems = systems[-1:]
+        print_repetition("--system", systems[0])
     fields: dict[str, Any] = {
         "system": systems[0] if systems else None,
         "version": system_version,
@@ -417,8 +422,6 @@ def explore(
         of_request |= {"setup": setup, "faults": words(faults or "all"), "budget_s": parse_duration(budget or "10m")}
         of_request |= {"check": check, "further_systems": systems[1:]}
         return _explore_request(given | of_request, out=out, as_json=json, junit_file=junit)
-    if len(systems) > 1:
-        raise BadTrial("--system can be repeated only with --request; give one system")
     if replay is not None:
         if given or (faults, jobs, on, out, resume, command, setup, check) != (None,) * 8:
             raise BadTrial("--replay takes its settings from the finding; add only --allow-code, --json or --junit")

@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import argparse
+import sys
 from typing import Any
 
 from seatrial.inputs.suggestions import nearest
+from seatrial.text.terminal import printable_line
 
 
-class StoreOnce(argparse.Action):
-    """An action that stores an option's value, and rejects a second one that differs."""
+def print_repetition(option: str, value: object) -> None:
+    """Report that only the last value of a repeated option counts."""
+    shown = "the last value" if "token" in option else value
+    print(printable_line(f"seatrial: {option} was given more than once; using {shown}"), file=sys.stderr)
+
+
+class StoreLast(argparse.Action):
+    """An action that stores an option's value, and reports if it replaces a different one."""
 
     def __call__(self, parser: argparse.ArgumentParser, namespace: Any, value: Any, name: str | None = None) -> None:
         if getattr(namespace, self.dest) not in (self.default, value):
-            parser.error(f"{name} was given twice, but it takes one value")
+            print_repetition(str(name), value)
         setattr(namespace, self.dest, value)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -12,21 +11,18 @@ from typing import Annotated, Any, Final, get_args, get_origin
 
 import click
 
+from seatrial.inputs.argparse_errors import print_repetition
 from seatrial.inputs.system_names import system_name
-from seatrial.text.terminal import printable_line
 
 _TYPES: Final[dict[type, tuple[str, click.ParamType[Any]]]] = {
     str: ("<str>", click.STRING),
     int: ("<int>", click.INT),
     Path: ("<path>", click.Path(path_type=Path)),
 }
-# An option that takes one value is rejected if it is repeated with another, except for these.
-_JOINED_OPTIONS: Final = ("faults", "workload", "checker")  # The comma-separated values are joined.
-# The last value of these, and of all integers, replaces the others, with a notice. Scripts override defaults that way.
-_LAST_WINS_OPTIONS: Final = (
-    *("duration", "fault_duration", "budget", "rate", "value_size"),
-    *("unavailability_max", "convergence_timeout", "settle", "memory_limit"),
-)
+# The last value of a repeated option counts, because scripts override their defaults that way. The values of these
+# comma-separated lists are joined instead, if the command accepts the result.
+_JOINED_OPTIONS: Final = ("faults", "workload", "checker")
+_LAST_VALUES: Final = "seatrial.last_values"  # the key in click's `Context.meta`: a joined option -> its last value
 
 
 class Argument:
@@ -65,11 +61,33 @@ Json = Annotated[bool, Option("--json", help="Print the result to stdout as one 
 
 
 class _Command(click.Command):
-    """A command whose help lists its options under headings. `sections` holds the parameters' names for each."""
+    """A command that is built from a function.
+
+    Attributes:
+        sections: The headings of the help, each with the names of its parameters.
+        rejection: The error with which the function rejects its input before it starts anything.
+    """
 
     sections: Mapping[str, str]
+    rejection: type[Exception]
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Call the function. If it rejects a joined list, such as `all,none`, call it with the last values."""
+        last_values = ctx.meta.pop(_LAST_VALUES, {})
+        try:
+            return super().invoke(ctx)
+        except self.rejection:
+            if not last_values:
+                raise
+        for option, value in last_values.items():
+            print_repetition(option.opts[0], value)
+            ctx.params[option.name] = value
+        return super().invoke(ctx)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if not self.sections:
+            super().format_options(ctx, formatter)
+            return
         options = [one for one in self.get_params(ctx) if isinstance(one, click.Option)]
         rows = {one.name: row for one in options if (row := one.get_help_record(ctx))}
         for heading, names in self.sections.items():
@@ -80,18 +98,21 @@ class _Command(click.Command):
 
 
 def command_of(
-    function: Callable[..., object], name: str | None = None, *, sections: Mapping[str, str] | None = None
+    function: Callable[..., object],
+    name: str | None = None,
+    *,
+    rejection: type[Exception],
+    sections: Mapping[str, str] | None = None,
 ) -> click.Command:
     """Return a command that calls the function and uses its docstring as the help text."""
     parameters = inspect.signature(function, eval_str=True).parameters.values()
-    command = (_Command if sections else click.Command)(
+    command = _Command(
         name or function.__name__,
         callback=function,
         params=[_parameter(parameter) for parameter in parameters],
         help=inspect.getdoc(function),
     )
-    if isinstance(command, _Command):
-        command.sections = sections or {}
+    command.sections, command.rejection = sections or {}, rejection
     return command
 
 
@@ -139,19 +160,13 @@ class _Option(click.Option):
         return None if value is None else [value]
 
 
-def _one_value(default: object, _context: click.Context, option: click.Parameter, values: Sequence[object]) -> object:
-    """Reduce the values of an option that may have been given several times to a single one.
-
-    Different values are joined if the option takes a comma-separated list. For a number or another amount, the last
-    one wins. For any other option, they raise click.UsageError.
-    """
+def _one_value(default: object, context: click.Context, option: click.Parameter, values: Sequence[object]) -> object:
+    """Reduce the values of an option that may have been given several times to a single one."""
     distinct = list(dict.fromkeys(values))
     if len(distinct) <= 1:
         return distinct[0] if distinct else default
-    if option.name in _JOINED_OPTIONS:
-        return ",".join(map(str, distinct))
-    name, last = option.opts[0], values[-1]
-    if option.name in _LAST_WINS_OPTIONS or isinstance(last, int):
-        print(printable_line(f"seatrial: {name} was given more than once; using {last}"), file=sys.stderr)
-        return last
-    raise click.UsageError(f"{name} takes one value, but was given as {distinct[0]} and as {distinct[1]}")
+    if option.name not in _JOINED_OPTIONS:
+        print_repetition(option.opts[0], values[-1])
+        return values[-1]
+    context.meta.setdefault(_LAST_VALUES, {})[option] = values[-1]
+    return ",".join(map(str, distinct))

@@ -33,6 +33,7 @@ class Kafka(Driver):
     ports = {"peer": 9093, "broker": 9094, "kafka": 9092}
     service = Service("kafka", {"BOOTSTRAP_SERVERS": "{nodes}"})
     failover_time = 10
+    leaders_share_terms = False
     links = "per_destination"
     start_timeout = 90
     survives_on_all_nodes = ("kill",)  # Kafka does not sync, and relies on a replica that keeps its power.

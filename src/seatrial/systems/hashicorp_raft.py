@@ -21,6 +21,7 @@ class HashicorpRaft(Driver):
     ports = {"peer": 7000, "forward": 7100, "http": 8000}
     service = Service("http", {"SERVER_URL": "http://{primary}"})
     failover_time = 2
+    leaders_share_terms = False
     serves = "all"
     client_ports = ("http",)
     maintenance = ("snapshot",)

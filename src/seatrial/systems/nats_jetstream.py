@@ -84,6 +84,7 @@ class Nats(Driver):
     links = "per_destination"  # the servers discover each other, so each has a single address
     clients = {"kv": Registers}
     failover_time = 8
+    leaders_share_terms = False
     rolls_back = True  # A server may reset a stream and fetch it again.
     restart_after_disk_errors = True  # After a failed write, a server disables JetStream and keeps running.
     tunables = {"max_bytes": (None, 16 << 20)}  # With a size limit, NATS uses smaller message blocks.

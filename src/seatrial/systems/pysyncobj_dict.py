@@ -46,6 +46,7 @@ class Dict(Driver):
     ports = {"peer": 4321, "client": 4320}
     service = Service("client", {"SERVER_ADDRESS": "{primary}"})
     failover_time = 2
+    leaders_share_terms = False
     links = "per_destination"
     clients = {"kv": Registers}
     maintenance = ("compact",)

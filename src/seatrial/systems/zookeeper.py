@@ -109,6 +109,7 @@ class ZooKeeper(Driver):
     ports = {"peer": 2888, "election": 3888, "client": 2181}
     service = Service("client", {"ZOOKEEPER_CONNECT": "{nodes}"})
     failover_time = 3
+    leaders_share_terms = False
     client_ports = ("client",)
     clients = {"kv": Registers}
     start_timeout = 60

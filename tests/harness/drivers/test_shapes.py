@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shlex
 import socket
 import sys
 from contextlib import nullcontext
@@ -113,6 +114,39 @@ def test_a_node_joins_only_after_the_one_before_it_knows_a_leader(tmp_path, in_o
 
     with nullcontext() if in_order else pytest.raises(ClusterError, match="node 2 exited"):
         asyncio.run(boot())
+
+
+@pytest.mark.parametrize(
+    ("text", "command", "election_s"),
+    [
+        ("", ["sh", "{peers}"], 3),
+        ('failover_time = "1s"', ["sh", "{*http_peers}"], 1),
+        ('form_command = ["true"]', ["sh"], 3),
+        ("", ["sh"], None),
+        ('bootstrap_arguments = ["--first"]', ["sh", "{peers}"], None),
+        ("starts_in_order = true", ["sh", "{peers}"], None),
+    ],
+)
+def test_a_first_node_that_may_need_its_peers_is_not_left_alone_for_long(tmp_path, text, command, election_s):
+    driver, _ = lay_out(tmp_path, f'{HEAD}join_arguments = ["--join"]\n{text}', command)
+    assert (driver.starts_in_order, driver.first_election_time) == (True, election_s)
+
+
+@pytest.mark.slow
+def test_a_node_that_exits_because_it_joined_too_early_gets_the_full_wait(tmp_path):
+    """Node 1 shows a leader only once node 2 has given up. Node 2 exits if it starts before that is seen."""
+    status = "test -e {here}/gave-up && touch {here}/elected && echo 1"
+    script = "test {node} = 1 -o -e {here}/elected || exec touch {here}/gave-up; exec " + shlex.join(DUMMY)
+    text = f'join_arguments = ["x"]\nfailover_time = "100ms"\nstatus.command = {json.dumps(["sh", "-c", status])}'
+    system = describe(tmp_path, HEAD + text, ["sh", "-c", script, "{peers}"])
+
+    async def boot():
+        async with spawn_cluster(ClusterSpec(system=system, nodes=2, links=False)) as cluster:
+            return cluster.running(), cluster.unexpected_exits
+
+    running, exits = asyncio.run(boot())
+    assert (list(running), exits) == ([1, 2], [])
+    assert (tmp_path / "gave-up").exists()
 
 
 def test_a_port_in_the_list_of_peers_gets_a_proxy_for_each_link(tmp_path):

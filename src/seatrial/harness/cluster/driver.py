@@ -182,6 +182,7 @@ class Driver:
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
     # True if each node of a new cluster should start only when the one before it is ready and knows a leader.
     starts_in_order: bool = False
+    first_election_time: float | None = None  # the seconds that they then wait for node 1 to lead alone; None means 10
     # True if a restarted node may need all its peers, and not only a majority, to become ready.
     restart_needs_all_nodes: bool = False
     # True if the system has no leader. `status` then reports only the state of each replica.
@@ -198,8 +199,9 @@ class Driver:
 
     # True if a running replica may discard entries that it has applied, as in asynchronous replication.
     rolls_back: bool = False
-    # True if the protocol may elect several leaders in one term, as openraft does by default.
-    leaders_share_terms: bool = False
+    # False if each term has at most one leader, as in Raft. True if it may have several, as in Paxos or openraft. With
+    # None, and unless `status_is_atomic` is set, two leaders of one term are reported only if they commit concurrently.
+    leaders_share_terms: bool | None = None
     # True if a node may return to the build of --upgrade-from while some nodes still run that build.
     allows_downgrade: bool = False
     # True if a node keeps running after an I/O error, or a lack of files or memory, but recovers only when restarted.

@@ -65,6 +65,7 @@ class EtcdDriver(Driver):
     client_ports = ("client",)
     service = Service("client", {"ETCDCTL_ENDPOINTS": "{nodes}"})
     failover_time = 0.6
+    leaders_share_terms = False
     default_workloads = ("kv", "set", "kv-txn")
     search_workloads = ("watch",)
     maintenance = ("defragment", "compact")

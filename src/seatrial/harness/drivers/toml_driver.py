@@ -9,7 +9,7 @@ first_command = ["mystore", "--create", "{data_dir}"]   # replaces `command` whi
 bootstrap_arguments = ["--bootstrap"]                   # appended for the first node
 join_arguments = ["--join", "{first_address}"]          # for the others; "{*join_arguments}" says where in a command
 starts_in_order = true                  # a new node waits up to 10 s until the one before it knows a leader; this is
-                                        # the default with join_arguments
+                                        # the default with join_arguments, but shorter if node 1 is given its peers
 join_command = ["mystore-cli", "join", "{first_address}"]   # run for each of those nodes, once all are ready
 form_command = ["mystore-cli", "init", "{*peers}"]      # run once after that; {*peers} is one argument per node
 version_command = ["mystore", "--version"]
@@ -21,7 +21,7 @@ failover_time = "8s"                    # until a silent leader is replaced; gen
 node_count = 6                          # only if the system needs exactly this many nodes
 serves = "leader"                       # followers refuse requests; or "all"; by default, a run observes which
 survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
-leaders_share_terms = true              # one term may have several leaders, as in openraft's default mode
+leaders_share_terms = false             # a term has at most one leader, as in Raft; true for Paxos or openraft
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
 [ports]
@@ -131,6 +131,7 @@ from seatrial.inputs.plugins import file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
 PLACEHOLDERS_PAGE = "`seatrial docs your-own-system` lists the placeholders"
+ELECTION_S = 3  # for a system that declares no failover time
 ARGUMENT_SLOTS = BOOTSTRAP_SLOT, JOIN_SLOT = ("{*bootstrap_arguments}", "{*join_arguments}")
 
 
@@ -195,6 +196,8 @@ class TomlDriver(Driver):
         self.starts_in_order = bool(system.join_arguments) if system.starts_in_order is None else system.starts_in_order
         self.start_timeout = seconds(str(system.start_timeout)) or None
         self.failover_time = seconds(str(system.failover_time)) or None
+        if self._may_need_peers_to_elect():  # Then the wait for the first node's election may be in vain.
+            self.first_election_time = self.failover_time or ELECTION_S
         self.status_is_atomic = system.status is not None and system.status.atomic
         self.maintenance = tuple(system.maintenance)
         self.sharded = system.status is not None and (system.status.shards is not None or bool(system.status.shard))
@@ -202,6 +205,15 @@ class TomlDriver(Driver):
             name: structs.replace(one, system=str(file.parent / one.system)) if file_of(str(one.system)) else one
             for name, one in system.companions.items()
         }
+
+    def _may_need_peers_to_elect(self) -> bool:
+        """Return whether nothing says that the first node leads alone, and the file suggests that it does not."""
+        system = self._system
+        if system.starts_in_order or system.bootstrap_arguments:
+            return False
+        settings = repr((system.command, system.first_command, system.environment, system.files))
+        knows_peers = any(f"{name}}}" in settings for name in ("peers", *system.lists))
+        return knows_peers or bool(system.form_command)
 
     def _read_files(self, problems: list[str]) -> Iterator[tuple[str, str]]:
         for name, file in self._system.files.items():

@@ -147,7 +147,7 @@ class SystemFile(Table, frozen=True):
     serves: Annotated[Literal["all", "leader"] | None, Meta(description='"all" or "leader"')] = None
     sessions_span_nodes: Flag = False
     rolls_back: Flag = False
-    leaders_share_terms: Flag = False
+    leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
     allows_downgrade: Flag = False
     connects_to_itself: Flag = False
     restart_needs_all_nodes: Flag = False

@@ -18,7 +18,7 @@ from pathlib import Path
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
-from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.cluster.ports import CLIENT_SLOT, AddressLease, claim_for_clients, lease_addresses, split_address
@@ -150,12 +150,28 @@ async def _boot_with_diagnosis(cluster: ProcessCluster) -> None:
 
 
 async def _boot(cluster: ProcessCluster) -> None:
-    await cluster.unless_exited(_start_in_order(cluster) if cluster.driver.starts_in_order else cluster.start_all())
+    if cluster.driver.starts_in_order:
+        await _join_nodes(cluster)
+    else:
+        await cluster.unless_exited(cluster.start_all())
     if cluster.driver.implements("form"):
         await cluster.unless_exited(_formed(cluster))
 
 
-async def _start_in_order(cluster: ProcessCluster) -> None:
+async def _join_nodes(cluster: ProcessCluster) -> None:
+    """Start the nodes in order. If a node exits after a short wait for the first leader, repeat with the full wait."""
+    election_s = cluster.driver.first_election_time or JOIN_S
+    try:
+        await cluster.unless_exited(_start_in_order(cluster, election_s))
+    except NodeExited as exited:
+        if exited.node not in cluster.nodes[1:] or election_s >= JOIN_S:
+            raise
+        await cluster.kill_all()
+        cluster.unexpected_exits.clear()
+        await cluster.unless_exited(_start_in_order(cluster, JOIN_S))
+
+
+async def _start_in_order(cluster: ProcessCluster, election_s: float) -> None:
     """Start each node when the one before it has joined. If one cannot join yet, start the others at once."""
     starts: list[asyncio.Future[None]] = []
     one_at_a_time = True
@@ -163,14 +179,17 @@ async def _start_in_order(cluster: ProcessCluster) -> None:
         for node in cluster.nodes:
             starts.append(asyncio.ensure_future(cluster.start(node)))
             if one_at_a_time and node != cluster.nodes[-1]:
-                one_at_a_time = await _joins(cluster, node, starts[-1])
+                one_at_a_time = await _joins(cluster, node, starts[-1], election_s)
         await asyncio.gather(*starts)
     finally:
         await cancel_and_wait(starts)
 
 
-async def _joins(cluster: ProcessCluster, node: int, start: asyncio.Future[None]) -> bool:
-    """Return whether a starting node becomes ready, and knows a leader if the system reports one, within `JOIN_S`."""
+async def _joins(cluster: ProcessCluster, node: int, start: asyncio.Future[None], election_s: float) -> bool:
+    """Return whether a starting node becomes ready, and knows a leader if the system reports one, within `JOIN_S`.
+
+    Once the first node is ready, it has at most `election_s` to elect itself.
+    """
     now = asyncio.get_running_loop().time
     deadline = now() + JOIN_S
     start_timeout_s = cluster.driver.start_timeout or cluster.spec.start_timeout
@@ -179,6 +198,8 @@ async def _joins(cluster: ProcessCluster, node: int, start: asyncio.Future[None]
     if not start.done():
         return False
     is_first_node = node == cluster.nodes[0]
+    if is_first_node:
+        deadline = min(deadline, now() + election_s)
     while now() < deadline:
         start.result()  # This raises if the start has failed.
         if not cluster.driver.tells_leader:

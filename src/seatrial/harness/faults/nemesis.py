@@ -35,7 +35,7 @@ from seatrial.harness.faults.storm_runner import StormRunner, Strike
 from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
 from seatrial.harness.faults.triggers import Event, Trigger, armed
-from seatrial.history import FaultEvent
+from seatrial.history import HANDWRITTEN, FaultEvent
 from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
 HEAL_TIMEOUT_S = 30.0
@@ -395,7 +395,8 @@ class _Nemesis:
             return
         runner = StormRunner(storm, self._cluster, self._rng.child(f"fault/{turn.number}"), self._strike)
         injection = Injection(description="storm", targets=())
-        self._event("inject", turn, description=injection.description)
+        origin = {HANDWRITTEN: True} if turn.planned.episode is None else None
+        self._event("inject", turn, description=injection.description, evidence=origin)
         self._timetable.reach(start_of(turn.number, turn.planned))
         try:
             await runner.run(partial(self._timetable.until_end, turn.number, turn.planned, None))

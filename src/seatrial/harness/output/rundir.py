@@ -16,7 +16,7 @@ network-excerpt.log  its messages around the first anomaly
 paths.json       where the checkout was, if trial.toml names a path in it
 verdict.json     the run's verdict and each checker's verdict
 report.html      the report, as one self-contained page
-log.txt          the log of the client libraries, if they logged anything
+log.txt          the log of the client libraries, if they logged anything; clients.log if that name was taken
 client-ports     the offset that `seatrial up --directory` adds to the system's port numbers
 nodes/N/         data directory, command.txt, stdout.log and stderr.log of node N, and its assertions/ if it has any
 proxy/           the log of the proxy between the nodes (real processes only)
@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -91,7 +92,12 @@ class RunDirectory:
 
     @property
     def client_log(self) -> Path:
-        return self.root / "log.txt"
+        return self.spare_client_log if self.spare_client_log.exists() else self.root / "log.txt"
+
+    @property
+    def spare_client_log(self) -> Path:
+        """The file that replaces log.txt once it exists, because log.txt may belong to the user."""
+        return self.root / "clients.log"
 
     @property
     def client_ports(self) -> Path:
@@ -145,8 +151,9 @@ def writing(path: Path) -> Iterator[None]:
 @contextmanager
 def client_log_of(run: RunDirectory) -> Iterator[None]:
     """Send this process's library logs to a file, so that they do not mix with the output. Raises CannotRecord."""
-    with writing(run.client_log):
-        handler = _Quiet(run.client_log, encoding="utf-8")
+    path = run.client_log
+    with writing(path):
+        handler = _Quiet(path, encoding="utf-8")
     handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     root = logging.getLogger()
     root.addHandler(handler)
@@ -156,8 +163,18 @@ def client_log_of(run: RunDirectory) -> Iterator[None]:
         root.removeHandler(handler)
         with suppress(OSError):
             handler.close()
-            if not run.client_log.stat().st_size:
-                run.client_log.unlink()
+            if not path.stat().st_size:
+                path.unlink()
+
+
+def settle_client_log(run: RunDirectory) -> None:
+    """Delete the spare log of the clients if it is empty, and otherwise rename it to log.txt if that name is free."""
+    spare, usual = run.spare_client_log, run.root / "log.txt"
+    with suppress(FileNotFoundError):
+        if not spare.stat().st_size:
+            spare.unlink()
+        elif not os.path.lexists(usual):
+            spare.rename(usual)
 
 
 class _Quiet(logging.FileHandler):

@@ -27,7 +27,7 @@ from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.http_server import HttpConnection
 from seatrial.harness.proxy.registry import Registry
 from seatrial.inputs.addresses import is_loopback, show_address
-from seatrial.inputs.argparse_errors import StoreOnce, explained
+from seatrial.inputs.argparse_errors import StoreLast, explained
 from seatrial.inputs.files import read_settings, text_of
 from seatrial.lifetimes.processes import open_pidfd
 
@@ -48,7 +48,7 @@ class _Parser(argparse.ArgumentParser):
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
-        self.register("action", None, StoreOnce)
+        self.register("action", None, StoreLast)
 
     def error(self, message: str) -> None:  # type: ignore[override]
         self.print_usage(sys.stderr)

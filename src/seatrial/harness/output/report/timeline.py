@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from seatrial.fault_traits import Trait
 from seatrial.harness.output.report.loading import FaultSpan
-from seatrial.history import FaultEvent, Json, StatusSample
+from seatrial.history import STORM, FaultEvent, Json, StatusSample
 
 GROUPS_MAX = 8
 NAME_CHARACTERS_MAX = 32
@@ -28,7 +28,6 @@ FAMILY = {
     "kill": "process", "terminate": "process", "restart": "process", "pause": "pause",
 }  # fmt: skip
 _FAMILY_OF_TRAIT = {Trait.STOPS_PROCESS: "process", Trait.FREEZES_PROCESS: "pause", Trait.CUTS_LINKS: "network"}
-STORM = "storm"  # the name of the record that encloses the faults of a storm
 
 
 @dataclass(slots=True)

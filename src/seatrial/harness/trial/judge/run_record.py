@@ -28,7 +28,7 @@ class StatusTraits:
     is_atomic: bool = False
     gives_digests: bool = False
     rolls_back: bool = False
-    leaders_share_terms: bool = False
+    leaders_share_terms: bool | None = None
 
     @classmethod
     def of(cls, driver: Driver) -> StatusTraits:
@@ -37,7 +37,7 @@ class StatusTraits:
             is_atomic=bool(driver.status_is_atomic),
             gives_digests=bool(driver.gives_digests),
             rolls_back=bool(driver.rolls_back),
-            leaders_share_terms=bool(driver.leaders_share_terms),
+            leaders_share_terms=None if driver.leaders_share_terms is None else bool(driver.leaders_share_terms),
         )
 
 

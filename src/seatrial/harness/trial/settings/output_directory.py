@@ -14,15 +14,16 @@ from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 
-from seatrial.harness.output.rundir import RunDirectory, writing
+from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.table import BadTrial
 
 # What runs write besides the files that `RunDirectory` names.
 OTHER_RUN_FILES = (
     *("nodes", "companions", "disks", "network", "proxy", "paths.json", "exact.json", "bundle"),
-    *("shrinking", "smallest.toml", "seed-*"),
+    *("shrinking", "smallest.toml"),
 )
+REPEATED_RUN = re.compile(r"seed-\d+")
 
 
 def fresh_directory(trial: Trial) -> Path:
@@ -56,16 +57,23 @@ def new_output(out: Path | None, default: Path) -> Iterator[Path]:
 def run_output(out: Path | None, default: Path) -> Iterator[RunDirectory]:
     """Claim a directory for a run, like `new_output`. Raises BadTrial or CannotRecord.
 
-    `out` may hold other files, such as the log of a script, but none with a name that a run writes.
+    `out` may hold other files, such as the log of a script, but no data under a name that a run writes.
     """
     with writing(out or default):
         root = out or _create_numbered(default)
         if root.is_file():
             raise BadTrial(f"{root} is not a directory; give another --out")
         root.mkdir(parents=True, exist_ok=True)
+    run = RunDirectory(root)
     with claimed(root):
-        _require_no_run_files(RunDirectory(root))
-        yield RunDirectory(root)
+        _require_no_run_files(run)
+        if os.path.lexists(run.client_log):
+            with writing(run.spare_client_log):
+                run.spare_client_log.touch()
+        try:
+            yield run
+        finally:
+            settle_client_log(run)
 
 
 def _require_no_run_files(run: RunDirectory) -> None:
@@ -76,10 +84,21 @@ def _require_no_run_files(run: RunDirectory) -> None:
         return
     # Each property of RunDirectory is the path of something that a run writes.
     paths = [getattr(run, name) for name, member in vars(RunDirectory).items() if isinstance(member, property)]
-    paths += [path for pattern in OTHER_RUN_FILES for path in run.root.glob(pattern)]
+    paths.remove(run.client_log)  # The clients log to the spare file instead.
+    paths += [run.root / name for name in OTHER_RUN_FILES]
+    paths += [path for path in run.root.iterdir() if REPEATED_RUN.fullmatch(path.name)]
     for path in paths:
-        if os.path.lexists(path):
+        if _holds_data(path):
             raise BadTrial(f"a run would overwrite {path}; give another --out")
+
+
+def _holds_data(path: Path) -> bool:
+    """Return whether something exists at the path, other than an empty file or directory that a script prepared."""
+    if path.is_symlink():
+        return True
+    if path.is_dir():
+        return any(path.iterdir())
+    return path.exists() and path.stat().st_size > 0
 
 
 def _did_not_start(run: RunDirectory) -> bool:

@@ -75,6 +75,7 @@ def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
     os.chdir(order.directory)
     prepared = Prepared.of(order.trial)
     relay = _Relay(sys.stderr, quiet=True)
+    run.spare_client_log.touch()  # The files are copied out, where log.txt may be the user's.
     with client_log_of(run):
         collected, cluster = cancellation.run(on_processes(prepared, run, relay, keep_going=True), new_event_loop)
     if collected.crashes:

@@ -33,7 +33,7 @@ from seatrial.harness.environments.exact.trial.stored import has_bundled_system,
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.summary import load_summary
-from seatrial.harness.output.rundir import RunDirectory, writing
+from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
 from seatrial.harness.trial.live.crash_watch import load_crashes
@@ -118,7 +118,9 @@ class ExactRun:
         """Run the trial, with these changes to the engine's settings."""
         until_ns = int((SPARE_S + SPARE_DURATIONS * self.trial.duration_s) * 1e9)
         settings = Settings(seed=self.trial.seed, files_out=self.run.root, until_ns=until_ns)
-        return self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
+        execution = self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
+        settle_client_log(self.run)
+        return execution
 
     def _show(self, line: bytes) -> None:
         printed, _, encoded = line.partition(MARK)
