@@ -6,15 +6,16 @@ from types import SimpleNamespace
 import pytest
 
 from seatrial.checkers.base import Validity
-from seatrial.env import RealClock
+from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver, Status
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.cluster.status import NodeStatus
-from seatrial.harness.trial.judge.run_record import Wait
 from seatrial.history import Assertion
 from seatrial.scenario import CheckFailed, ScenarioCluster
+from seatrial.scenario.traffic import Traffic
 from seatrial.sim import simulate
 
 
@@ -30,9 +31,18 @@ class Given(Cluster):
         super().__init__()
         self.driver, self.nodes, self.unexpected_exits = Store(), (1, 2), []
         self.state, self.down, self.asserted = state, set(), []
+        self.start_error = None
 
     def node_state(self, node):
         return NodeState(node=node, state="down" if node in self.down else "running", pid=1, incarnation=1)
+
+    async def start(self, node, timeout=None):
+        self.down.discard(node)
+        if self.start_error:
+            raise self.start_error
+
+    def addresses(self, node):
+        return Node(id=node)
 
     def assertions(self):
         return self.asserted
@@ -81,12 +91,12 @@ def fails(check):
         (exit_of(), lambda cluster: cluster._damaged.add(2), False),
         (exit_of(status=0), None, False),
         (exit_of(status=-9), None, False),
-        (exit_of(cause="the host's disk was full"), None, False),
-        (exit_of(starting=True), None, False),
+        (exit_of(starting=True), None, True),
+        (exit_of(starting=True, status=0), None, True),
     ],
 )
 @pytest.mark.parametrize("check", ["demand_no_crash", "demand_at_end"])
-def test_an_exit_is_a_crash_unless_the_test_or_the_host_accounts_for_it(exited, prepare, is_crash, check):
+def test_an_exit_is_a_crash_unless_the_test_accounts_for_it(exited, prepare, is_crash, check):
     cluster = cluster_with(exited)
     if prepare:
         prepare(cluster)
@@ -113,8 +123,36 @@ def test_an_expected_crash_does_not_reach_the_next_test():
     assert [crash.node for crash in cluster.crashes()] == [2]
 
 
-def test_a_failed_start_is_named_as_the_cause_of_a_failed_test():
-    cluster = cluster_with(exit_of(starting=True))
+def test_an_exit_that_the_host_caused_is_unknown():
+    with pytest.raises(CheckFailed, match="UNKNOWN: the host's disk was full"):
+        cluster_with(exit_of(cause="the host's disk was full")).node_checks.demand_at_end()
+
+
+@pytest.mark.parametrize(
+    ("action", "incarnation", "is_crash"),
+    [
+        (lambda cluster: cluster.start(2), 1, False),
+        (lambda cluster: cluster.start(2), 0, True),
+        (lambda cluster: cluster.start(1), 1, True),
+        (lambda cluster: cluster.restart(2), 1, True),
+        (lambda cluster: cluster.start_all(), 1, True),
+    ],
+    ids=["that node", "an earlier exit", "another node", "restart", "all nodes"],
+)
+def test_a_test_that_starts_the_very_node_that_has_exited_knows_of_that_exit(action, incarnation, is_crash):
+    cluster = cluster_with(exit_of(incarnation=incarnation))
+    cluster._inner.down = {1, 2}
+    asyncio.run(action(cluster))
+    assert fails(cluster.node_checks.demand_no_crash) is is_crash
+
+
+def test_a_failed_start_that_the_test_has_received_is_named_only_as_the_cause_of_a_failure():
+    exited = exit_of(starting=True, incarnation=1)
+    cluster = cluster_with(exited)
+    cluster._inner.start_error = exited
+    with pytest.raises(NodeExited):
+        asyncio.run(cluster.start(2))
+    assert not fails(cluster.node_checks.demand_at_end)
     assert [one.validity for one in cluster.node_checks.add_to_failed_test()] == [Validity.INVALID]
     assert cluster.node_checks.add_to_failed_test() == [] and cluster.node_checks.have_failed
 
@@ -135,8 +173,8 @@ def now():
     [
         (lambda node: (1, "a"), "", set(), 0),
         (lambda node: (1, str(node)), "", {"replica-divergence"}, 0),
-        (lambda node: (3 - node, str(node)), "", {"replica-stuck"}, 30),
-        (lambda node: (node, str(node)), "", {"replica-stuck"}, 30),
+        (lambda node: (3 - node, str(node)), "", {"replica-stuck", "replica-behind"}, 30),
+        (lambda node: (node, str(node)), "", {"replica-stuck", "replica-behind"}, 30),
         (lambda node: (int(10 * now()) - 50 * node, str(node)), "", set(), 3),
         (lambda node: (3 - node, str(node)), "fault active", set(), 0),
         (lambda node: (1, "a"), "node down", set(), 0),
@@ -148,18 +186,20 @@ def test_replicas_are_compared_when_they_can_be(state, setting, anomalies, secon
     async def main(_):
         cluster = cluster_with(state=state)
         await cluster.statuses()
-        cluster._inner.down = {2} if setting == "node down" else set()
-        if setting == "node removed":
-            cluster.member_left(2)
+        async with Traffic([], cluster, cluster.node_checks, Rng(1)).running() as traffic:
+            cluster._inner.down = {2} if setting == "node down" else set()
+            if setting == "node removed":
+                cluster.member_left(2)
+            if setting == "fault active":
+                cluster._faults.begin("partition", 2)
         began, found = now(), set()
-        idle_since_ns = None if setting == "fault active" else cluster.records.now_ns() + 1
         try:
-            await cluster.node_checks.demand_consistent_statuses(Wait(30, "wait"), idle_since_ns=idle_since_ns)
+            await traffic.assert_valid(30)
         except CheckFailed as failure:
             found = {anomaly.name for verdict in failure.verdicts for anomaly in verdict.anomalies}
         assert found == anomalies and seconds <= now() - began < seconds + 2
         recorded = [verdict.validity for verdict in cluster.records.verdicts]
-        assert Validity.VALID in recorded and Validity.UNKNOWN not in recorded
+        assert Validity.VALID in recorded and (Validity.UNKNOWN in recorded) is ("replica-behind" in anomalies)
 
     simulate(main, seed=1)
 

@@ -24,7 +24,8 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.judge.checking import Checks, raft_invariants
-from seatrial.harness.trial.judge.run_record import StatusTraits
+from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
+from seatrial.harness.trial.live.live_record import judge_live
 from seatrial.history import History, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
@@ -76,7 +77,7 @@ def judge(
     """
     verdicts: list[Verdict] = []
     for name in names or fitting(evidence):
-        found = Checks([by_name(name, driver)]).judge(_shown_to(name, evidence, hosts))
+        found = judge_live(RunRecord(_shown_to(name, evidence, hosts)), Checks([by_name(name, driver)])).verdicts
         verdicts += [found[0], *(one for one in found[1:] if one not in verdicts)]
     if not verdicts:
         reason = "nothing to check: no operation was acknowledged and no node status was sampled"

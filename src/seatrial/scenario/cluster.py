@@ -50,12 +50,13 @@ from seatrial.scenario.episodes import plan_of_episode
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
-from seatrial.scenario.node_checks import DIGEST_TIMEOUT_S, NodeChecks
+from seatrial.scenario.node_checks import NodeChecks
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.traffic import Traffic
 from seatrial.text.wording import plural
 
 LOG_LINES = 20
+DIGEST_TIMEOUT_S = 5.0  # Computing a digest reads all of a node's data.
 
 
 def _is_led(statuses: StatusByNode) -> bool:
@@ -149,9 +150,7 @@ class ScenarioCluster(RecordedCluster):
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
         registry.check_at_level(workloads, consistency)
         is_real = not ENVIRONMENTS[self.env].is_simulated  # A seed of the simulator must keep its history.
-        traffic = Traffic(
-            workloads, self.endpoints, self.records, rng, self.assertions, self.node_checks if is_real else None
-        )
+        traffic = Traffic(workloads, self, self.node_checks, rng)
         self._loads.append(traffic)
         if own:
             return self._watched(traffic)
@@ -473,6 +472,7 @@ class ScenarioCluster(RecordedCluster):
         """Run one episode of a generated plan, and return when its faults are healed.
 
         Running traffic follows the episode's load. For example, it stops before "kill of all nodes at rest".
+        Afterwards it checks, as a run does, that the replicas agree and accept writes, and reads the last writes back.
 
         Args:
             name: The episode's name, such as "kill of the leader", "staged restart" or "storm".
@@ -481,12 +481,14 @@ class ScenarioCluster(RecordedCluster):
         Raises:
             ValueError: These faults and this cluster have no such episode. The message lists those that they have.
             NotSupported: This cluster does not support one of its faults.
+            CheckFailed: The cluster failed that check.
         """
+        __tracebackhide__ = True
         seed = self.rng.child(f"episode {len(self.records.faults)}").integer(0, 1 << 32)
         plan = plan_of_episode(name, faults, self, seed)
         async with contextlib.AsyncExitStack() as stack:
             for traffic in self._loads:
-                await stack.enter_async_context(traffic._following(plan.faults[0].load))
+                await stack.enter_async_context(traffic._episode(plan.faults[0]))
             await self.run_plan(plan, asyncio.Event())
 
     async def run_plan(self, plan: FaultPlan, stop: asyncio.Event, spares: Sequence[PlannedFault] = ()) -> None:
@@ -505,7 +507,10 @@ class ScenarioCluster(RecordedCluster):
 
         rng = self.rng.child(f"plan {len(self.records.faults)}")
         self.records.recorder.on_write = self.cues.observe_write
-        await run_plan(plan, self._inner, record, now_ns=lambda: now_ns() - began_ns, rng=rng, stop=stop, spares=spares)
+        with self._noting_failed_starts():
+            await run_plan(
+                plan, self._inner, record, now_ns=lambda: now_ns() - began_ns, rng=rng, stop=stop, spares=spares
+            )
 
     @property
     def url(self) -> str:

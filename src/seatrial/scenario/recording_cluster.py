@@ -11,7 +11,7 @@ import contextlib
 import functools
 import inspect
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import fields
 from typing import Any, TypeVar, cast
@@ -19,7 +19,7 @@ from typing import Any, TypeVar, cast
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkControl
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport
 from seatrial.harness.cluster.status import NodeStatus
@@ -30,6 +30,7 @@ from seatrial.harness.faults.targets import Role, Target, parse_target, qualifie
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.scripted.faults import FaultLog, RecordedLinks
 from seatrial.harness.scripted.run_records import Records
+from seatrial.harness.trial.judge.expectations import Incarnation
 from seatrial.history import StatusSample
 from seatrial.scenario.environment import DAMAGES, EnvironmentName, EnvironmentOps
 from seatrial.scenario.messages import Direction, by_rule, on_links
@@ -78,6 +79,8 @@ class RecordedCluster(Cluster):
         self._status_changes: Counter[int] = Counter()
         self._digest_queries: Counter[int] = Counter()  # those in flight, by node
         self._damaged: set[int] = set()  # These nodes may refuse to run.
+        self._failed_starts: set[Incarnation] = set()  # The test has received their exits as errors.
+        self._restarted: set[Incarnation] = set()  # The test knew that these had ended, because it started their nodes.
 
     def draw_from(self, seed: int) -> None:
         """Reseed all random choices from now on."""
@@ -183,8 +186,21 @@ class RecordedCluster(Cluster):
     ) -> AsyncIterator[Injection]:
         rng = self.rng.child(f"fault {number}")
         nodes = await choose_nodes(target, self, rng)
-        async with injected(fault, self._inner, nodes, rng) as injection:
-            yield injection
+        with self._noting_failed_starts():
+            async with injected(fault, self._inner, nodes, rng) as injection:
+                yield injection
+
+    @contextlib.contextmanager
+    def _noting_failed_starts(self) -> Iterator[None]:
+        """If the block raises NodeExited, note that the test knows the outcome of each node's latest start."""
+        try:
+            yield
+        except NodeExited:
+            self._failed_starts.update(map(self._incarnation_of, self._inner.all_nodes))
+            raise
+
+    def _incarnation_of(self, node: int) -> Incarnation:
+        return Incarnation(node, self.node_state(node).incarnation)
 
     # -- membership changes (`members`)
 
@@ -204,7 +220,13 @@ class RecordedCluster(Cluster):
     # -- process lifecycle
 
     async def start(self, node: int, timeout: float | None = None) -> None:
-        await self._inner.start(node, timeout)
+        if self.node_state(node).state == "down":
+            self._restarted.add(self._incarnation_of(node))
+        await self._start_again(node, timeout)
+
+    async def _start_again(self, node: int, timeout: float | None) -> None:
+        with self._noting_failed_starts():
+            await self._inner.start(node, timeout)
         self._faults.end(DOWN, node)
 
     async def kill(self, node: int) -> ExitReport:

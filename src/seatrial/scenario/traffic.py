@@ -13,34 +13,34 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from statistics import median
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
-from seatrial.harness.faults.obligations import IDLE_S
-from seatrial.harness.faults.plan import Load
+from seatrial.harness.environments.registry import ENVIRONMENTS
+from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.scripted.errors import NotSupported, Unavailable
-from seatrial.harness.scripted.run_records import Records
 from seatrial.harness.scripted.waiting import TIMEOUT_S
-from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.run_record import Observations, RunRecord, Wait
-from seatrial.harness.trial.live.audit import audit_recovery, auditable
-from seatrial.harness.trial.live.quiet_check import SLOW_WRITES
+from seatrial.harness.trial.judge.checking import Checks
+from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.trial.live.live_run import LiveRun
+from seatrial.harness.trial.live.phases import endpoints_of
+from seatrial.harness.trial.live.quiet_check import QuietCheck, convergence_timeout
 from seatrial.harness.trial.live.retries import RetryCheck
+from seatrial.harness.trial.live.status_poller import StatusPoll
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.kv_register import KvWorkload
-from seatrial.harness.workloads.load import LoadShape
-from seatrial.harness.workloads.runner import GRACE_S, run_final, run_workload
-from seatrial.history import Assertion, History, Json, OpType
+from seatrial.history import FaultEvent, History, Json, Op, OpType
 from seatrial.lifetimes.cancellation import cancel_and_wait
-from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.node_checks import NodeChecks
-from seatrial.text.wording import plural
+from seatrial.scenario.recording_cluster import RecordedCluster
 
 FINAL_TIMEOUT_S = 30.0
 RECOVERED_OPERATIONS = 5
@@ -70,34 +70,21 @@ def _has_sessions(workload: KvWorkload, endpoints: Sequence[Endpoint]) -> bool:
 class Traffic:
     """The background workloads that `cluster.traffic` starts."""
 
-    def __init__(
-        self,
-        workloads: Sequence[Workload],
-        endpoints: Callable[[], Sequence[Endpoint]],
-        records: Records,
-        rng: Rng,
-        assertions: Callable[[], Sequence[Assertion]],
-        nodes: NodeChecks | None = None,
-    ) -> None:
-        """`nodes` is None in the simulator, which checks the nodes itself, and whose seeds must keep their history."""
-        if nodes is not None:
-            records.on_heal.append(self._after_heal)
-        self._nodes = nodes
-        self._healed = asyncio.Event()
-        self._shape = LoadShape()
-        self._probing = asyncio.Lock()  # held while a retry is in progress
-        self._retries: RetryCheck | None = None
-        self._assertions = assertions
+    _live: LiveRun  # It exists once the workloads have been set up.
+
+    def __init__(self, workloads: Sequence[Workload], cluster: RecordedCluster, nodes: NodeChecks, rng: Rng) -> None:
         self._workloads = workloads
-        self._prefixes = tuple(map(prefix_of, workloads))
-        self._find_endpoints = endpoints
-        self._endpoints: Sequence[Endpoint] = ()
-        self._records = records
+        self._cluster = cluster
+        self._nodes = nodes
         self._rng = rng
-        self._audit: Verdict | None = None
-        self._stop = asyncio.Event()
-        self._load: list[asyncio.Future[None]] = []
-        self.began_ns = records.now_ns()
+        self._records = cluster.records
+        # The simulator checks the nodes itself, and its seeds must keep their history.
+        self._is_simulated = ENVIRONMENTS[cluster.env].is_simulated
+        self._prefixes = tuple(map(prefix_of, workloads))
+        self._healed = asyncio.Event()
+        self._probing = asyncio.Lock()  # held while a retry is in progress
+        self._load: list[asyncio.Future[None]] = []  # the tasks of the workloads, until they are stopped
+        self.began_ns = self._records.now_ns()
         self.ended_ns: int | None = None
 
     # -- statistics
@@ -105,7 +92,10 @@ class Traffic:
     @property
     def history(self) -> History:
         """The part of the cluster's history that these background workloads produced."""
-        return self._records.history.select(lambda op: op.key is not None and op.key.startswith(self._prefixes))
+        return self._records.history.select(self._is_own)
+
+    def _is_own(self, op: Op) -> bool:
+        return op.key is not None and op.key.startswith(self._prefixes)
 
     @property
     def acknowledged(self) -> int:
@@ -183,85 +173,42 @@ class Traffic:
         """
         __tracebackhide__ = True
         await self.stop()
-        wait = Wait(timeout, LONGER_WAIT)
-        if self._nodes is not None:
-            self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
-        if self._audit is None:  # An audit overwrites keys, and its writes are not in the history.
-            await self._read_finally(timeout)
-        evidence = self._records.evidence(tuple(one.node for one in self._endpoints), self._assertions())
-        checks = Checks(Checks.of(None, self._workloads).history)
-        self._demand_valid(judge(RunRecord(evidence, observed=Observations(wait=wait)), checks).verdicts)
-        if self._audit is None and self._has_healed():
-            self._audit = await self._audit_recovery(timeout)
-        if self._audit is not None:
-            self._demand_valid([self._audit])
-        if self._nodes is not None:
-            idle_since_ns = self._records.now_ns() if self._has_healed() else None
-            await self._nodes.demand_consistent_statuses(wait, idle_since_ns=idle_since_ns)
-
-    async def _audit_recovery(self, timeout: float) -> Verdict | None:
-        """Check that the healed cluster serves requests again, and that it applies a retried write only once."""
-        if self._retries is not None and self._records.faults:
-            async with self._probing:
-                await self._retries.retry(self._last_fault())
-        return await audit_recovery(
-            self._workloads,
-            self._endpoints,
-            rng=self._rng.child("audit"),
-            timeout=timeout,
-            advice=LONGER_WAIT,
-            shards=len({sample.group for sample in self._records.statuses}),
-            retries=self._retries,
-        )
-
-    def _demand_valid(self, verdicts: Sequence[Verdict]) -> None:
-        __tracebackhide__ = True
-        self._records.verdicts += verdicts
-        demand_valid(verdicts)
-
-    def _has_healed(self) -> bool:
-        """Return whether no fault is active."""
-        latest = {event.id: event.type for event in self._records.faults}
-        return "inject" not in latest.values()
-
-    async def _read_finally(self, timeout: float) -> None:
-        for workload in self._workloads:
-            rng = self._rng.child(f"final {workload.name}")
-            outcome = await run_final(
-                workload,
-                self._endpoints,
-                record=self._records.recorder,
-                rng=rng,
-                timeout=timeout,
-                convergence_timeout=timeout,
-            )
-            if outcome.missing:
-                request, why = outcome.missing[0]
-                raise Unavailable(
-                    f"{plural(len(outcome.missing), 'final read')} of {workload.name} got no response within "
-                    f"{timeout:g} s, e.g. {request.f} of {request.key} on node {request.node}: {why}",
-                    definite=True,
-                )
+        self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
+        quiet, collected = self._live.quiet, self._live.collected
+        quiet.timeout = timeout
+        if collected.unanswered:  # An earlier call has raised this error, and the reads are now repeated.
+            collected.unfinished.remove(collected.unanswered)
+            collected.unanswered = ""
+        if quiet.is_healed():
+            collected.faults_ns = collected.faults_ns or self._records.now_ns()
+            await self._retry()
+        await self._live.finish()
+        if collected.unanswered:
+            self._nodes.demand_no_crash()
+            raise Unavailable(f"{collected.unanswered} (the limit is {timeout:g} s)", definite=True)
+        self._nodes.demand_valid_run(quiet, Checks.of(None, self._workloads).history)
 
     # -- running
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Traffic]:
         """Run the workloads during the block."""
-        self._endpoints = self._find_endpoints()
+        endpoints = endpoints_of(self._cluster)
         try:
             for workload in self._workloads:
-                await workload.setup(self._endpoints, timeout=TIMEOUT_S)
+                await workload.setup(endpoints, timeout=TIMEOUT_S)
         except Unsupported as error:
             raise NotSupported(str(error)) from error
         self.began_ns = self._records.now_ns()
-        for workload in self._workloads:
-            rng = self._rng.child(f"workload {workload.name}")
-            load = run_workload(
-                workload, self._endpoints, record=self._records.recorder, rng=rng, stop=self._stop, shape=self._shape
-            )
-            self._load.append(asyncio.ensure_future(load))
-        probes = self._start_retries()
+        self._live = LiveRun(self._quiet_check(endpoints))
+        for event in self._records.faults:  # Some may still be active.
+            self._live.on_fault(event)
+        self._records.on_op.append(self._on_op)
+        self._records.on_fault.append(self._on_fault)
+        self._live.start_load()
+        self._load = self._live.load
+        retries = self._live.quiet.retries
+        probes = [asyncio.ensure_future(self._probe_retries(retries))] if retries else []
         try:
             yield self
             if probes:
@@ -273,36 +220,46 @@ class Traffic:
             if not probe.cancelled():
                 probe.result()
 
+    def _quiet_check(self, endpoints: Sequence[Endpoint]) -> QuietCheck:
+        cluster = self._cluster
+        with_sessions = [workload for workload in auditable(self._workloads) if _has_sessions(workload, endpoints)]
+        return QuietCheck(
+            cluster=cluster,
+            workloads=self._workloads,
+            endpoints=endpoints,
+            collected=Collected(recorder=self._records.recorder),
+            poll=StatusPoll(cluster, lambda sample: None, self._records.now_ns, keep=False),  # The cluster records.
+            rng=self._rng,
+            timeout=convergence_timeout(Trial(), cluster.driver),
+            advice=LONGER_WAIT,
+            retrying=with_sessions[0] if with_sessions and not self._is_simulated else None,
+            is_shared=True,
+            compares_replicas=not self._is_simulated,
+        )
+
+    def _on_op(self, op: Op) -> None:
+        if self._is_own(op):
+            self._live.on_op(op)
+
+    def _on_fault(self, event: FaultEvent) -> None:
+        self._live.on_fault(event)
+        if event.type == "heal" and not self._is_simulated:
+            self._live.quiet.retire_keys()
+            self._healed.set()
+
     @contextlib.asynccontextmanager
-    async def _following(self, load: Load) -> AsyncIterator[None]:
-        """Give the block the load of an episode. It begins just after acknowledged operations."""
+    async def _episode(self, first: PlannedFault) -> AsyncIterator[None]:
+        """Give the block the load of an episode with this first fault, and check the cluster. Raises CheckFailed."""
+        __tracebackhide__ = True
         if not self._load:
             yield
             return
         await self.progress(RECOVERED_OPERATIONS)
-        try:
-            if load is Load.SINGLE_WRITES:
-                for workload in auditable(self._workloads):
-                    workload.registers.only_single_writes = SLOW_WRITES
-            elif load in (Load.AT_REST, Load.IDLE):
-                self._shape.hold()
-                await self._drained()
-                await asyncio.sleep(IDLE_S if load is Load.IDLE else 0)
+        async with self._live.episode(first):
             yield
-        finally:
-            self._shape.resume()
-
-    async def _drained(self) -> None:
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + GRACE_S
-        while self._records.recorder.in_flight and loop.time() < deadline:
-            await asyncio.sleep(0.05)
-
-    def _after_heal(self) -> None:
-        """Move on to new keys, so that no later write repairs what a fault has damaged."""
-        for workload in auditable(self._workloads):
-            workload.retire_written_keys()
-        self._healed.set()
+        if self._live.collected.unfinished:
+            self._nodes.demand_no_crash()
+            self._nodes.demand_valid_run(self._live.quiet, ())
 
     async def _probe_retries(self, retries: RetryCheck) -> None:
         """Send a session's write again whenever the cluster has recovered from its faults."""
@@ -312,10 +269,14 @@ class Traffic:
             self._healed.clear()
             with contextlib.suppress(Unavailable):  # The write is retried even if the load has not recovered in time.
                 await self.progress(RECOVERED_OPERATIONS)
-            if self._has_healed():  # Another fault may still be active, or may have begun meanwhile.
-                async with self._probing:
-                    await retries.retry(self._last_fault())
+            if not self._live.collected.active:  # Another fault may still be active, or may have begun meanwhile.
+                await self._retry()
                 await retries.prepare()
+
+    async def _retry(self) -> None:
+        if self._records.faults:
+            async with self._probing:
+                await self._live.quiet.retry()
 
     async def _finish_retry(self) -> None:
         """Wait for a retry in progress, whose result would otherwise be lost."""
@@ -323,21 +284,11 @@ class Traffic:
             async with asyncio.timeout(TIMEOUT_S), self._probing:
                 pass
 
-    def _last_fault(self) -> str:
-        return f"the fault '{self._records.faults[-1].description}'"
-
-    def _start_retries(self) -> list[asyncio.Future[None]]:
-        """Start the task that retries a session's writes, if a workload has sessions."""
-        retrying = [workload for workload in auditable(self._workloads) if _has_sessions(workload, self._endpoints)]
-        if self._nodes is None or not retrying:
-            return []
-        self._retries = RetryCheck(retrying[0], self._endpoints, self._rng.child("retries"))
-        return [asyncio.ensure_future(self._probe_retries(self._retries))]
-
     async def stop(self) -> None:
         """Stop starting operations and wait for those in flight. Raises any exception from a client."""
-        self._stop.set()
         if self.ended_ns is None:
             self.ended_ns = self._records.now_ns()
         load, self._load = self._load, []
-        await asyncio.gather(*load)
+        await self._live.stop_load()
+        for task in load:
+            task.result()

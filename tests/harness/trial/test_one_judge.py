@@ -36,8 +36,7 @@ import pytest
 async def test_a_crash_of_all_nodes(cluster):
     async with cluster.traffic(kv=True) as traffic:
         await traffic.progress(more=50, timeout=30)
-        async with cluster.inject("kill-all") as crash:
-            assert crash.targets == (1, 2, 3)
+        await cluster.episode("kill of all nodes", faults="kill")
         await traffic.progress(more=50, timeout=30)
     await traffic.assert_valid()
 """
@@ -45,6 +44,7 @@ ANOMALIES = {
     "none": None,
     "drops-writes": "nonlinearizable",
     "panics": "process-crashed",
+    "panics-in-recovery": "process-crashed",
     "diverges": "replica-divergence",
     "forgets-term": "term-went-back",
     "repeats-retries": "retry-applied-twice",
@@ -132,6 +132,14 @@ async def test_examined_passes(cluster):
     await abort(cluster, 2)
     assert [crash.node for crash in cluster.crashes()] == [2]
 
+async def test_started_again_passes(cluster):
+    await abort(cluster, 2)
+    await cluster.start(2)
+    async with cluster.inject("kill-all") as crash:
+        assert crash.targets == (1, 2, 3)
+    await cluster.statuses()
+    cluster.check()
+
 async def test_own_signal_passes(cluster):
     os.kill(cluster.node_state(2).pid, signal.SIGKILL)
     await until_down(cluster, 2)
@@ -155,7 +163,7 @@ def test_a_crash_fails_a_test_unless_the_test_accounts_for_it(tmp_path):
     (tmp_path / "test_crashes.py").write_text(CRASHES)
     done = python(tmp_path, "pytest", "-p", "no:asyncio", "--cluster-env=local", "test_crashes.py")
     assert done.returncode == 1, done.stdout + done.stderr
-    assert "1 failed, 4 passed, 1 error" in done.stdout, done.stdout
+    assert "1 failed, 5 passed, 1 error" in done.stdout, done.stdout
     assert "FAILED test_crashes.py::test_unnoticed_fails" in done.stdout
     assert "ERROR test_crashes.py::test_last_of_module_errs" in done.stdout
     assert "verdict: INVALID: node 2 " in done.stdout

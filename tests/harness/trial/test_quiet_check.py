@@ -1,8 +1,8 @@
-"""The quiet check, against replicas in memory and in virtual time."""
+"""The episodes and the quiet check of a live run, against replicas in memory and in virtual time."""
 
 import asyncio
 from dataclasses import replace
-from functools import partial, wraps
+from functools import wraps
 
 import pytest
 
@@ -14,6 +14,7 @@ from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.quiet_check import QuietCheck, _narrowed, convergence_timeout
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.trial.settings.model import Trial
@@ -21,7 +22,7 @@ from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.harness.workloads.runner import GRACE_S, run_workload
+from seatrial.harness.workloads.runner import GRACE_S
 from seatrial.history import FaultEvent, OpType
 from seatrial.sim import simulate
 
@@ -52,7 +53,7 @@ class Bench:
         self.accepts = self.answers = lambda node, key: True
         self.state = lambda node: (1, "same")
         self.machines, self.digests = self, 0
-        self.collected = Collected(recorder=Recorder(RealClock(), self._record))
+        self.collected = Collected(recorder=Recorder(RealClock(), lambda op: self.live.on_op(op)))
         self.shape, self.recorder = self.collected.shape, self.collected.recorder
         self.workload = KvWorkload(kind=self._client(), open_http=LeanHttp, **{"rate": 20, "clients": 2} | workload)
         self.quiet = QuietCheck(
@@ -64,8 +65,8 @@ class Bench:
             rng=Rng(1),
             timeout=TIMEOUT,
             announce=self.phases.append,
-            stops_load=stops_load,
         )
+        self.live = LiveRun(self.quiet, stops_load=stops_load)
 
     def _client(self):
         store = self
@@ -85,11 +86,6 @@ class Bench:
 
         return Registers
 
-    def _record(self, op):
-        self.collected.activity.add(op)
-        if not (self.shape.is_held and op.type is OpType.INVOKE):
-            self.collected.recovery.add(op)
-
     async def status(self, node, *, digest, timeout):
         self.digests += digest
         applied, content = self.state(node)
@@ -105,9 +101,7 @@ class Bench:
         self.tracked.append(nodes)
 
     async def __aenter__(self):
-        self._stop = asyncio.Event()
-        load = partial(run_workload, record=self.recorder, rng=Rng(1), stop=self._stop, shape=self.shape)
-        self._load = asyncio.ensure_future(load(self.workload, NODES))
+        self.live.start_load()
         await asyncio.sleep(1)
         return self
 
@@ -115,9 +109,9 @@ class Bench:
         await self.stop()
 
     async def stop(self):
-        self._stop.set()
         self.shape.resume()
-        await self._load
+        await self.live.stop_load()
+        self.live.load[0].result()
 
     def heal(self, **behavior):
         """Record three faults that have just ended, after which the store has this behavior."""
@@ -167,13 +161,13 @@ async def test_a_sound_store_is_read_and_written_at_once_and_the_load_resumes():
         bench.write("kv.doubtful", OpType.INFO, is_interrupted=True)
         bench.write("other.doubtful", OpType.INFO, is_interrupted=True)
         bench.heal()
-        assert await seconds_of(bench.quiet.after_episode()) < 1
+        assert await seconds_of(bench.live.after_episode()) < 1
         assert set(bench.nodes_of("read", "kv.last")) == {1, 2, 3}
         assert bench.nodes_of("read", "kv.doubtful") == [1, 1, 1, 2, 2, 2, 3, 3, 3]
         assert len(bench.nodes_of("write", "kv.doubtful")) == 1
         assert not [key for _, _, key in bench.requests if key.startswith("other.")]
         assert not (bench.shape.is_held or bench.collected.unfinished or bench.phases or bench.collected.faults_ns)
-        assert 0.3 <= await seconds_of(bench.quiet.before_episode(KILL)) < 1
+        assert 0.3 <= await seconds_of(bench.live.before_episode(KILL)) < 1
 
 
 @in_virtual_time
@@ -183,7 +177,7 @@ async def test_a_weak_store_is_neither_read_back_nor_overwritten():
         bench.write("kv.last")
         bench.write("kv.doubtful", OpType.INFO, is_interrupted=True)
         bench.heal()
-        await bench.quiet.check()
+        await bench.live.check()
         assert not {"kv.last", "kv.doubtful"} & {key for _, _, key in bench.requests}
 
 
@@ -197,7 +191,7 @@ async def test_replicas_that_differ_end_the_run_and_are_left_alone(state, is_rec
     async with Bench() as bench:
         bench.heal(state=state)
         healed_ns = bench.recorder.now_ns()
-        assert seconds <= await seconds_of(bench.quiet.after_episode()) < seconds + 2
+        assert seconds <= await seconds_of(bench.live.after_episode()) < seconds + 2
         (reason,) = bench.collected.unfinished
         assert "did not converge while the clients were idle after the fault 'last'" in reason
         assert bench.collected.diverged and bench.collected.enough.is_set() and bench.shape.is_held
@@ -212,7 +206,7 @@ async def test_a_slow_replica_is_awaited_and_the_wait_is_announced():
     async with Bench() as bench:
         until = now() + 6
         bench.heal(state=lambda node: (1 if now() > until else node, "same"))
-        await bench.quiet.after_episode()
+        await bench.live.after_episode()
         assert not bench.collected.unfinished
         assert bench.phases == ["waiting for the replicas to agree and accept writes", "under faults"]
 
@@ -228,11 +222,11 @@ async def test_a_slow_replica_is_awaited_and_the_wait_is_announced():
 @in_virtual_time
 async def test_a_key_or_node_that_refuses_ends_the_run(behavior, reason):
     async with Bench() as bench:
-        await bench.quiet.before_episode(KILL)
+        await bench.live.before_episode(KILL)
         await bench.stop()
         bench.write("kv.x", OpType.INFO, is_interrupted=True)
         bench.heal(**behavior)
-        assert TIMEOUT <= await seconds_of(bench.quiet.check()) < 2 * TIMEOUT
+        assert TIMEOUT <= await seconds_of(bench.live.check()) < 2 * TIMEOUT
         (found,) = bench.collected.unfinished
         assert found.startswith(f"after the fault 'last', {reason}") and bench.outage() == found
         assert bench.collected.enough.is_set()
@@ -243,12 +237,12 @@ async def test_the_only_writer_is_found_once_and_then_tried_first():
     bench = Bench()
     bench.accepts = lambda node, key: node == 3
     async with bench:
-        await bench.quiet.before_episode(KILL)
+        await bench.live.before_episode(KILL)
         await bench.stop()
         for key in ("kv.a", "kv.b"):
             bench.write(key, OpType.INFO, is_interrupted=True)
         bench.heal()
-        await bench.quiet.check()
+        await bench.live.check()
         assert (bench.nodes_of("write", "kv.a"), bench.nodes_of("write", "kv.b")) == ([1, 2, 3], [3])
         assert not bench.collected.unfinished
 
@@ -260,7 +254,7 @@ async def test_a_cluster_that_refuses_all_writes_is_an_outage_only_if_it_accepte
     bench.accepts = lambda node, key: has_written
     async with bench:
         bench.heal(accepts=lambda node, key: False)
-        recovery = asyncio.ensure_future(seconds_of(bench.quiet.after_episode()))
+        recovery = asyncio.ensure_future(seconds_of(bench.live.after_episode()))
         await asyncio.sleep(1)
         assert not bench.shape.is_eased
         await asyncio.sleep(3)
@@ -285,8 +279,8 @@ async def test_after_the_last_fault_only_refused_writes_are_an_outage(refused):
 async def test_between_episodes_reads_are_not_awaited_and_a_steady_load_is_not_stopped():
     async with Bench(stops_load=False) as bench:
         bench.heal(answers=lambda node, key: False, state=lambda node: (node, ""))
-        assert await seconds_of(bench.quiet.after_episode()) < 1
-        assert await seconds_of(bench.quiet.before_episode(replace(KILL, load=Load.IDLE))) < 1
+        assert await seconds_of(bench.live.after_episode()) < 1
+        assert await seconds_of(bench.live.before_episode(replace(KILL, load=Load.IDLE))) < 1
         assert not bench.collected.unfinished
 
 
@@ -299,10 +293,10 @@ async def test_clients_that_send_nothing_are_awaited_only_briefly():
         began = now()
         assert await bench.quiet.await_recovery() == {}
         assert 3 <= now() - began < 3.2
-        assert 3 <= await seconds_of(bench.quiet.before_episode(KILL)) < 3.2
+        assert 3 <= await seconds_of(bench.live.before_episode(KILL)) < 3.2
         bench.shape.hold()
-        assert await seconds_of(bench.quiet.before_episode(KILL)) < 0.1
-        assert await seconds_of(bench.quiet.after_episode()) < 0.1
+        assert await seconds_of(bench.live.before_episode(KILL)) < 0.1
+        assert await seconds_of(bench.live.after_episode()) < 0.1
 
 
 @pytest.mark.parametrize("obstacle", ["unfinished", "overdue", "in flight"])
@@ -313,7 +307,7 @@ async def test_nothing_is_checked_while_the_result_would_mean_nothing(obstacle):
         bench.heal(state=lambda node: (node, ""), overdue={1: "starting"} if obstacle == "overdue" else {})
         bench.collected.unfinished += ["failed"] if obstacle == "unfinished" else []
         bench.write("kv.x", None if obstacle == "in flight" else OpType.OK)
-        waited_s = await seconds_of(bench.quiet.check())
+        waited_s = await seconds_of(bench.live.check())
         assert waited_s == pytest.approx(GRACE_S if obstacle == "in flight" else 0, abs=0.1)
         assert not (bench.requests or bench.collected.diverged or bench.shape.is_held)
 
@@ -322,7 +316,7 @@ async def test_nothing_is_checked_while_the_result_would_mean_nothing(obstacle):
 async def test_an_episode_at_rest_follows_one_acknowledged_write():
     async with Bench() as bench:
         bench.heal(accepts=lambda node, key: node != 1)
-        await bench.quiet.before_episode(replace(KILL, load=Load.AT_REST))
+        await bench.live.before_episode(replace(KILL, load=Load.AT_REST))
         assert [(f, node) for f, node, _ in bench.requests[-2:]] == [("write", 1), ("write", 2)]
         assert bench.shape.is_quiet(now())
 
@@ -330,11 +324,11 @@ async def test_an_episode_at_rest_follows_one_acknowledged_write():
 @in_virtual_time
 async def test_the_other_loads_of_an_episode():
     async with Bench(single_writes=7) as bench:
-        await bench.quiet.before_episode(replace(KILL, load=Load.SINGLE_WRITES))
+        await bench.live.before_episode(replace(KILL, load=Load.SINGLE_WRITES))
         assert bench.workload.registers.only_single_writes == 7 and not bench.shape.is_quiet(now())
-        await bench.quiet.check()
+        await bench.live.check()
         assert bench.workload.registers.only_single_writes == 0
-        assert await seconds_of(bench.quiet.before_episode(replace(KILL, load=Load.IDLE))) > 2
+        assert await seconds_of(bench.live.before_episode(replace(KILL, load=Load.IDLE))) > 2
         assert bench.shape.is_quiet(now())
 
 
@@ -346,7 +340,7 @@ async def test_the_other_loads_of_an_episode():
 async def test_writes_are_tracked_before_a_power_failure_of_all_nodes(changes, is_tracked):
     async with Bench() as bench:
         fault = replace(KILL, kind="power-failure", load=Load.STEADY, target=Target.ALL)
-        await bench.quiet.before_episode(replace(fault, **changes))
+        await bench.live.before_episode(replace(fault, **changes))
         assert bench.tracked == [bench.nodes] * is_tracked
 
 
@@ -355,17 +349,17 @@ async def test_replicas_that_differ_are_not_read_or_written():
     async with Bench() as bench:
         await bench.stop()
         bench.heal(state=lambda node: (1, str(node)))
-        await bench.quiet.check()
+        await bench.live.check()
         assert not bench.requests
 
 
 @in_virtual_time
 async def test_the_nodes_that_accept_writes_are_found_only_before_the_first_fault():
     async with Bench(reads=1.0) as bench:
-        assert await seconds_of(bench.quiet.before_episode(KILL)) < 0.1  # No write of the load is awaited.
+        assert await seconds_of(bench.live.before_episode(KILL)) < 0.1  # No write of the load is awaited.
         assert {node for f, node, _ in bench.requests if f == "write"} == {1, 2, 3}
         bench.heal()
-        await bench.quiet.before_episode(KILL)
+        await bench.live.before_episode(KILL)
         assert not [node for f, node, _ in bench.requests if f == "write"]
         bench.heal(accepts=lambda node, key: False)
         bench.write("kv.x", OpType.FAIL)
@@ -385,7 +379,7 @@ async def test_a_weak_workload_does_not_end_the_checks_of_the_others_and_few_key
         for key in keys:
             bench.write(key, OpType.INFO, is_interrupted=True)
         bench.heal()
-        await bench.quiet.check()
+        await bench.live.check()
         assert [len(bench.nodes_of("write", key)) for key in keys] == [0, 0, 1, 1, 1, 1]
         assert bench.nodes_of("read", keys[0]) == [1, 1, 2, 2, 3, 3]
 
@@ -398,7 +392,7 @@ async def test_the_latest_twenty_keys_are_read_back():
         for key in keys:
             bench.write(key, is_interrupted=True)
         bench.heal()
-        await bench.quiet.check()
+        await bench.live.check()
         assert [key for key in keys if bench.nodes_of("read", key)] == keys[-20:]
 
 
@@ -419,5 +413,5 @@ async def test_a_follower_that_is_ahead_is_compared_again_after_the_writes(conte
 
     async with Bench() as bench:
         bench.heal(status=status)
-        await bench.quiet.check()
+        await bench.live.check()
         assert bench.collected.diverged is diverged

@@ -97,9 +97,8 @@ class FaultLog:
     def _note(self, event: FaultEvent, **changes: Any) -> FaultEvent:
         event = replace(event, time_ns=self._records.now_ns(), majority=self._majority(), **changes)
         self._records.faults.append(event)
-        if event.type == "heal":
-            for react in self._records.on_heal:
-                react()
+        for react in self._records.on_fault:
+            react(event)
         return event
 
     @contextlib.asynccontextmanager

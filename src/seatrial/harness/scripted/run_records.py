@@ -18,7 +18,7 @@ from seatrial.env import Clock
 from seatrial.harness.scripted.errors import OperationError
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.history import Assertion, FaultEvent, History, Json, MessageSeen, OpType, StatusSample
+from seatrial.history import Assertion, FaultEvent, History, Json, MessageSeen, Op, OpType, StatusSample
 
 TEXT_MAX = 80  # longer values are recorded as a digest
 CUT_OFF = Completion(type=OpType.INFO, error="interrupted: the scenario ended, or the client failed")
@@ -71,10 +71,16 @@ class Records:
     statuses: list[StatusSample] = field(default_factory=list)
     messages: list[MessageSeen] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
-    on_heal: list[Callable[[], None]] = field(default_factory=list)  # These are called whenever a fault ends.
+    # These functions are called with each new event.
+    on_op: list[Callable[[Op], None]] = field(default_factory=list)
+    on_fault: list[Callable[[FaultEvent], None]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.recorder = Recorder(self.clock)
+        self.recorder = Recorder(self.clock, self._announce)
+
+    def _announce(self, op: Op) -> None:
+        for react in self.on_op:
+            react(op)
 
     @property
     def history(self) -> History:

@@ -96,8 +96,13 @@ class Server(ThreadingTCPServer):
         pass
 
 
-is_first_start = not Path(data, "started").exists()
-Path(data, "started").write_text("yes")
+with Path(data, "starts").open("a") as file:
+    file.write("x")
+starts = Path(data, "starts").stat().st_size
+is_first_start = starts == 1
+if bug == "panics-in-recovery" and starts == 2:  # The next start works.
+    print("panic: the journal has no checkpoint", file=sys.stderr, flush=True)
+    os._exit(70)
 if node == "1":
     fcntl.flock(log, fcntl.LOCK_EX)
     append(None)

@@ -94,7 +94,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
     history_verdicts = run_checkers(checks.history, evidence)
-    verdicts = [*history_verdicts, *run_checkers(checks.cluster, evidence), *_verdicts_of_observations(record)]
+    cluster_verdicts = map(record.expected.review, run_checkers(checks.cluster, evidence))
+    verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record)]
     verdicts = discount_harness_outages(verdicts, evidence)
     if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
         verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
@@ -112,7 +113,7 @@ def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
     if record.evidence.assertions:
         yield from run_checkers([Assertions()], record.evidence)
     if record.exits is not None:
-        yield verdict_of_exits(record.exits)
+        yield verdict_of_exits(record.crashes)
     yield from record.observed.environment.verdicts
     claims = record.observed.claims
     if claims is not None and claims.audit is not None:

@@ -17,6 +17,7 @@ from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.expectations import Expectations
 from seatrial.history import MalformedRecord
 
 
@@ -109,3 +110,9 @@ class RunRecord:
     evidence: Evidence
     exits: Sequence[NodeExited] | None = None
     observed: Observations = field(default_factory=Observations)
+    expected: Expectations = field(default_factory=Expectations)
+
+    @property
+    def crashes(self) -> list[NodeExited]:
+        """The exits that neither a fault nor a test explains."""
+        return [exited for exited in self.exits or () if not self.expected.explains(exited)]

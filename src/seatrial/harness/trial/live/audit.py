@@ -85,6 +85,11 @@ async def audit_recovery(
     return found.verdict(stats, doubt=doubt)
 
 
+def verdict_of_retries(retries: RetryCheck) -> Verdict:
+    """Return the audit's verdict so far, which stands if the run ends before `audit_recovery`."""
+    return Findings(AUDIT, retries.anomalies).verdict({"retries": retries.checked})
+
+
 class Audit:
     """One audit of one workload. Its results are `anomalies`, and a sentence in `refusals` for each failed step."""
 

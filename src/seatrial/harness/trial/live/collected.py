@@ -1,10 +1,10 @@
-"""The state of a trial in progress, which its phases share."""
+"""The state of a run in progress, which its phases share."""
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.trial.judge.earned import Claims
@@ -32,13 +32,18 @@ class Collected:
     shape: LoadShape = field(default_factory=LoadShape)
     recovery: Recovery = field(default_factory=Recovery)
     activity: Activity = field(default_factory=Activity)
-    observed: Claims | None = None  # the results of the probes
+    observed: Claims | None = None  # the results of the probes and the audit
     in_files: bool = False  # the history and the statuses must be read from the run directory
     diverged: bool = False  # whether the replicas have already had their time to converge, and did not
+    unanswered: str = ""  # the entry of `unfinished` on final reads that got no response, if there is one
     violated: bool = False  # whether a violation ended the run
     faults_ns: int = 0  # when the fault phase ended
     active: dict[int, str] = field(default_factory=dict)  # the currently active faults
     enough: asyncio.Event = field(default_factory=asyncio.Event)  # Setting it ends the fault phase.
+
+    def observe(self, **facts: Any) -> None:
+        """Set these fields of `observed`, and keep the others."""
+        self.observed = replace(self.observed or Claims(), **facts)
 
     def give_up(self, reason: str) -> None:
         """End the fault phase early, which leaves the run incomplete."""

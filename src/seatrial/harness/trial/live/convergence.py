@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Final
 
 from seatrial.checkers.base import Verdict
 from seatrial.harness.cluster.consensus import Consensus
-from seatrial.harness.cluster.status import StatusByNode
+from seatrial.harness.cluster.status import NodeStatus, StatusByNode
 
 PAUSE_S: Final = 0.2
 PAUSE_S_MIN: Final = 0.05
@@ -71,6 +72,18 @@ def have_unequal_indexes(statuses: StatusByNode) -> bool:
     replicas = [status for of_node in statuses.values() for status in of_node if status.last_applied is not None]
     positions = {(replica.group, replica.last_applied) for replica in replicas}
     return len(positions) > len({replica.group for replica in replicas})
+
+
+def newest_states(statuses: StatusByNode) -> dict[str, object]:
+    """Return for each group a value that changes with every write: its highest applied index, or else its digests."""
+    replicas_by_group: dict[str, list[NodeStatus]] = {}
+    for status in chain.from_iterable(statuses.values()):
+        replicas_by_group.setdefault(status.group, []).append(status)
+    states: dict[str, object] = {}
+    for group, replicas in replicas_by_group.items():
+        indexes = [replica.last_applied for replica in replicas if replica.last_applied is not None]
+        states[group] = max(indexes) if indexes else {replica.digest for replica in replicas}
+    return states
 
 
 def with_wait_named(verdict: Verdict, timeout: float, advice: str) -> Verdict:

@@ -1,19 +1,18 @@
-"""The last phase of a trial, after the faults and the load: convergence, final reads, the audit and the digests."""
+"""The last phase of a run, after the faults and the load: convergence, final reads, the audit and the digests."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Mapping
 from typing import Final
 
 from seatrial.harness.cluster.errors import DeadlineExceeded
-from seatrial.harness.trial.judge.earned import Claims
 from seatrial.harness.trial.live.audit import audit_recovery, auditable
 from seatrial.harness.trial.live.convergence import converged
 from seatrial.harness.trial.live.quiet_check import QuietCheck
-from seatrial.harness.trial.live.recovery import LONGER_WAIT
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.runner import FinalOutcome, run_final
 from seatrial.inputs.plugins import BadExtension
+from seatrial.text.wording import plural
 
 # The timeout for final reads and statuses in a run that has already failed, whose cluster may never respond.
 AFTER_FAILURE_S: Final = 10.0
@@ -24,19 +23,36 @@ OVERDUE_NODE_S: Final = 8.0  # The extra time that a node gets after it has alre
 async def finish(quiet: QuietCheck) -> None:
     """Run the phase on the cluster that `quiet` has been checking."""
     collected = quiet.collected
-    quiet.announce("waiting for consensus")
-    await _await_consensus(quiet)
-    quiet.announce("final reads")
-    outcomes = {workload.name: await _read_finally(workload, quiet) for workload in quiet.workloads}
+    is_settled = quiet.is_healed() or not quiet.is_shared  # A test may finish with a fault that is still active.
+    if not quiet.is_shared:  # Other clients could keep the nodes from agreeing.
+        quiet.announce("waiting for consensus")
+        await _await_consensus(quiet)
+    if not (collected.observed and collected.observed.audited):  # An audit's writes are not in the history.
+        quiet.announce("final reads")
+        outcomes = {workload.name: await _read_finally(workload, quiet) for workload in quiet.workloads}
+        if is_settled and _can_audit(quiet, outcomes):
+            quiet.announce("auditing the recovery")
+            await _audit(quiet)
+    if is_settled:
+        await _await_convergence(quiet)
+
+
+def _can_audit(quiet: QuietCheck, outcomes: Mapping[str, FinalOutcome]) -> bool:
     registers = auditable(quiet.workloads)
     has_diverged = any(workload.needs_quiet and outcomes[workload.name].disagree for workload in registers)
-    has_failed = collected.unfinished or collected.recovery.missing()
-    if registers and not (has_failed or has_diverged):
-        quiet.announce("auditing the recovery")
-        await _audit(quiet)
-    # If the replicas do not converge, the checkers will see that the last samples differ.
-    timeout = AFTER_FAILURE_S if collected.violated else quiet.timeout
-    await converged(quiet.statuses, 0 if collected.diverged else timeout, requests_follow=False)
+    # A test need not keep its load going until the cluster has recovered.
+    has_recovered = quiet.is_shared or not quiet.collected.recovery.missing()
+    return bool(registers) and has_recovered and not (has_diverged or quiet.collected.unfinished)
+
+
+async def _await_convergence(quiet: QuietCheck) -> None:
+    """Record the last statuses. If the replicas do not converge, the checkers will see that these differ."""
+    collected = quiet.collected
+    if not quiet.is_shared:
+        timeout = AFTER_FAILURE_S if collected.violated else quiet.timeout
+        await converged(quiet.statuses, 0 if collected.diverged else timeout, requests_follow=False)
+    elif not collected.unfinished:
+        await quiet.difference_unless_busy(requests_follow=False)
 
 
 async def _await_consensus(quiet: QuietCheck) -> None:
@@ -55,13 +71,16 @@ async def _await_consensus(quiet: QuietCheck) -> None:
 
 async def _read_finally(workload: Workload, quiet: QuietCheck) -> FinalOutcome:
     unfinished = quiet.collected.unfinished
+    timeout = quiet.timeout if quiet.is_shared else quiet.timeout + FINAL_READS_S  # A test states its own limit.
+    if unfinished:
+        timeout = min(AFTER_FAILURE_S, quiet.timeout)
     try:
         outcome = await run_final(
             workload,
             quiet.endpoints,
             record=quiet.collected.recorder,
             rng=quiet.rng.child(f"final {workload.name}"),
-            timeout=min(AFTER_FAILURE_S, quiet.timeout) if unfinished else quiet.timeout + FINAL_READS_S,
+            timeout=timeout,
             convergence_timeout=quiet.timeout,
         )
     except BadExtension as error:
@@ -70,10 +89,11 @@ async def _read_finally(workload: Workload, quiet: QuietCheck) -> FinalOutcome:
         return FinalOutcome(complete=0)
     if outcome.missing:
         request, why = outcome.missing[0]
-        unfinished.append(
-            f"{len(outcome.missing)} final reads of {workload.name} got no response, e.g. {request.f} of "
+        quiet.collected.unanswered = (
+            f"{plural(len(outcome.missing), 'final read')} of {workload.name} got no response, e.g. {request.f} of "
             f"{request.key} on node {request.node}: {why}"
         )
+        unfinished.append(quiet.collected.unanswered)
     return outcome
 
 
@@ -87,13 +107,11 @@ async def _audit(quiet: QuietCheck) -> None:
             quiet.endpoints,
             rng=quiet.rng.child("audit"),
             timeout=quiet.timeout,
-            advice=LONGER_WAIT,
+            advice=quiet.advice,
             shards=len(groups) if quiet.cluster.driver.sharded else 1,
             retries=quiet.retries,
         )
     except BadExtension as error:
         collected.unfinished.append(str(error))
         return
-    collected.observed = replace(
-        collected.observed or Claims(), audit=verdict, audited=tuple(collected.recovery.audited)
-    )
+    collected.observe(audit=verdict, audited=tuple(collected.recovery.audited))

@@ -1,4 +1,4 @@
-"""The phases of a trial in every environment: load, faults, healing and final reads.
+"""The script of a trial in every environment: load, faults, healing and final reads.
 
 Invariant: this module waits only on the running event loop and reads only the clock that it is given, so it behaves the
 same in virtual and real time. Anything that could not be finished is reported.
@@ -10,7 +10,7 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -25,9 +25,9 @@ from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
-from seatrial.harness.trial.live import final_phase
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.collected import Collected as Collected
+from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.loop_watchdog import take_users_method
 from seatrial.harness.trial.live.quiet_check import QuietCheck, convergence_timeout
 from seatrial.harness.trial.live.status_poller import StatusPoll
@@ -35,7 +35,6 @@ from seatrial.harness.trial.settings.episode_load import follow_cue, load_shape_
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.harness.workloads.runner import run_workload
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.plugins import BadExtension
 from seatrial.lifetimes.cancellation import cancel_and_wait
@@ -140,10 +139,9 @@ async def carry_out(
     """
     trial, workloads, plan = prepared.trial, prepared.workloads, prepared.plan
     async with AsyncExitStack() as stack:
-        recorder = Recorder(clock, lambda op: _record_op(collected, sinks, op), keep=not sinks.are_only_copy)
+        recorder = Recorder(clock, lambda op: _record_op(live, sinks, op), keep=not sinks.are_only_copy)
         poll = StatusPoll(cluster, sinks.status, recorder.now_ns, keep=not sinks.are_only_copy)
         collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch, in_files=sinks.are_only_copy)
-        collected.recovery.audited = [workload.name for workload in auditable(workloads)]
         begun(collected)
         background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
@@ -154,11 +152,7 @@ async def carry_out(
 
         audience.phase("under faults" if plan.faults else "under load")
         rng = Rng(trial.seed)
-        stop = asyncio.Event()
         collected.shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
-        run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
-        load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
-        stack.push_async_callback(cancel_and_wait, load)
         quiet = QuietCheck(
             cluster=cluster,
             workloads=workloads,
@@ -168,24 +162,26 @@ async def carry_out(
             rng=rng,
             timeout=convergence_timeout(trial, cluster.driver),
             announce=audience.phase,
-            stops_load=trial.load_shape != "steady",
+            retrying=next((one for one in auditable(workloads) if one.retries_across_failovers(endpoints)), None),
         )
+        live = LiveRun(quiet, stops_load=trial.load_shape != "steady")
+        live.start_load(trial.value_size)
+        stack.push_async_callback(cancel_and_wait, live.load)
         if probes is not None:
             background.append(asyncio.ensure_future(probes.run(collected.faults)))
         if violation is not None:
             background.append(asyncio.ensure_future(_end_early(violation, collected)))
         if watch is not None:
             background.append(asyncio.ensure_future(watch.run(collected.give_up)))
-        await _until(trial, _nemesis(prepared, quiet, sinks), load, collected)
+        await _until(trial, _nemesis(prepared, live, sinks), live.load, collected)
         collected.faults_ns = collected.faults_ns or recorder.now_ns()
         if plan.faults:
             audience.phase("waiting for recovery")
-        await _await_recovery(quiet, load)
+        await _await_recovery(live)
         await _probe(probes, collected)
-        stop.set()
-        await asyncio.gather(*load, return_exceptions=True)
-        collected.unfinished.extend(_broken(load))
-        await _unless_node_lost(final_phase.finish(quiet), collected)
+        await live.stop_load()
+        collected.unfinished.extend(_broken(live.load))
+        await _unless_node_lost(live.finish(), collected)
         collected.crashes.extend(cluster.crashes())
         collected.unfinished.extend([*_broken(background), *_missed_traffic(cluster, collected.faults)])
         return collected
@@ -213,24 +209,24 @@ def _missed_upgrades(prepared: Prepared, cluster: Cluster) -> Iterator[str]:
         yield f"the upgrade of {node_names(missed)} was not made: see faults.jsonl, or use a longer --duration"
 
 
-async def _nemesis(prepared: Prepared, quiet: QuietCheck, sinks: Sinks) -> None:
-    trial = prepared.trial
+async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
+    trial, quiet = prepared.trial, live.quiet
     cluster = quiet.cluster
     collected = quiet.collected
     collected.recorder.on_write = cluster.cues.observe_write
     cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
-    contending = quiet.contention.run(prepared.plan, quiet.workloads, quiet.endpoints, quiet.rng.child("volleys"))
+    contending = live.contention.run(prepared.plan, quiet.workloads, quiet.endpoints, quiet.rng.child("volleys"))
     volleys = asyncio.ensure_future(contending)
     try:
         with cluster.cues.listening(partial(follow_cue, collected.shape)):
             await run_plan(
                 prepared.plan,
                 cluster,
-                partial(_record_fault, quiet, sinks),
+                partial(_record_fault, live, sinks),
                 now_ns=collected.recorder.now_ns,
                 rng=Rng(trial.seed).child("faults"),
                 stop=collected.enough,
-                observer=quiet,
+                observer=live,
                 patience=trial.duration_s + LATE_S_MAX,
                 overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
                 spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
@@ -241,30 +237,15 @@ async def _nemesis(prepared: Prepared, quiet: QuietCheck, sinks: Sinks) -> None:
         collected.unfinished.extend(_missed_upgrades(prepared, cluster))
 
 
-def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:
+def _record_op(live: LiveRun, sinks: Sinks, op: Op) -> None:
     sinks.history(op)
-    collected.activity.add(op)
-    if not (collected.shape.is_held and op.type is OpType.INVOKE):  # The reads of a check are not part of the load.
-        collected.recovery.add(op)
+    live.on_op(op)
 
 
-def _record_fault(quiet: QuietCheck, sinks: Sinks, event: FaultEvent) -> None:
-    collected = quiet.collected
-    collected.faults.append(event)
+def _record_fault(live: LiveRun, sinks: Sinks, event: FaultEvent) -> None:
+    live.collected.shape.on_fault(event)
+    live.on_fault(event)
     sinks.faults(event)
-    collected.shape.on_fault(event)
-    collected.activity.on_fault(event)
-    quiet.poll.on_fault(event)
-    quiet.contention.on_fault(event)
-    if event.type == "heal":
-        collected.recovery.since_ns = event.time_ns
-        if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.
-            collected.give_up("a fault was left active")
-    if event.type == "inject":
-        collected.active[event.id] = event.description
-        collected.recovery.first_fault_ns = collected.recovery.first_fault_ns or event.time_ns
-    else:
-        collected.active.pop(event.id, None)
 
 
 async def _until(
@@ -356,20 +337,20 @@ async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> No
         collected.unfinished.append(f"the faults could not be injected or healed: {error}")
 
 
-async def _await_recovery(quiet: QuietCheck, load: Sequence[asyncio.Future[None]]) -> None:
+async def _await_recovery(live: LiveRun) -> None:
     """Keep the load going after the last fault, until reads and writes succeed or the time for recovery is up."""
-    collected = quiet.collected
-    if any(task.done() for task in load):
+    collected = live.collected
+    if any(task.done() for task in live.load):
         return
     if collected.shape.ends_quietly:
-        await quiet.check()
+        await live.check()
     if collected.diverged:
         return
     collected.shape.end_faults()
     collected.shape.resume()
     await asyncio.sleep(SETTLE_S)
     if collected.recovery.since_ns:
-        await quiet.await_final_recovery()
+        await live.quiet.await_final_recovery()
 
 
 async def _probe(probes: Probes | None, collected: Collected) -> None:
@@ -377,7 +358,7 @@ async def _probe(probes: Probes | None, collected: Collected) -> None:
         return
     try:
         probed = await probes.finish(collected.recovery, collected.recorder)
-        collected.observed = replace(probed, outage=collected.observed.outage if collected.observed else "")
+        collected.observe(bypasses=probed.bypasses, unserved=probed.unserved)
     except ClusterError as error:
         collected.unfinished.append(f"the nodes could not be probed after the faults: {error}")
 

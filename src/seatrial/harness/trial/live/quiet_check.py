@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -19,18 +19,10 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.cluster.status import StatusByNode
-from seatrial.harness.faults.nemesis import Observer
-from seatrial.harness.faults.obligations import IDLE_S
-from seatrial.harness.faults.plan import Load, PlannedFault
-from seatrial.harness.faults.targets import Target
-from seatrial.harness.trial.judge.earned import Claims
-from seatrial.harness.trial.live.audit import Audit, auditable
+from seatrial.harness.trial.live.audit import Audit, auditable, verdict_of_retries
 from seatrial.harness.trial.live.collected import Collected
-from seatrial.harness.trial.live.contention import Contention
-from seatrial.harness.trial.live.convergence import converged, have_unequal_indexes
+from seatrial.harness.trial.live.convergence import Difference, converged, have_unequal_indexes, newest_states
 from seatrial.harness.trial.live.recovery import LONGER_WAIT, Part
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.trial.live.status_poller import StatusPoll
@@ -47,14 +39,12 @@ EASE_AFTER_S: Final = 3.0  # If recovery takes longer, the load is eased, becaus
 # A wait for an acknowledgement ends if the clients send nothing that could get one for this long.
 SILENT_S: Final = 3.0
 READ_BACK_S: Final = 1.0
-LAST_WRITE_ATTEMPTS: Final = 5
-SLOW_WRITES: Final = 500
+BUSY_WAIT_S: Final = 3.0  # for replicas that other clients keep writing to
 DOUBTFUL_PASSES: Final = 2
 DOUBTFUL_SAMPLE: Final = 3  # keys, if the digests show that the replicas agree
 REWRITTEN_KEYS: Final = 4  # for each workload: of the keys that faults have interrupted, and of the others
 REWRITE_PAUSE_S: Final = 0.5
 READS_MAX: Final = 20  # for each workload and node
-ANNOUNCE_AFTER_S: Final = 5.0
 POLL_S: Final = 0.05
 
 
@@ -65,8 +55,18 @@ def convergence_timeout(trial: Trial, driver: Driver) -> float:
 
 
 @dataclass(kw_only=True)
-class QuietCheck(Observer):
-    """The checks of one run. If `stops_load` is false, episodes are only followed by a wait for recovery."""
+class QuietCheck:
+    """The checks of one run.
+
+    Attributes:
+        timeout: The seconds that a healed cluster gets to serve requests again, and to converge.
+        advice: The words that tell the user how to raise the timeout.
+        announce: A function that receives the name of each phase.
+        retrying: The workload whose sessions are tested by retries, if there is one.
+        is_shared: Whether a test also uses the cluster. It may write, change the members, and leave faults active.
+        compares_replicas: Whether the replicas must converge. The simulator of a test compares them itself.
+        were_replicas_busy: Whether other clients were writing during the last comparison of the replicas.
+    """
 
     cluster: Cluster
     workloads: Sequence[Workload]
@@ -75,117 +75,47 @@ class QuietCheck(Observer):
     poll: StatusPoll
     rng: Rng
     timeout: float
-    announce: Callable[[str], None]  # receives the name of each phase
-    stops_load: bool = True
+    advice: str = LONGER_WAIT
+    announce: Callable[[str], None] = lambda phase: None
+    retrying: KvWorkload | None = None
+    is_shared: bool = False
+    compares_replicas: bool = True
+    were_replicas_busy: bool = False
 
     def __post_init__(self) -> None:
         self._now = asyncio.get_running_loop().time
-        self._warm_at = self._now()
         self._writer: int | None = None  # the node that accepted the last write of a check
         self._last_statuses: StatusByNode = {}
-        retrying = [one for one in auditable(self.workloads) if one.retries_across_failovers(self.endpoints)]
-        self.retries = RetryCheck(retrying[0], self.endpoints, self.rng.child("retries")) if retrying else None
-        self.contention = Contention(self.cluster, self.collected, self.timeout, self._stop_at_outage)
+        self.retries = RetryCheck(self.retrying, self.endpoints, self.rng.child("retries")) if self.retrying else None
 
-    def is_serving(self, node: int) -> bool:
-        return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
+    def is_healed(self) -> bool:
+        """Return whether no fault is active, and the nodes that the clients address are the running members."""
+        addressed = {endpoint.id for endpoint in self.endpoints}
+        return not self.collected.active and addressed <= set(self.cluster.running())
 
-    def were_clients_idle(self, begin_ns: int, end_ns: int) -> bool:
-        return self.collected.activity.idleness.covers_most_of(begin_ns, end_ns)
-
-    def before_retry(self, number: int) -> None:
-        self.collected.shape.keep_sending_during(number)
-
-    async def before_episode(self, first: PlannedFault) -> None:
-        """Return just after a write has been acknowledged, when that write is most likely to be lost."""
-        shape = self.collected.shape
-        if not self.collected.faults:
-            with self._ended_by_a_bad_client():
-                for workload in auditable(self.workloads):
-                    await self._audit(workload).find_writers()
-        if self.retries and self.stops_load:
-            await self.retries.prepare()
-        shape.begin_episode(is_triggered=first.when is not None, is_loaded=first.load is not Load.ANY)
-        if shape.is_quiet(self._now()):
-            return
-        if "power" in first.needs and first.load is not Load.ANY and first.target is Target.ALL:
-            with suppress(ClusterError):  # The fault tries again, and records the error.
-                await self.cluster.machines.track_writes(self.cluster.running(), WRITTEN_BACK_S)
-        await asyncio.sleep(max(0, self._warm_at - self._now()))
-        if any(part.access == "write" for part in self.collected.recovery.parts):
-            await self.collected.activity.next_write(SILENT_S)
-        if self.stops_load:
-            await self._follow(first.load)
-
-    async def _follow(self, load: Load) -> None:
-        """Bring the clients into the state in which an episode with this load begins."""
-        shape = self.collected.shape
-        if load is Load.SINGLE_WRITES:
+    async def find_writers(self) -> None:
+        """Find out which nodes accept writes. This is done before the faults."""
+        with self.ended_by_a_bad_client():
             for workload in auditable(self.workloads):
-                workload.registers.only_single_writes = min(workload.single_writes, SLOW_WRITES)
-        elif load is Load.IDLE:
-            shape.burst_for(IDLE_S)  # This gives the background tasks something to do.
-            await asyncio.sleep(IDLE_S)
-            shape.rest_until_fault()
-            await asyncio.sleep(IDLE_S)
-        elif load is Load.AT_REST:
-            shape.rest_until_fault()
-            await self._drained()
-            with self._ended_by_a_bad_client():
-                for workload in auditable(self.workloads)[:1]:
-                    await self._write_alone(workload)
-
-    async def _write_alone(self, workload: KvWorkload) -> None:
-        """Make one acknowledged write the last record of every replica."""
-        recorder = self.collected.recorder
-        for node in workload.addressed_nodes(self.endpoints)[:LAST_WRITE_ATTEMPTS]:
-            write = workload.registers.single_write(node)
-            rng = self.rng.child(f"alone {write.key}")
-            completion = await run_one(workload, self.endpoints, write, record=recorder, rng=rng)
-            workload.registers.completed(write, completion)
-            if completion.type is OpType.OK:
-                return
+                await self._audit(workload).find_writers()
 
     @contextmanager
-    def _ended_by_a_bad_client(self) -> Iterator[None]:
+    def ended_by_a_bad_client(self) -> Iterator[None]:
         try:
             yield
         except BadExtension as error:
             self.collected.unfinished.append(str(error))
             self.collected.enough.set()
 
-    async def after_episode(self) -> None:
-        await self.contention.wait_for_volleys()
-        healed_ns = self.collected.recorder.now_ns()
-        self._retire_keys()
-        # Clients that are sending continue until the outage is over, because it could not be measured without them.
-        if not self.collected.shape.is_quiet(self._now()):
-            with self._announced_if_long("waiting for recovery"):
-                await self._require_writes()
-        if self.stops_load:
-            with self._announced_if_long("waiting for the replicas to agree and accept writes"):
-                await self.check()
-        if self.collected.unfinished:
-            self.collected.faults_ns = healed_ns
-
-    @contextmanager
-    def _announced_if_long(self, phase: str) -> Iterator[None]:
-        timer = asyncio.get_running_loop().call_later(ANNOUNCE_AFTER_S, self.announce, phase)
-        try:
-            yield
-        finally:
-            timer.cancel()
-        if self._now() >= timer.when() and not self.collected.unfinished:
-            self.announce("under faults")
-
-    async def _require_writes(self) -> None:
+    async def require_writes(self) -> None:
+        """Wait for an acknowledged write of each service, and end the run if there is none."""
         for part, error in (await self.await_recovery(between_episodes=True)).items():
             keys = ", ".join(self.collected.activity.refused_keys(f"{part.service}."))
             outage = (
                 f"no write of {keys or part.service} was acknowledged within {self.timeout:g} s after "
                 f"{self._last_fault()} (last error: {error})"
             )
-            self.collected.give_up(f"{outage}: see the system's logs, and {LONGER_WAIT}")
+            self.collected.give_up(f"{outage}: see the system's logs, and {self.advice}")
             if self._has_acknowledged_write(part):
                 self._note_outage(outage)
 
@@ -201,9 +131,9 @@ class QuietCheck(Observer):
         """Record that the healed cluster refuses writes, unless it has never accepted any."""
         has_written = any(workload.registers.writers for workload in auditable(self.workloads))
         if has_written or self.collected.activity.has_written:
-            self.collected.observed = replace(self.collected.observed or Claims(), outage=outage)
+            self.collected.observe(outage=outage)
 
-    def _stop_at_outage(self, outage: str) -> None:
+    def stop_at_outage(self, outage: str) -> None:
         """End the run early, because the healed cluster does not serve requests. `outage` describes that."""
         self.collected.unfinished.append(outage)
         self.collected.enough.set()  # This ends the phase in which faults are injected.
@@ -248,26 +178,33 @@ class QuietCheck(Observer):
         """Stop the load, compare and read the replicas, and resume the load. End the run if they differ."""
         collected = self.collected
         collected.shape.hold()
-        self._retire_keys()
+        self.retire_keys()
         try:
-            with self._ended_by_a_bad_client():
-                if self._can_check() and await self._drained() and await self._replicas_agree():
+            with self.ended_by_a_bad_client():
+                if self._can_check() and await self.drained() and await self._replicas_agree():
                     doubtful = collected.activity.take_doubtful_keys()
                     await self._read_doubtful_writes(doubtful)
                     await self._read_back()
                     await self._write_through_each_node()
                     await self._write_keys_in_use(doubtful)
-                    if self.retries:
-                        await self.retries.retry(self._last_fault())
+                    await self.retry()
                     # Digests at different indexes could not be compared. The writes have now aligned the replicas.
                     if self._can_check() and have_unequal_indexes(self._last_statuses):
                         await self._replicas_agree()
         finally:
             if not collected.diverged:
                 collected.shape.resume()
-            self._warm_at = self._now() + collected.shape.warm_up_s
 
-    def _retire_keys(self) -> None:
+    async def retry(self) -> None:
+        """Send a session's prepared write again, and record at once if it was applied a second time."""
+        if self.retries is None:
+            return
+        await self.retries.retry(self._last_fault())
+        if self.retries.anomalies:
+            self.collected.observe(audit=verdict_of_retries(self.retries))
+
+    def retire_keys(self) -> None:
+        """Move on to new keys, so that no later write repairs what a fault has damaged."""
         for workload in auditable(self.workloads):
             workload.retire_written_keys()
 
@@ -277,7 +214,7 @@ class QuietCheck(Observer):
             return False
         return not self.cluster.overdue_nodes()
 
-    async def _drained(self) -> bool:
+    async def drained(self) -> bool:
         """Wait for the requests in flight, and return whether all of them ended."""
         deadline = self._now() + GRACE_S
         while self.collected.recorder.in_flight and self._now() < deadline:
@@ -285,20 +222,38 @@ class QuietCheck(Observer):
         return not self.collected.recorder.in_flight
 
     async def _replicas_agree(self) -> bool:
-        # Digests can be expensive, so they are requested only once the indexes agree.
-        difference = await converged(partial(self.statuses, digests=False), self.timeout)
-        difference = await converged(self.statuses, 0 if difference else self.timeout)
+        difference = await self._difference()
         if difference is None:
             return True
         self.collected.unfinished.append(
             f"the replicas did not converge while the clients were idle after {self._last_fault()} "
-            f"({difference.text}): the limit is {self.timeout:g} s, so {LONGER_WAIT}"
+            f"({difference.text}): the limit is {self.timeout:g} s, so {self.advice}"
         )
         self.collected.diverged = True
         # In many systems, the final reads add to the log, which can free a stuck replica.
         self.poll.is_recording = difference.in_state
         self.collected.enough.set()
         return False
+
+    async def _difference(self) -> Difference | None:
+        """Wait for the replicas to converge, and return how they still differ."""
+        if self.is_shared:
+            return await self.difference_unless_busy()
+        # Digests can be expensive, so they are requested only once the indexes agree.
+        difference = await converged(partial(self.statuses, digests=False), self.timeout)
+        return await converged(self.statuses, 0 if difference else self.timeout)
+
+    async def difference_unless_busy(self, *, requests_follow: bool = True) -> Difference | None:
+        """Like `_difference`, but give up soon if other clients keep writing, because the replicas may never agree."""
+        if not self.compares_replicas:
+            return None
+        wait = partial(converged, self.statuses, requests_follow=requests_follow)
+        before = newest_states(await self.statuses())
+        difference = await wait(min(BUSY_WAIT_S, self.timeout))
+        self.were_replicas_busy = newest_states(self._last_statuses) != before
+        if difference is None or self.were_replicas_busy:
+            return None
+        return await wait(self.timeout - BUSY_WAIT_S)
 
     async def statuses(self, *, digests: bool = True) -> StatusByNode:
         """Record and return every node's statuses."""
@@ -331,14 +286,14 @@ class QuietCheck(Observer):
     def _audit(self, workload: KvWorkload) -> Audit:
         """Create an audit of the workload, with a random stream that is specific to this point of the run."""
         rng = self.rng.child(f"audit {len(self.collected.faults)} {self.collected.recorder.events}")
-        return Audit(workload, self.endpoints, rng, self.timeout, LONGER_WAIT)
+        return Audit(workload, self.endpoints, rng, self.timeout, self.advice)
 
     async def _write_through_each_node(self) -> None:
         for workload in auditable(self.workloads)[:1]:
             audit = self._audit(workload)
             await audit.check_spare_keys()
             for refusal in audit.refusals:
-                self._stop_at_outage(f"after {self._last_fault()}, {refusal}")
+                self.stop_at_outage(f"after {self._last_fault()}, {refusal}")
 
     async def _write_keys_in_use(self, doubtful: Sequence[str]) -> None:
         """Write to the last `doubtful` keys and to a sample of the used keys, to show that none stays locked.
@@ -358,9 +313,9 @@ class QuietCheck(Observer):
             done = await run_final(workload, self.endpoints, record=recorder, rng=rng, timeout=self.timeout, only=reads)
             if done.missing:
                 read, error = done.missing[0]
-                self._stop_at_outage(
+                self.stop_at_outage(
                     f"after {self._last_fault()}, a read of {read.key} got no response for {self.timeout:g} s while no "
-                    f"fault was active (last error: {error}): see the system's logs, and {LONGER_WAIT}"
+                    f"fault was active (last error: {error}): see the system's logs, and {self.advice}"
                 )
             for key in keys:
                 await self._rewrite(workload, key, rng.child(key))
@@ -383,9 +338,9 @@ class QuietCheck(Observer):
                     self._writer = node
                     return
             if is_last_attempt:  # Stopping makes `_can_check` false, which ends the loop.
-                self._stop_at_outage(
+                self.stop_at_outage(
                     f"after {self._last_fault()}, no node accepted a write of {key} for {self.timeout:g} s while no "
-                    f"fault was active (last error: {completion.error}): see the system's logs, and {LONGER_WAIT}"
+                    f"fault was active (last error: {completion.error}): see the system's logs, and {self.advice}"
                 )
             await asyncio.sleep(REWRITE_PAUSE_S)
 

@@ -30,10 +30,9 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
-from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.trial.judge.fault_effects import objection_to
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
-from seatrial.harness.trial.judge.sanitizers import with_sanitizers
 from seatrial.harness.trial.judge.verdict import (
     amended,
     claims_of,
@@ -45,7 +44,8 @@ from seatrial.harness.trial.judge.verdict import (
     write_with_report,
 )
 from seatrial.harness.trial.live import loop_watchdog
-from seatrial.harness.trial.live.crash_watch import CrashWatch, store_crashes
+from seatrial.harness.trial.live.crash_watch import CrashWatch
+from seatrial.harness.trial.live.live_record import judge_live
 from seatrial.harness.trial.live.log_sizes import sampling_logs
 from seatrial.harness.trial.live.online_check import checked_online
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, carry_out, files_of, prepare
@@ -189,16 +189,13 @@ def conclude(
         claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
         unfinished=collected.unfinished,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
-        environment=with_sanitizers(environment or EnvironmentRecord(), run, cluster.nodes),
+        environment=environment or EnvironmentRecord(),
         host_warning=nearly_full(run) or "",
     )
-    if collected.crashes or run.crashes.exists():
-        store_crashes(run, collected.crashes)
-    observed.store(run)
     extra = map(by_model, trial.checkers)
     gap_max_s = trial.unavailability_max_s
     checks = Checks.of(observed.statuses, prepared.workloads, extra, statuses=evidence.statuses, gap_max_s=gap_max_s)
-    verdicts = judge(RunRecord(evidence, collected.crashes, observed), checks).verdicts
+    verdicts = judge_live(RunRecord(evidence, collected.crashes, observed), checks, run, store=True).verdicts
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
     with writing(run.root):
         write(run, verdict)

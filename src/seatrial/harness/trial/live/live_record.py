@@ -1,0 +1,37 @@
+"""Completes the record of a live cluster and has it judged. Trials and tests both get their results here."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.checking import Checks, Result, judge
+from seatrial.harness.trial.judge.run_record import RunRecord
+from seatrial.harness.trial.judge.sanitizers import with_sanitizers
+from seatrial.harness.trial.live.crash_watch import store_crashes
+
+
+def judge_live(record: RunRecord, checks: Checks, run: RunDirectory | None = None, *, store: bool = False) -> Result:
+    """Add the contents of the nodes' logs to the record, and judge it.
+
+    Args:
+        run: The directory that holds the logs of `record.observed.nodes`, or None if they are not to be read.
+        store: Whether to write the record to `run` before the checkers start. This may raise CannotRecord.
+    """
+    if run is not None:
+        record = _with_logs(record, run)
+        if store:
+            _store(record, run)
+    return judge(record, checks)
+
+
+def _with_logs(record: RunRecord, run: RunDirectory) -> RunRecord:
+    observed = record.observed
+    environment = with_sanitizers(observed.environment, run, observed.nodes)
+    return replace(record, observed=replace(observed, environment=environment))
+
+
+def _store(record: RunRecord, run: RunDirectory) -> None:
+    if record.exits or run.crashes.exists():
+        store_crashes(run, record.exits or ())
+    record.observed.store(run)
