@@ -20,7 +20,7 @@ import math
 import re
 import shutil
 import statistics
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -28,9 +28,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from seatrial.harness.drivers import registry
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import had_storms
-from seatrial.harness.search.findings import THREAD_DIED, failures_of, logged_exceptions, symptoms_of
+from seatrial.harness.search.findings import failure_of
+from seatrial.harness.search.log_lines import logged_errors, read_logs, template_of
 from seatrial.harness.search.schedule import is_below_storm_share
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, run_jobs
@@ -107,31 +109,32 @@ def may_storm(records: Sequence[Record]) -> bool:
     return is_below_storm_share(storms_cpu_s, sum(record["cpu_s"] for record in records))
 
 
-def observed(run: RunDirectory, verdict: Mapping[str, Any]) -> list[str]:
+def observed(run: RunDirectory, summary: RunSummary) -> list[str]:
     """Return the anomalies that the system does not document, each with its error line, and the logged exceptions."""
-    names = {symptom.key for symptom in symptoms_of(verdict) if not symptom.documented}
-    names |= {symptom.key.removeprefix(f"{THREAD_DIED} ") for symptom in logged_exceptions(run)}
-    if DIVERGED in names and (difference := odd_replica(verdict)):
+    signatures = [problem.signature for problem in summary.problems if not problem.documented]
+    names = {f"{signature.anomaly} {signature.error}".strip() for signature in signatures}
+    names |= {template_of(error.text) for error in logged_errors(read_logs(run))}
+    if DIVERGED in names and (difference := odd_replica(summary)):
         # A divergence ends the run, so the last episode has caused it.
-        kinds = {"crashes" if kind in CRASHES else kind for kind in last_faults(run, verdict)}
+        kinds = {"crashes" if kind in CRASHES else kind for kind in last_faults(run, summary)}
         names.add(f"{difference} after {' and '.join(sorted(kinds & {'crashes', 'maintenance'}))}")
     return sorted(names)
 
 
-def odd_replica(verdict: Mapping[str, Any]) -> str:
+def odd_replica(summary: RunSummary) -> str:
     """Return how the count in a diverged replica's digest compares with the majority's, or "" if none differs."""
-    reasons = " ".join(checker["reason"] for checker in verdict["checkers"])
+    reasons = " ".join(checker.reason for checker in summary.checkers)
     counts = sorted(map(int, re.findall(r"'(?:revision )?(\d+) (?:hash|znodes)", reasons)))
     if len(set(counts)) < 2:
         return ""
     return AHEAD if counts[-1] > statistics.median(counts) else BEHIND
 
 
-def last_faults(run: RunDirectory, verdict: Mapping[str, Any]) -> set[str]:
+def last_faults(run: RunDirectory, summary: RunSummary) -> set[str]:
     """Return the kinds of fault that were injected in the round that showed a divergence."""
     plan = Prepared.of(Trial.load(run.trial), with_workloads=False).plan
-    divergence = [symptom for symptom in symptoms_of(verdict) if symptom.name == DIVERGED]
-    (failure,) = failures_of(divergence[:1], plan, run.load_faults())
+    divergence = next(problem for problem in summary.problems if problem.signature.anomaly == DIVERGED)
+    failure = failure_of(divergence, plan, run.load_faults())
     return {event.fault for events in failure.events[-1:] for event in events}
 
 
@@ -164,11 +167,11 @@ def extend(results: Path, bug: Bug, method: str, seed: int, cpu_s: float, *, unt
 
     if not needs_more():
         return
-    for job, verdict in run_jobs(jobs(), Repeats(budget_s=math.inf), root):
-        record = {"series": series, "seed": job.seed, "cpu_s": verdict.get("cpu_s", 0), "validity": verdict["validity"]}
-        record |= {"faults": sum(verdict.get("faults", {}).get("bit", {}).values())}
-        record |= {"has_storms": had_storms(verdict)}
-        record |= {"symptoms": verdict.get("examination", []), "failure": verdict.get("reason", "")}
+    for job, finished in run_jobs(jobs(), Repeats(budget_s=math.inf), root):
+        summary = finished.summary
+        record = {"series": series, "seed": job.seed, "cpu_s": finished.cpu_s, "validity": summary.validity}
+        record |= {"faults": sum(summary.faults.bit.values()), "has_storms": had_storms(summary)}
+        record |= {"symptoms": finished.examination or [], "failure": "" if summary.was_checked else summary.reason}
         records.append(record)
         print(json.dumps(record), flush=True)
         with results.open("a") as file:

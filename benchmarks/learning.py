@@ -38,8 +38,8 @@ def result_of(trial: Trial, directory: Path) -> Result:
     stored = directory / f"{trial.seed}.pickle"
     if not stored.exists():
         shutil.rmtree(directory / f"seed-{trial.seed}", ignore_errors=True)
-        ((_, verdict),) = run_jobs([Job(trial, trial.seed, examine)], Repeats(runs=1), directory)
-        stored.write_bytes(pickle.dumps((verdict["cpu_s"], examination_of(verdict))))
+        ((_, finished),) = run_jobs([Job(trial, trial.seed, examine)], Repeats(runs=1), directory)
+        stored.write_bytes(pickle.dumps((finished.cpu_s, examination_of(finished))))
     return Result(*pickle.loads(stored.read_bytes()))
 
 

@@ -30,7 +30,8 @@ MAY_IMPORT = {
     "__main__": "cli.launcher",
     "cli": "scenario applications simtest harness checkers sim server",
     "cli.launcher": "cli.parser server harness.proxy",
-    "cli.zoo": "harness.environments.local harness.drivers.packages harness.drivers harness.trial",
+    "cli.zoo": "harness.environments.local harness.drivers.packages harness.drivers harness.trial "
+    "harness.output.report",
     "pytest_plugin": "scenario simtest.mutants harness checkers sim",
     "api": "harness checkers",
     "systems": "api",
@@ -95,7 +96,7 @@ MAY_IMPORT = {
     "harness.trial.runners.repeat": "harness checkers",
     "harness.trial.runners.dispatch": "harness.trial harness.environments.exact.trial "
     "harness.environments.simulated.trial harness.output.report harness.output.rundir",
-    "harness.trial.runners.shrink": "harness",
+    "harness.trial.runners.shrink": "harness checkers",
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
     "harness.workloads.program": "harness.cluster.node",
 }

@@ -94,5 +94,10 @@ def _anomaly(assertion: Assertion) -> Anomaly:
         name="assertion-failed",
         message=f"{who} {verb} the {assertion.kind} assertion {assertion.name!r}{where}{details[:300]}",
         node=assertion.node,
-        detail={"assertion": assertion.name, "location": assertion.location, "details": assertion.details},
+        detail={
+            "assertion": assertion.name,
+            "error": assertion.name,
+            "location": assertion.location,
+            "details": assertion.details,
+        },
     )

@@ -143,6 +143,7 @@ def _check_run(
     # Imported here because the workloads and drivers take longer to import than a small history takes to check.
     from seatrial.harness.output.report.console import Console
     from seatrial.harness.output.report.html import render
+    from seatrial.harness.output.report.summary import RunSummary
     from seatrial.harness.trial.judge.stored_run import as_check_result, check_run
     from seatrial.harness.trial.judge.verdict import amended
 
@@ -163,7 +164,7 @@ def _check_run(
         print(json_library.dumps(as_check_result(verdict, run)))
     else:
         Console(sys.stdout).verdict(verdict, verbose=verbose)
-    return EXIT_STATUS[verdict["validity"]]
+    return EXIT_STATUS[RunSummary.of(verdict).validity]
 
 
 def _scoped_checkers(run: RunDirectory, allow_code: bool) -> list[ScopedChecker]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json as json_library
 import shlex
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.junit import junit
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import amended, nearly_full, write_with_report
 from seatrial.harness.trial.live.phases import CouldNotRun
@@ -45,7 +46,7 @@ def run_command(
     junit_file: Path | None = None,
     lcov: Path | None = None,
     maps_coverage: bool = True,
-    then: Callable[[RunDirectory, Mapping[str, Json]], None] | None = None,
+    then: Callable[[RunDirectory, RunSummary], None] | None = None,
     page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
 ) -> int:
     """Run the trial, print the verdict, and return the exit status.
@@ -94,9 +95,10 @@ def run_command(
         print(json_library.dumps(verdict))
     else:
         Console(sys.stdout).verdict(verdict, verbose=verbose)
-    if then is not None and verdict["validity"] == "INVALID":
-        then(run, verdict)
-    return EXIT_STATUS[verdict["validity"]]
+    summary = RunSummary.of(verdict)
+    if then is not None and summary.is_invalid:
+        then(run, summary)
+    return EXIT_STATUS[summary.validity]
 
 
 def _with_coverage(verdict: dict[str, Json], trial: Trial, run: RunDirectory, lcov: Path | None) -> dict[str, Json]:

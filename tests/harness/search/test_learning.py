@@ -5,10 +5,12 @@ import pickle
 from dataclasses import replace
 
 import pytest
+from tests.harness.search.made_up import finished, problem
 
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination, Visit, examine
@@ -78,10 +80,7 @@ def test_storms_come_first_and_then_leave_most_of_the_time_to_short_rounds(space
     for _ in range(30):
         trial = schedule.next_trial()
         injected = dict.fromkeys((fault["kind"] for fault in trial.plan), 1)
-        campaign.add(
-            trial,
-            {"validity": "VALID", "run_directory": "gone", "replay": "", "cpu_s": 30, "faults": {"injected": injected}},
-        )
+        campaign.add(trial, finished(faults=injected, cpu_s=30))
         has_storms.append("storm" in injected)
     assert sum(has_storms[:10]) >= 7
     assert 11 <= sum(has_storms) <= 14
@@ -172,9 +171,7 @@ def test_blocks_belong_to_the_round_that_reached_them_and_a_failed_round_is_not_
     run.faults.write_text("".join(to_json(event) + "\n" for event in events))
     run.history.touch()
     Coverage(programs=[ProgramCoverage(hash="a", path="store", blocks=3, reached={1: -5, 2: 15, 3: 25})]).save(tmp_path)
-    validity = "INVALID" if anomalies else "VALID"
-    checker = {"validity": validity, "anomalies": [{"name": name, "message": ""} for name in anomalies]}
-    visits = examine(run, {"validity": validity, "checkers": [checker]}).visits
+    visits = examine(run, RunSummary(problems=tuple(map(problem, anomalies)))).visits
     assert [visit.reached for visit in visits] == [["a 1"], ["a 2"], ["a 3"]]
     assert [visit.round is not None for visit in visits] == repeatable
 

@@ -10,16 +10,11 @@ from seatrial.cli.parser import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.chains import STEP_WEIGHTS, Chains
-from seatrial.harness.faults.episodes import Episode, Setting
-from seatrial.harness.faults.plan import Choice, FaultPlan, PlannedFault
-from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.plan import Choice, FaultPlan
 from seatrial.harness.search.contention import NAME as CONTENTION
-from seatrial.harness.search.findings import Examination, Failure, logged_exceptions, symptoms_of
 from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.summary import format_summary
 from seatrial.harness.search.trials import LARGE_ROUNDS, ROUNDS, STORMS, Space, exact_obstacle
-from seatrial.harness.trial.judge.verdict import DOCUMENTED_FAILED
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -104,54 +99,6 @@ def test_bad_options_are_rejected(options, message, capsys):
     assert message in capsys.readouterr().err
 
 
-def add(campaign, root, *anomalies, faults=5, documented=(), **examined):
-    """Add a run with these anomalies, each a name or the log of a crash."""
-    directory = root / str(campaign.trials)
-    directory.mkdir()
-    found = [
-        {"name": "process-crashed" if " " in one else one, "message": "m", "detail": {"log_tail": one}}
-        for one in anomalies
-    ]
-    verdict = {
-        "validity": "INVALID" if found else "VALID",
-        "run_directory": str(directory),
-        "replay": f"replay {directory.name}",
-        "stats": {"ok": 1},
-        "faults": {"injected": {"kill": faults}, "bit": {"kill": faults}},
-        "checkers": [{"validity": "INVALID" if found else "VALID", "anomalies": found}],
-    }
-    rounds = [Episode(faults=[PlannedFault(at_us=0, duration_us=1, kind="kill", target=(1,))])] * faults
-    failures = [Failure(symptoms=[symptom], rounds=rounds) for symptom in symptoms_of(verdict)]
-    examination = Examination(failures=failures, documented=list(documented), **examined)
-    campaign.add(Trial(seed=campaign.trials), verdict | {"examination": examination})
-    return campaign.to_data()
-
-
-def test_crashes_are_grouped_by_their_errors_and_the_shortest_run_is_kept(tmp_path):
-    campaign = Campaign(kinds=["kill"])
-    add(campaign, tmp_path, "12:01 panic: index 7 is out of range")
-    add(campaign, tmp_path, "13:55 panic: index 912 is out of range", faults=2)
-    add(campaign, tmp_path, "panic: bad checksum \x1b[2J", "lost")
-    result = add(campaign, tmp_path, "lost", faults=9)
-    assert [finding["seeds"] for finding in result["findings"]] == [[2, 3], [0, 1], [2]]
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["1", "2"]
-    text = format_summary("store", result)
-    assert text.startswith("INVALID  store: 3 findings") and "\x1b" not in text
-
-
-def test_a_logged_programming_error_is_shown_and_kept_but_is_no_finding(tmp_path):
-    log = tmp_path / "logs/nodes/2/stderr.log"
-    log.parent.mkdir(parents=True)
-    log.write_text("java.io.EOFException\n    raise KeyError(key)\nConnectionResetError: 104\n")
-    run = RunDirectory(tmp_path / "logs")
-    assert logged_exceptions(run) == []
-    log.write_text("up\njava.lang.NullPointerException\nKeyError: 7\nKeyError: 8\n")
-    result = add(Campaign(kinds=["kill"]), tmp_path, exceptions=logged_exceptions(run))
-    assert [group["anomaly"] for group in result["exceptions"]] == ["NullPointerException", "KeyError"]
-    assert result["validity"] == "VALID" and (tmp_path / "0").exists()
-    assert "logged   NullPointerException (nodes/2/stderr.log:2)" in format_summary("store", result)
-
-
 def test_every_chain_is_a_valid_episode_of_the_requested_faults():
     for seed in range(60):
         rng = Rng(seed)
@@ -174,27 +121,6 @@ def test_chains_open_with_each_maintenance_operation_and_name_it():
     assert {fault.build().operation for fault in faults if fault.duration_us == 1} == {"compact", "flush"}
 
 
-def test_documented_behavior_is_skipped_but_does_not_earn_valid(tmp_path):
-    campaign = Campaign(kinds=["kill"])
-    assert add(campaign, tmp_path, documented=["by design"])["validity"] == "UNKNOWN"
-    assert add(campaign, tmp_path)["validity"] == "VALID"
-    checkers = [{"validity": "INVALID", "anomalies": [{"name": "lost", "message": "m"}]}]
-    for statement, permits in ("by design", True), (f"{DOCUMENTED_FAILED}: KeyError", False):
-        (symptom,) = symptoms_of(
-            {"checkers": checkers, "documented": [{"anomalies": ["lost"], "statement": statement}]}
-        )
-        assert bool(symptom.documented) == permits
-
-
-@pytest.mark.parametrize(
-    ("required", "run", "reason"),
-    [((), {"doubt": "stuck"}, "had no verdict"), (["pause"], {}, "no pause took"), ((), {"faults": 0}, "no fault")],
-)
-def test_a_search_that_tested_too_little_is_unknown(required, run, reason, tmp_path):
-    result = add(Campaign(kinds=["kill", "pause"], required=required), tmp_path, **run)
-    assert result["validity"] == "UNKNOWN" and reason in result["reason"]
-
-
 @pytest.fixture
 def engine():
     if exact_obstacle(Trial(), Driver(), has_named_faults=False):
@@ -211,7 +137,7 @@ def test_an_early_acknowledgement_is_found_shrunk_and_replayed(ledger, result_of
     finding = result["findings"][0]
     assert finding["anomaly"] in ("lost-write", "nonlinearizable")
     replayed = result_of("run", Path(finding["run_directory"]) / "trial.toml")
-    assert finding["message"] in [symptom.message for symptom in symptoms_of(replayed)]
+    assert finding["message"] in [problem["message"] for problem in replayed["problems"]]
     assert [one["validity"] for one in replayed["checkers"] if one["checker"] == "replay"] == ["VALID"]
 
 
@@ -240,4 +166,5 @@ def test_a_store_that_never_serves_again_is_a_finding_that_can_be_accepted(ledge
     stored = (tmp_path / result["findings_file"]).read_text()
     (tmp_path / "known.toml").write_text(stored.replace('accepted = ""', 'accepted = "a fix is planned"'))
     result = result_of("search", *options, "--findings", "known.toml")
-    assert (result["validity"], [one["accepted"] for one in result["accepted"]]) == ("VALID", ["a fix is planned"])
+    assert (result["validity"], [one["accepted"] for one in result["accepted"]]) == ("UNKNOWN", ["a fix is planned"])
+    assert "an accepted problem ended every trial with kill early" in result["reason"]

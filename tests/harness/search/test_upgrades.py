@@ -10,7 +10,6 @@ import pytest
 
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.upgrade_plans import with_upgrades
-from seatrial.harness.search.findings import symptoms_of
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -64,7 +63,9 @@ def test_a_newer_build_must_read_the_older_ones_data(newer, validity, ledger, re
     verdict = result_of("run", *ledger(newer), "--upgrade-from", "sound.toml", "--duration", "2s")
     assert verdict["validity"] == validity, verdict
     assert verdict["faults"]["bit"] == {"upgrade": newer != "sound"}
-    assert [symptom.name for symptom in symptoms_of(verdict)] == ["nonlinearizable"] * (newer == "hex")
+    assert [problem["signature"]["anomaly"] for problem in verdict["problems"]] == ["nonlinearizable"] * (
+        newer == "hex"
+    )
 
 
 @pytest.mark.slow
@@ -86,8 +87,8 @@ def test_after_a_downgrade_the_older_build_must_read_the_newer_ones_data(header,
     if validity == "VALID":
         assert verdict["faults"]["bit"] == {"upgrade": 5}
     else:
-        (symptom,) = symptoms_of(verdict)
-        assert symptom.name == "process-crashed" and "SyntaxError" in symptom.message
+        (problem,) = verdict["problems"]
+        assert problem["signature"]["anomaly"] == "process-crashed" and "SyntaxError" in problem["message"]
 
 
 @pytest.mark.slow

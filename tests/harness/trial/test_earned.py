@@ -9,7 +9,7 @@ from seatrial.checkers.registry import by_model
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.judge.checking import Checks
-from seatrial.harness.trial.judge.earned import Claims, check_assumptions, checkers_could_fail, excused_kinds
+from seatrial.harness.trial.judge.earned import Claims, assess, checkers_could_fail, excused_kinds
 from seatrial.harness.trial.judge.verdict import claims_of
 from seatrial.harness.trial.live.recovery import Recovery
 from seatrial.harness.trial.settings.model import Trial
@@ -18,6 +18,10 @@ from seatrial.history import FaultEvent, History, Op, OpType, Standstill
 
 SECOND = 1_000_000_000
 TRIAL = Trial(faults=("kill:leader", "pause"), workloads=("kv",), duration_s=20)
+
+
+def check_assumptions(*arguments):
+    return assess(*arguments).verdict
 
 
 def history(*operations):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.judge.verdict import document, fault_counts
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType
@@ -37,7 +38,9 @@ def test_the_document_takes_the_worst_verdict_and_says_how_to_replay(tmp_path: P
         Verdict(checker="c", validity=Validity.UNKNOWN, reason="too large"),
     ]
     run = RunDirectory(tmp_path)
-    whole = document(trial=TRIAL, run=run, verdicts=verdicts, evidence=evidence, started="2026-01-01")
+    whole = document(
+        trial=TRIAL, run=run, result=Result.of(verdicts, evidence.history), evidence=evidence, started="2026-01-01"
+    )
     assert whole["validity"] == "INVALID"
     assert whole["replay"] == TRIAL.command(run.trial)
     assert [c["validity"] for c in whole["checkers"]] == ["VALID", "INVALID", "UNKNOWN"]

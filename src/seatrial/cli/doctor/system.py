@@ -43,6 +43,7 @@ from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.live.probes import Probes
@@ -155,24 +156,24 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     name = f"a trial of {trial.duration_s:g} s without faults, with --env {trial.environment},"
     try:
         with closing(Console(sys.stderr, quiet=True)) as console:
-            verdict = run_in_environment(Prepared.of(trial), run, console, quiet=True)
+            summary = RunSummary.of(run_in_environment(Prepared.of(trial), run, console, quiet=True))
     except CouldNotRun as error:
         return [f"{name} could not run: {error}"]
-    if verdict["validity"] == "VALID":
-        report.add("trial", f"{name} is VALID ({verdict['stats']['ok']:,} acknowledged operations)")
+    if summary.validity == "VALID":
+        report.add("trial", f"{name} is VALID ({summary.acknowledged:,} acknowledged operations)")
         return []
     report.add("report", str(run.report))
-    deciding = [checker for checker in verdict["checkers"] if checker["validity"] == verdict["validity"]]
-    return [f"{name} is {verdict['validity']}: {_describe_cause(checker)}" for checker in deciding]
+    deciding = [checker for checker in summary.checkers if checker.validity == summary.validity]
+    return [f"{name} is {summary.validity}: {_describe_cause(checker)}" for checker in deciding]
 
 
-def _describe_cause(checker: Mapping[str, Any]) -> str:
+def _describe_cause(checker: CheckerSummary) -> str:
     """Return the first anomaly in a checker's verdict, or else its reason."""
-    if not checker["anomalies"]:
-        return str(checker["reason"])
-    anomaly = checker["anomalies"][0]
-    hint = f"; {WEAKER_LEVEL}" if anomaly["name"] == "nonlinearizable" else ""
-    return f"{anomaly['name']}: {anomaly['message']}{hint}"
+    if not checker.anomalies:
+        return checker.reason
+    anomaly = checker.anomalies[0]
+    hint = f"; {WEAKER_LEVEL}" if anomaly.name == "nonlinearizable" else ""
+    return f"{anomaly.name}: {anomaly.message}{hint}"
 
 
 def _try_namespaces(trial: Trial, directory: Path, problems: list[str], report: Report) -> list[str]:

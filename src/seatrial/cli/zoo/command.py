@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -27,6 +27,7 @@ from seatrial.cli.zoo.entry import KnownBug, by_name, entries
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers.packages.installer import CannotInstall, Packages, environment
 from seatrial.harness.environments.local.process import die_with_parent
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 
 TRIES: Final = 5  # the default maximum number of seeds
@@ -130,10 +131,8 @@ def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[
     )
     seconds = time.monotonic() - began
     try:
-        verdict: dict[str, Any] = json_library.loads(done.stdout)
+        summary = RunSummary.of(json_library.loads(done.stdout))
     except ValueError:
         return TimedTrial("UNKNOWN", done.stderr.strip()[-300:] or "no verdict", {}, seconds)
-    checkers = verdict.get("checkers", ())
-    found = {each["name"]: each["message"] for one in checkers for each in one["anomalies"]}
-    reasons = "; ".join(one["reason"] for one in checkers if one["validity"] == "UNKNOWN")
-    return TimedTrial(verdict["validity"], verdict.get("reason", reasons), found, seconds)
+    found = {anomaly.name: anomaly.message for checker in summary.checkers for anomaly in checker.anomalies}
+    return TimedTrial(summary.validity, summary.reason, found, seconds)

@@ -13,19 +13,11 @@ import msgspec
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.dead_threads import PROGRAMMING_ERROR
 from seatrial.text.terminal import without_colors
 
 LINES_MAX: Final = 50_000  # of one file
 TEMPLATE_WORDS: Final = 10
-# The errors of Java, Python, Go and Rust that no failure of the network or a disk should cause.
-PROGRAMMING_ERROR: Final = re.compile(
-    r"\b(?:(?:NullPointer|(?:Array|String)?IndexOutOfBounds|ConcurrentModification|ClassCast|NoSuchElement)Exception"
-    r"|(?:Assertion|Attribute|Index|Key|Type|UnboundLocal)Error)\b(?=:|$)|\bruntime error(?=: )"
-    r"|^(?:index out of bounds|called `Option::unwrap\(\)` on a `None` value|attempt to \w+ with overflow)"
-)
-# Python and Rust print the error after such a line, and after any indented frames. Java prints it in the line itself.
-THREAD_DIED: Final = re.compile(r"Exception in thread (?!\").*:$|thread '.*panicked at .*:$")
-JAVA_THREAD_DIED: Final = re.compile(r'Exception in thread ".*?" [\w.]+\.$')
 _WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
 
 
@@ -42,13 +34,12 @@ class LogLine(msgspec.Struct, frozen=True):
         return template_of(message_of(self.text))
 
 
-class ProgrammingError(msgspec.Struct, frozen=True):
-    """A logged error, such as a `NullPointerException`. `is_uncaught` is whether it ended its thread."""
+class LoggedError(msgspec.Struct, frozen=True):
+    """A programming error in a log, such as a `NullPointerException`. `place` names the log and the line."""
 
     name: str
     text: str
-    line: LogLine
-    is_uncaught: bool
+    place: str
 
 
 def template_of(line: str) -> str:
@@ -94,19 +85,8 @@ def first_of_each_template(lines: Sequence[LogLine]) -> dict[str, LogLine]:
     return first
 
 
-def programming_errors(lines: Sequence[LogLine]) -> Iterator[ProgrammingError]:
-    """Yield the programming errors, such as a null dereference, in consecutive log lines.
-
-    An error is uncaught if it has ended its thread. Java reports both in one line. Python and Rust first report the
-    thread's death, then any stack trace, and then the error.
-    """
-    is_dying = False  # whether the lines belong to the trace of a thread that has died
+def logged_errors(lines: Sequence[LogLine]) -> Iterator[LoggedError]:
+    """Yield the programming errors, such as a null dereference, that log lines report."""
     for line in lines:
         if found := PROGRAMMING_ERROR.search(line.text):
-            prefix = line.text[: found.start()]
-            ends_trace = is_dying and not prefix
-            is_uncaught = ends_trace or bool(JAVA_THREAD_DIED.match(prefix))
-            message = line.text[found.start() :].strip()
-            yield ProgrammingError(found.group(), message[:LINE_MAX], line, is_uncaught)
-        is_in_trace = line.text.startswith((" ", "Traceback ("))
-        is_dying = bool(THREAD_DIED.match(line.text)) or (is_dying and is_in_trace)
+            yield LoggedError(found.group(), line.text[found.start() :].strip()[:LINE_MAX], line.place)

@@ -6,20 +6,21 @@ A storm draws its faults again in each execution, so a candidate repeats it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
+from seatrial.checkers.problems import Harm
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.episodes import Episode, beyond_budget
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.search.findings import Failure, Harm
+from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import LogLine
 from seatrial.harness.search.rounds import is_upgrade
 from seatrial.history import FaultEvent
@@ -125,7 +126,7 @@ def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
     rules = [rule for fault in last_round.faults for rule in reactions_of(fault)]
     rule_by_fault = {by_name(rule["kind"]).name: rule for rule in rules}
     injections = [event for event in events_of_last_round if event.fault in rule_by_fault]
-    suspects = _suspects(injections, failure.symptom.harm, line)
+    suspects = _suspects(injections, failure.problem.signature.harm, line)
     upgrades = [episode for episode in failure.rounds if is_upgrade(episode)]
     return [[*upgrades, _single_fault(rule_by_fault[fault], targets)] for fault, targets in suspects]
 
@@ -162,6 +163,22 @@ def _single_fault(rule: Mapping[str, Any], targets: tuple[int, ...]) -> Episode:
         settings=rule.get("settings", {}),
     )
     return Episode(name="single fault", faults=[beyond_budget(fault)])
+
+
+def without_kinds(rounds: Rounds, kinds: Collection[str]) -> list[Episode]:
+    """Return the rounds without any fault of these kinds, also in their storms."""
+    remaining = []
+    for episode in rounds:
+        faults = [rest for fault in episode.faults for rest in _without_kinds(fault, kinds)]
+        remaining += [replace(episode, faults=faults)] if faults else []
+    return remaining
+
+
+def _without_kinds(fault: PlannedFault, kinds: Collection[str]) -> list[PlannedFault]:
+    if not reactions_of(fault):
+        return [] if by_name(fault.kind).name in kinds else [fault]
+    rules = [rule for rule in reactions_of(fault) if by_name(rule["kind"]).name not in kinds]
+    return [with_reactions(fault, rules)] if rules else []
 
 
 def is_short(rounds: Rounds) -> bool:

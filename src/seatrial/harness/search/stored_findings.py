@@ -5,19 +5,24 @@ Invariant: a search writes every entry that it has read, so its file can replace
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from enum import Enum, auto
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 from msgspec import structs
 
+from seatrial.checkers.problems import Harm, Signature
+from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
 from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search.causes import IDENTIFYING_LINES_MAX, Cause
+from seatrial.harness.search.findings import Failure
+from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.search.rounds import is_upgrade, plan_of, rounds_of
-from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, is_short
+from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, has_storm, is_short
 from seatrial.harness.search.trials import with_plan
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -26,8 +31,56 @@ from seatrial.inputs.structs import parse_struct
 
 FORMAT: Final = 1
 OTHER_SEEDS: Final = 2
+LOG_LINES_MAX: Final = 4
 ALWAYS_STORED: Final = ("nodes", "workloads", "seed")
 HEADER: Final = b"# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
+
+
+class Cover(Enum):
+    """Whether an accepted entry covers a failure."""
+
+    CERTAIN = auto()
+    POSSIBLE = auto()  # The signature is weak, and the failure had other faults beside those of the entry.
+    NONE = auto()
+
+
+class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The signature of a finding, and the circumstances of its smallest run.
+
+    Attributes:
+        anomaly: Release 0.5.0 stored neither this nor `place`, and only the first words of `error`.
+        faults: The kinds of fault.
+        held: The patterns of the calls at which threads were held.
+        log: The templates of the first log lines that passing runs lack.
+        is_minimal: Whether the failure was seen to need each fault.
+        in_storm: Whether a storm showed it.
+    """
+
+    harm: Harm
+    anomaly: str = ""
+    error: str = ""
+    place: str = ""
+    faults: tuple[str, ...] = ()
+    held: tuple[str, ...] = ()
+    log: tuple[str, ...] = ()
+    is_minimal: bool = False
+    in_storm: bool = False
+
+    @classmethod
+    def of(cls, failure: Failure, routine: Collection[str], *, is_minimal: bool) -> Cause:
+        """Describe a failure. `routine` holds the templates of the log lines of passing runs."""
+        signature = failure.problem.signature
+        return cls(
+            harm=signature.harm,
+            anomaly=signature.anomaly,
+            error=signature.error,
+            place=signature.place,
+            faults=failure.kinds,
+            held=tuple(sorted({pattern_of(event.held_call) for event in failure.faults if event.held_call})),
+            log=tuple(template for template in failure.lines if template not in routine)[:LOG_LINES_MAX],
+            is_minimal=is_minimal,
+            in_storm=has_storm(failure.rounds[-1:]),
+        )
 
 
 class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -46,9 +99,36 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         differing = {
             name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED
         }
-        # One line beyond the limit is kept, so that a log with too many unusual lines is still recognized as such.
-        log = cause.log[: IDENTIFYING_LINES_MAX + 1]
-        return cls(title=title, cause=structs.replace(cause, log=log), trial=differing)
+        return cls(title=title, cause=cause, trial=differing)
+
+    @property
+    def signature(self) -> Signature:
+        """The stored signature. In a file of release 0.5.0, only the title names the anomaly."""
+        anomaly = self.cause.anomaly or re.split(r" after |[:,(]", self.title)[0].strip()
+        return Signature(anomaly, self.cause.error, self.cause.place)
+
+    def has_signature(self, signature: Signature) -> bool:
+        """Return whether this entry describes a problem with the signature, as far as its release stored that."""
+        stored = self.signature
+        if self.cause.anomaly or stored.anomaly != signature.anomaly:
+            return stored == signature
+        if stored.error:
+            return stored.error == template_of(signature.error)
+        # An entry without an error is not about a crash that logs one.
+        return signature.harm is not Harm.CRASH or not COMPLAINT.search(signature.error)
+
+    def cover(self, signature: Signature, kinds: Collection[str]) -> Cover:
+        """Return whether the user has accepted, by this entry, a problem that followed these kinds of fault."""
+        if not (self.accepted and self.has_signature(signature)):
+            return Cover.NONE
+        seen, accepted = set(kinds), set(self.cause.faults)
+        if not self.signature.is_weak or seen == accepted:
+            return Cover.CERTAIN
+        if self.cause.is_minimal:  # The accepted bug needs each of its faults.
+            return Cover.POSSIBLE if seen > accepted else Cover.NONE
+        if accepted and seen.isdisjoint(accepted):
+            return Cover.NONE
+        return Cover.CERTAIN if seen < accepted else Cover.POSSIBLE
 
     def trials(self, base: Trial) -> Iterator[Trial]:
         """Yield the finding's trial, and then the same rounds with other seeds. Raises ValueError.

@@ -7,8 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from seatrial.harness.output.report.junit import junit
-from seatrial.harness.search.campaign import SITUATIONS
-from seatrial.harness.search.causes import story_lines
+from seatrial.harness.search.story import story_lines
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
 
@@ -17,17 +16,23 @@ LABEL_WIDTH: Final = 9
 MESSAGE_CHARACTERS: Final = 360
 
 
-def format_progress(result: Mapping[str, Any]) -> str:
-    situations = sum(result["situations"].values())
-    return (
-        f"{result['cpu_s']:6.0f} CPU s  {plural(result['rounds'], 'round')}  {situations:,} situations "
-        f"(last new one {result['cpu_s_since_new_situation']:.0f} s ago)  {plural(len(result['findings']), 'finding')}"
-    )
+def format_progress(result: Mapping[str, Any], left_s: float | None) -> str:
+    """Return one line on a search in progress. `left_s` is the rest of its budget, if it has one."""
+    parts = [] if left_s is None else [f"{max(0, left_s):.0f} s left"]
+    parts += [plural(result["trials"], "trial")]
+    parts += [plural(result["elections"], "election")] if result["elections"] else []
+    parts += [plural(len(result["findings"]), "finding")]
+    return ", ".join([*parts, f"last {_novelty(result)} {result['cpu_s_since_new_situation']:.0f} CPU s ago"])
+
+
+def _novelty(result: Mapping[str, Any]) -> str:
+    """Name what a search can see to be new. Without coverage, that is a log message or a combination of faults."""
+    return "new code or behavior" if result["situations"]["code"] else "new behavior"
 
 
 def format_summary(system: str, result: Mapping[str, Any]) -> str:
     found = plural(len(result["findings"]), "finding")
-    effort = f"{plural(result['rounds'], 'round')} of {plural(result['trials'], 'trial')}"
+    effort = plural(result["trials"], "trial")
     lines = [f"{result['validity']}  {printable(system)}: {found} in {effort} ({result['cpu_s']:.0f} CPU s)"]
     if result["reason"]:
         lines.append(_row("note", result["reason"]))
@@ -51,7 +56,7 @@ def format_junit(result: Mapping[str, Any]) -> bytes:
     """Return a test case for each finding, and one for the search itself. An accepted finding is skipped."""
     # Each case has the form of a checker's entry in verdict.json, because `junit` formats those.
     cases: list[dict[str, Any]] = []
-    for finding in result["findings"]:
+    for finding in (one for first in result["findings"] for one in (first, *first["related"])):
         story = [
             {"name": finding["anomaly"], "message": finding["message"]},
             {"name": "story", "message": "\n".join(finding["story"])},
@@ -71,14 +76,17 @@ def format_junit(result: Mapping[str, Any]) -> bytes:
 
 def _finding(finding: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines that present one finding on the console."""
-    also = f" (also {', '.join(finding['also'])})" if finding["also"] else ""
     yield ""
     known = "" if finding["is_new"] else ", as in an earlier search"
-    yield _row("finding", finding["title"] + also + known)
+    yield _row("finding", finding["title"] + known)
     yield from (" " * LABEL_WIDTH + printable(line) for line in story_lines(finding["story"]))
     yield from _example(finding)
     if finding["debug"]:
         yield "debug".ljust(LABEL_WIDTH) + printable(finding["debug"])
+    for other in finding["related"]:
+        yield _row("also", f"{other['title']}: {other['message']}")
+        if other["replay"] != finding["replay"]:
+            yield " " * LABEL_WIDTH + printable(other["replay"])
 
 
 def _group(label: str, text: str, group: Mapping[str, Any]) -> Iterator[str]:
@@ -99,9 +107,9 @@ def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
     if untested := [kind for kind, count in result["faults"].items() if not count]:
         yield _row("untested", ", ".join(untested))
     if result["nodes"]:
-        reached = [f"{count:,} {SITUATIONS[kind]}" for kind, count in result["situations"].items() if count]
-        reached.append(f"{result['operations']:,} acknowledged operations")
-        yield _row("covered", f"{', '.join(reached)}; nodes: {', '.join(map(str, result['nodes']))}")
+        yield from _effort(result)
+    for omission in result["not_tested"]:
+        yield _row("omitted", omission)
     if result.get("varied_trials"):
         kept = plural(result["kept_rounds"], "round")
         yield _row(
@@ -118,6 +126,21 @@ def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
     for label, key in (("report", "report"), ("keep", "findings_file")):
         if result.get(key):
             yield label.ljust(LABEL_WIDTH) + printable(result[key])
+
+
+def _effort(result: Mapping[str, Any]) -> Iterator[str]:
+    """Yield how much the search tried, and whether more time would reach more."""
+    tried = [plural(sum(result["faults"].values()), "fault")]
+    tried += [plural(result["elections"], "election")] if result["elections"] else []
+    tried += [plural(result["operations"], "acknowledged operation")]
+    sizes = ", ".join(map(str, result["nodes"]))
+    yield _row("tried", f"{', '.join(tried)}; {result['passed']:,} of the trials passed; nodes: {sizes}")
+    if result["findings"]:
+        return
+    if result["is_still_gaining"]:
+        yield _row("depth", f"the search was still reaching {_novelty(result)}, so a longer one will test more")
+    else:
+        yield _row("depth", f"no {_novelty(result)} in the last {result['cpu_s_since_new_situation']:.0f} CPU s")
 
 
 def _row(label: str, text: str) -> str:

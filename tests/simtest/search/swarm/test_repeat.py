@@ -13,6 +13,8 @@ import pytest
 
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import _at_home
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -111,6 +113,9 @@ def test_nonsense_is_refused_before_the_first_run(words, said, tmp_path, capsys)
 def test_a_seed_is_replayed_from_its_own_trial_file_if_that_was_kept(environment, tmp_path):
     plan = ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": "one"},) if environment == "local" else ()
     trial = Trial(environment=environment, plan=plan)
-    kept = _at_home(trial, 4, tmp_path, {}, {"trial.toml": b""})
-    assert kept["replay"] == f"seatrial run {tmp_path}/seed-4/trial.toml"
-    assert _at_home(trial, 5, tmp_path, {}, {})["replay"] == f"seatrial run {tmp_path}/trial.toml --seed 5"
+    kept = _at_home(trial, 4, tmp_path, Finished(RunSummary()), {"trial.toml": b""}).summary
+    assert kept.replay == f"seatrial run {tmp_path}/seed-4/trial.toml"
+    assert (
+        _at_home(trial, 5, tmp_path, Finished(RunSummary()), {}).summary.replay
+        == f"seatrial run {tmp_path}/trial.toml --seed 5"
+    )

@@ -11,10 +11,10 @@ from typing import Final
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Verdict
+from seatrial.checkers.problems import LOSSES
 from seatrial.checkers.txn.ops import identity
 from seatrial.history import History, Op, OpType
 
-LOST: Final = frozenset({"lost", "lost-write", "lost-effect", "lost-transaction"})
 DUPLICATED: Final = frozenset({"duplicate", "duplicated"})
 STALE: Final = frozenset({"stale-read", "read-your-writes", "monotonic-reads"})
 # These are stale reads if their last operation only reads.
@@ -124,7 +124,7 @@ def _behind(anomaly: Anomaly, operations: Mapping[int, Affected]) -> Iterator[tu
     cited.sort(key=lambda one: one.response.index)
     writes = [one for one in cited if one.is_acknowledged_write]
     names = {anomaly.name, anomaly.detail.get("kind")}
-    if anomaly.name in LOST:
+    if anomaly.name in LOSSES:
         for write in writes if _acknowledgements(anomaly) else writes[:1]:
             yield Fate.LOST, write
     elif anomaly.name in DUPLICATED and access_of(cited[0].request) == "write":

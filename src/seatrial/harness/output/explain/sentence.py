@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.problems import LOSSES
 from seatrial.harness.faults.base import node_names
-from seatrial.harness.output.explain.affected import LOST, Affected, AffectedOperations, Fate, affected_groups
+from seatrial.harness.output.explain.affected import Affected, AffectedOperations, Fate, affected_groups
 from seatrial.harness.output.explain.patterns import ENCLOSED_SHARE, pattern_of
 from seatrial.harness.output.explain.roles import DEPOSED, Roles
 from seatrial.harness.output.explain.stale_reads import common_node
@@ -40,7 +41,7 @@ def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultSpan]
     patterns = [(group, linked) for group, linked in patterns if linked]
     patterns.sort(key=lambda pattern: _strength(pattern[1]))
     strongest = {group.anomaly: (group, linked) for group, linked in patterns}
-    if LOST.isdisjoint(strongest) and (of_node := _of_common_node(verdict, evidence, spans)):
+    if LOSSES.isdisjoint(strongest) and (of_node := _of_common_node(verdict, evidence, spans)):
         strongest.pop(of_node.anomaly, None)
         yield of_node
     for group, linked in strongest.values():

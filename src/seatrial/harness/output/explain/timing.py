@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence
+from seatrial.checkers.problems import LOSSES
 from seatrial.fault_traits import Trait
-from seatrial.harness.output.explain.affected import LOST, Affected, Fate
+from seatrial.harness.output.explain.affected import Affected, Fate
 from seatrial.history import FaultEvent, Json
 
 NEAR_NS: Final = 5_000_000_000
@@ -124,6 +125,35 @@ def _link_of_write(write: Affected, active: Sequence[FaultSpan], spans: Sequence
 
 def kinds_at(anomaly: Anomaly, evidence: Evidence) -> set[str]:
     """Return the kinds of the faults that occurred at the time of an anomaly. An anomaly without a time has none."""
+    spans = spans_of(evidence.faults)
+    interval = _interval_of(anomaly, evidence, spans)
+    if interval is None:
+        return set()
+    begin_ns, end_ns = interval
+    kinds = {span.kind for span in spans if span.overlaps(begin_ns, end_ns)}
+    recent = [span for span in spans if span.overlaps(begin_ns - AFTERMATH_NS, begin_ns)]
+    outages = [span for span in recent if span.injected.has(Trait.OUTAGE)]
+    for span in (*recent[-1:], *outages[-1:]):
+        # A power failure cannot discard later writes, so its aftermath is that of a kill.
+        kinds.add("kill" if span.is_power_failure else span.kind)
+    return kinds
+
+
+def crashes_within(anomaly: Anomaly, evidence: Evidence) -> set[str]:
+    """Return the kinds of the crashes that began between the operations of an anomaly.
+
+    Such a crash can have lost a write by itself, whichever other faults came before or after it.
+    """
+    spans = spans_of(evidence.faults)
+    interval = _interval_of(anomaly, evidence, spans)
+    if interval is None:
+        return set()
+    begin_ns, end_ns = interval
+    return {span.kind for span in spans if span.is_crash and begin_ns <= span.begin_ns <= end_ns}
+
+
+def _interval_of(anomaly: Anomaly, evidence: Evidence, spans: Sequence[FaultSpan]) -> tuple[float, float] | None:
+    """Return the interval in which a fault can have caused an anomaly, or None if it has no time."""
     if "first_ns" in anomaly.detail:
         times = [anomaly.detail["first_ns"], anomaly.detail["last_ns"]]
     else:
@@ -132,13 +162,11 @@ def kinds_at(anomaly: Anomaly, evidence: Evidence) -> set[str]:
     if not times and anomaly.time_ns is not None:
         times = [anomaly.time_ns]
     if not times:
-        return set()
-    begin_ns, end_ns = min(times), max(times)
-    if anomaly.name in LOST:  # The loss follows the acknowledgement. The read that shows it may be much later.
-        end_ns = anomaly.detail.get("last_ns", begin_ns) + NEAR_NS
-    spans = spans_of(evidence.faults)
-    kinds = {span.kind for span in spans if span.overlaps(begin_ns, end_ns)}
-    recent = [span for span in spans if span.overlaps(begin_ns - AFTERMATH_NS, begin_ns)]
-    if recent:  # A power failure cannot discard later writes, so its aftermath is that of a kill.
-        kinds.add("kill" if recent[-1].is_power_failure else recent[-1].kind)
-    return kinds
+        return None
+    if anomaly.name not in LOSSES:
+        return min(times), max(times)
+    # The loss follows the acknowledgement soon, or as soon as the faults that keep the clients from writing again end.
+    # The read that shows it may be much later.
+    acknowledged_ns = anomaly.detail.get("last_ns", min(times))
+    soon = [span.end_ns for span in spans if span.overlaps(acknowledged_ns, acknowledged_ns + NEAR_NS)]
+    return min(times), max([acknowledged_ns, *soon]) + NEAR_NS

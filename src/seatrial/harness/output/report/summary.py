@@ -6,11 +6,13 @@ Invariant: fields that another version added or omitted are tolerated. A missing
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
 from seatrial.checkers import verdict_text
+from seatrial.checkers.problems import THREAD_DIED, Doubt, DoubtKind, Omission, Problem
 from seatrial.history import Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.wording import plural as plural
@@ -193,6 +195,9 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     workloads: tuple[str, ...] = ()
     stats: dict[str, Json] = {}
     checkers: tuple[CheckerSummary, ...] = ()
+    problems: tuple[Problem, ...] = ()
+    doubts: tuple[Doubt, ...] = ()
+    not_tested: tuple[Omission, ...] = ()
     faults: FaultCounts = FaultCounts()
     assumptions: tuple[str, ...] = ()
     versions: dict[str, str] = {}
@@ -205,6 +210,42 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     source_coverage: CoverageSummary | None = None  # The key `coverage` belongs to explorations.
     report_errors: tuple[str, ...] = ()  # the explanations and reports that could not be produced
     inevitable_ns: tuple[int, int] | None = None  # the interval in which the failure became inevitable
+
+    @classmethod
+    def of(cls, verdict: Mapping[str, Json]) -> RunSummary:
+        """Read the JSON object of verdict.json, or that of a command which ended without a verdict."""
+        if "checkers" not in verdict:
+            return cls.not_run(verdict["reason"])
+        return msgspec.convert(verdict, cls, strict=False)
+
+    @classmethod
+    def not_run(cls, reason: str) -> RunSummary:
+        """Return the summary of a run that ended before it could be checked."""
+        return cls(validity="UNKNOWN", doubts=(Doubt(DoubtKind.NOT_RUN, reason),))
+
+    @property
+    def is_invalid(self) -> bool:
+        return self.validity == "INVALID"
+
+    @property
+    def acknowledged(self) -> int:
+        """The number of operations that succeeded."""
+        return int(self.stats.get("ok", 0))
+
+    @property
+    def was_checked(self) -> bool:
+        return not any(doubt.kind is DoubtKind.NOT_RUN for doubt in self.doubts)
+
+    @property
+    def reason(self) -> str:
+        """The doubts as one text."""
+        return "; ".join(doubt.text for doubt in self.doubts)
+
+    @property
+    def dead_threads(self) -> list[str]:
+        """A sentence for each kind of thread that died, which affects the verdict of a search only."""
+        deaths = [problem for problem in self.problems if problem.signature.anomaly == THREAD_DIED]
+        return [f"{death.describe()}; `seatrial search` fails on this" for death in deaths]
 
     @property
     def tested(self) -> str:

@@ -6,7 +6,7 @@ Invariant: a failure that the host caused, such as a full disk or an external si
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from seatrial.checkers.assertions import Assertions
@@ -17,18 +17,19 @@ from seatrial.checkers.invariants import Bank
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.multi_register import MultiRegister
 from seatrial.checkers.linear.string_kv import StringKv
+from seatrial.checkers.problems import NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Problem, Signature
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.trial.judge.cross_check import (
-    assisted_recovery,
+    causes_of_harness_outages,
     discount_harness_outages,
     find_contradictions,
     find_failed_undos,
 )
-from seatrial.harness.trial.judge.earned import Claims, check_assumptions
-from seatrial.harness.trial.judge.failover import untested_failover
+from seatrial.harness.trial.judge.earned import Assessment, Claims, assess
+from seatrial.harness.trial.judge.result import Result, identity_of_crash
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
 from seatrial.harness.trial.live.convergence import with_wait_named
 from seatrial.harness.workloads.base import Workload
@@ -79,17 +80,6 @@ class Checks:
         return list(judge(RunRecord(evidence), self).verdicts)
 
 
-@dataclass(frozen=True, slots=True)
-class Result:
-    """The verdict of each check of a run."""
-
-    verdicts: Sequence[Verdict]
-
-    @property
-    def validity(self) -> Validity:
-        return merge(self.verdicts)
-
-
 def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
@@ -99,13 +89,50 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     verdicts = discount_harness_outages(verdicts, evidence)
     if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
         verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
-    unproven_stores = _unproven_stores(checks.history, history_verdicts)
-    if assumptions_verdict := _verdict_of_assumptions(record, unproven_stores):
-        verdicts.append(assumptions_verdict)
+    assessment = _assess(record, _unproven_stores(checks.history, history_verdicts))
+    if assessment is not None and (observed.claims is not None or assessment.doubts):
+        verdicts.append(assessment.verdict)
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
-    return Result(observed.environment.departures.review(verdicts))
+    return _result_of(observed.environment.departures.review(verdicts), assessment, record)
+
+
+def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, record: RunRecord) -> Result:
+    """Add the problems that no checker reports, and replace the verdict on the conditions by its separate doubts."""
+    result = Result.of(verdicts, record.evidence.history)
+    problems, doubts = result.problems, list(result.doubts)
+    if assessment is not None and assessment.doubts:
+        doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason))
+        doubts = [*assessment.doubts, *doubts]
+    departures = record.observed.environment.departures
+    for problem in (*_separate_deaths(record, problems), *_outage(record, problems, doubts)):
+        if departures.refused:
+            doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}"))
+        else:
+            problems.setdefault(problem.signature, problem)
+    return Result(verdicts, problems, doubts, assessment.not_tested if assessment else ())
+
+
+def _separate_deaths(record: RunRecord, problems: Collection[Signature]) -> Iterator[Problem]:
+    """Yield the dead threads, except those whose error is also that of their process's crash."""
+    errors_of_crashes = [signature.error for signature in problems if signature.anomaly == PROCESS_CRASHED]
+    for death in record.observed.dead_threads:
+        if not any(death.signature.error in error for error in errors_of_crashes):
+            yield death
+
+
+def _outage(record: RunRecord, problems: Collection[Signature], doubts: Sequence[Doubt]) -> Iterator[Problem]:
+    """Yield a problem if the healed cluster never served again, unless a crash, the host or the harness explains it."""
+    observed = record.observed
+    if observed.claims is None or not observed.claims.outage:
+        return
+    if observed.host_warning or causes_of_harness_outages(record.evidence):
+        return
+    if any(doubt.kind is DoubtKind.HOST for doubt in doubts):
+        return
+    if not any(signature.anomaly == PROCESS_CRASHED for signature in problems):
+        yield Problem(signature=Signature(NO_RECOVERY), message=observed.claims.outage)
 
 
 def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
@@ -135,26 +162,17 @@ def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -
     return stores
 
 
-def _verdict_of_assumptions(record: RunRecord, unproven_stores: Mapping[str, str]) -> Verdict | None:
-    """Return the verdict on whether the run tested enough to be VALID, for example that its faults took effect.
-
-    A record with `claims` (the things that the run set out to test) always gets a verdict. Any other record gets None
-    unless there is a problem.
+def _assess(record: RunRecord, unproven_stores: Mapping[str, str]) -> Assessment | None:
+    """Return whether the run tested enough to be VALID, or None if it claims nothing and nothing is amiss.
 
     Args:
         unproven_stores: The key prefix of each workload that has yet to show that it stored anything, by its name.
     """
     evidence, claims = record.evidence, record.observed.claims
-    problems = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
-    has_something_to_judge = claims is not None or unproven_stores or problems or unparsable_reads(evidence.history)
-    if not has_something_to_judge:
+    unfinished = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
+    if claims is None and not (unproven_stores or unfinished or unparsable_reads(evidence.history)):
         return None
-    remarks = [text for text in (untested_failover(evidence), assisted_recovery(evidence)) if text]
-    claims_to_check = replace(claims or Claims(), stores=unproven_stores)
-    verdict = check_assumptions(claims_to_check, evidence, unfinished=problems, remarks=remarks)
-    if claims is None and verdict.validity is Validity.VALID:
-        return None
-    return verdict
+    return assess(replace(claims or Claims(), stores=unproven_stores), evidence, unfinished)
 
 
 def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> list[Checker]:
@@ -193,14 +211,15 @@ def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:
     An exit that the host caused, for example through a full disk, gives UNKNOWN instead.
     """
     causes = [cause_outside(exit) for exit in exits]
-    anomalies = tuple(
-        Anomaly(name="process-crashed", message=exit.summary, detail={"log_tail": exit.log_tail})
-        for exit, cause in zip(exits, causes, strict=True)
-        if cause is None
-    )
+    anomalies = tuple(_anomaly_of(exit) for exit, cause in zip(exits, causes, strict=True) if cause is None)
     reason = "; ".join(cause for cause in causes if cause is not None)
     validity = Validity.INVALID if anomalies else Validity.UNKNOWN if reason else Validity.VALID
     return Verdict(checker=PROCESSES, validity=validity, anomalies=anomalies, reason=reason)
+
+
+def _anomaly_of(crash: NodeExited) -> Anomaly:
+    detail = {"log_tail": crash.log_tail, **identity_of_crash(crash)}
+    return Anomaly(name=PROCESS_CRASHED, message=crash.summary, node=crash.node, detail=detail)
 
 
 def cause_outside(exit: NodeExited) -> str | None:

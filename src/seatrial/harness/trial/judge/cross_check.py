@@ -81,18 +81,23 @@ def assisted_recovery(evidence: Evidence) -> str | None:
     return f"recovery was tested only with a restart, which the driver requests, after: {', '.join(sorted(kinds))}"
 
 
-def discount_harness_outages(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:
-    """Return the verdicts, with an outage or a stuck replica changed to UNKNOWN if the harness may have caused it.
+def causes_of_harness_outages(evidence: Evidence) -> list[str]:
+    """Return the ways in which the harness may have kept the cluster from serving.
 
     That can happen if a fault could not be undone. It can also happen during a clock fault: a node may compute a
     deadline from its skewed clock and pass it to the kernel, whose clock is not skewed. The node then waits too long.
     """
-    causes = find_failed_undos(evidence) + [
+    return find_failed_undos(evidence) + [
         f"during the fault '{event.description}', a thread passed a deadline from the skewed clock to the kernel, "
         "whose own clock is not skewed, and so waited too long"
         for event in evidence.faults
         if (event.evidence or {}).get("deadlines_distorted")
     ]
+
+
+def discount_harness_outages(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:
+    """Return the verdicts, with an outage or a stuck replica changed to UNKNOWN if the harness may have caused it."""
+    causes = causes_of_harness_outages(evidence)
     if not causes:
         return list(verdicts)
     reason = f"the outage may have been caused by the harness: {causes[0]}"

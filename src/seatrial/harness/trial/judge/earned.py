@@ -12,8 +12,11 @@ from typing import Final
 
 from seatrial.checkers.access import access_of, is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.checkers.problems import Doubt, DoubtKind, Omission
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
+from seatrial.harness.trial.judge.cross_check import assisted_recovery
+from seatrial.harness.trial.judge.failover import untested_failover
 from seatrial.harness.trial.judge.fault_effects import missing_effect, objection_to
 from seatrial.harness.trial.judge.idleness import Idleness
 from seatrial.harness.trial.live.recovery import LONGER_WAIT, Recovery
@@ -22,8 +25,6 @@ from seatrial.history import FaultEvent, Json, Op, OpType, Standstill, StatusSam
 from seatrial.text.wording import plural
 
 ASSUMPTIONS: Final = "assumptions"
-NO_RECOVERY: Final = "no-recovery"  # the name of `Claims.outage` in explanations and in the findings of a search
-OTHER_REASONS: Final = "other_reasons"  # a key of its statistics, if a fault had no effect
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
 READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the audit's statistics
@@ -198,60 +199,60 @@ def _describe_stalls(stalled_ns: Counter[str | None], end_ns: int) -> str:
     return f"the harness was suspended or starved of CPU {time}: use a lower --rate or a less busy host"
 
 
-RULES: Final[Sequence[Callable[[Claims, Evidence], Iterator[str]]]] = (
-    faults_took_effect,
-    network_was_covered,
-    system_recovered,
-    writes_were_applied,
-    checkers_could_fail,
-    responses_were_understood,
-    harness_kept_up,
-)
+RULES: Final[Mapping[Callable[[Claims, Evidence], Iterator[str]], DoubtKind]] = {
+    faults_took_effect: DoubtKind.FAULT_WITHOUT_EFFECT,
+    network_was_covered: DoubtKind.CONDITION,
+    system_recovered: DoubtKind.CONDITION,
+    writes_were_applied: DoubtKind.CONDITION,
+    checkers_could_fail: DoubtKind.CONDITION,
+    responses_were_understood: DoubtKind.CONDITION,
+    harness_kept_up: DoubtKind.HOST,
+}
 
 
-def check_assumptions(
-    claims: Claims, evidence: Evidence, unfinished: Sequence[str] = (), remarks: Sequence[str] = ()
-) -> Verdict:
-    """Return UNKNOWN if the run is incomplete for one of the reasons in `unfinished`, or breaks one of the `RULES`."""
+@dataclass(frozen=True, slots=True)
+class Assessment:
+    """Whether a run tested enough to be VALID, and what it omitted."""
+
+    doubts: Sequence[Doubt]
+    not_tested: Sequence[Omission]
+    stats: Mapping[str, int]
+
+    @property
+    def verdict(self) -> Verdict:
+        reasons = [doubt.text for doubt in self.doubts] or [omission.text for omission in self.not_tested]
+        validity = Validity.UNKNOWN if self.doubts else Validity.VALID
+        return Verdict(checker=ASSUMPTIONS, validity=validity, reason="; ".join(reasons), stats=self.stats)
+
+
+def assess(claims: Claims, evidence: Evidence, unfinished: Sequence[str] = ()) -> Assessment:
+    """Apply the `RULES` to a run. `unfinished` holds the reasons why it is incomplete, if it is."""
     acknowledged = sum(op.type is OpType.OK for op in evidence.history)
-    missing = {rule: list(rule(claims, evidence)) for rule in RULES}
-    if missing[harness_kept_up]:  # Timeouts and missing responses then say nothing about the system.
-        problems = missing[harness_kept_up]
+    broken = {rule: [Doubt(kind, text) for text in rule(claims, evidence)] for rule, kind in RULES.items()}
+    doubts = [Doubt(DoubtKind.INCOMPLETE, reason) for reason in unfinished]
+    if broken[harness_kept_up]:  # Timeouts and missing responses then say nothing about the system.
+        doubts = broken[harness_kept_up]
     elif not acknowledged:
-        problems = [*unfinished, "no operation was acknowledged"]
+        doubts.append(Doubt(DoubtKind.CONDITION, "no operation was acknowledged"))
     else:
         # An incomplete run lacks final reads and recovery, and the reason for that is already given.
         consequences = (system_recovered, checkers_could_fail) if unfinished else ()
-        problems = [*unfinished, *(text for rule in RULES if rule not in consequences for text in missing[rule])]
-    excused = [f"{kind} does not apply: {why}" for kind, why in excused_kinds(claims, evidence.faults).items()]
-    excused += [f"not tested: {why}" for why in dict.fromkeys(map(objection_to, evidence.faults)) if why]
+        doubts += [doubt for rule in RULES if rule not in consequences for doubt in broken[rule]]
+    stats = {"acknowledged": acknowledged, "unfinished": len(unfinished)}
+    return Assessment(doubts, [Omission(text) for text in _omissions(claims, evidence)], stats)
+
+
+def _omissions(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Yield a sentence for each thing that the run did not test, although it may be VALID."""
+    for kind, why in excused_kinds(claims, evidence.faults).items():
+        yield f"{kind} does not apply: {why}"
+    for objection in filter(None, dict.fromkeys(map(objection_to, evidence.faults))):
+        yield f"not tested: {objection}"
     if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):
-        excused.append(f"not tested: writes through {node_names(read_only)}, which accepted none before the faults")
+        yield f"not tested: writes through {node_names(read_only)}, which accepted none before the faults"
     if claims.omitted:
-        excused.append(f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)")
-    stats: dict[str, Json] = {"acknowledged": acknowledged, "unfinished": len(unfinished)}
-    if missing[faults_took_effect]:
-        stats[OTHER_REASONS] = [text for text in problems if text not in missing[faults_took_effect]]
-    return Verdict(
-        checker=ASSUMPTIONS,
-        validity=Validity.UNKNOWN if problems else Validity.VALID,
-        reason="; ".join(problems or [*excused, *remarks]),
-        stats=stats,
-    )
-
-
-def reasons_apart_from_faults(checker: Mapping[str, Json]) -> Sequence[str]:
-    """Return the reasons why a checker's verdict is UNKNOWN, except the reason that a fault had no effect.
-
-    `checker` is an entry of `checkers` in verdict.json.
-    """
-    if checker["validity"] != Validity.UNKNOWN.name:
-        return ()
-    reasons = [checker["reason"]]
-    if checker["checker"] == ASSUMPTIONS:
-        # If its `reason` mentions a fault without effect, its statistics hold a list of just the other reasons.
-        reasons = checker.get("stats", {}).get(OTHER_REASONS, reasons)
-    return reasons
+        yield f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)"
+    yield from filter(None, (untested_failover(evidence), assisted_recovery(evidence)))
 
 
 def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str]:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.problems import Problem
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.exact.departures import Departures
@@ -73,6 +74,7 @@ class Observations:
         claims: What a VALID would claim, with the results of the probes and the audit. If there are claims, the
             conditions for VALID always have a verdict. Otherwise they have one only if they are not met.
         unfinished: The reasons why the run is incomplete, if it is.
+        dead_threads: The threads that the logs show to have died while their process lived on.
         host_warning: A state of the host that may explain an UNKNOWN verdict.
     """
 
@@ -85,6 +87,7 @@ class Observations:
     unfinished: Sequence[str] = ()
     wait: Wait | None = None
     environment: EnvironmentRecord = field(default_factory=EnvironmentRecord)
+    dead_threads: Sequence[Problem] = ()
     host_warning: str = ""
 
     def store(self, run: RunDirectory) -> None:

@@ -13,7 +13,8 @@ from typing import Final
 
 import msgspec
 
-from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge
+from seatrial.checkers.base import Checker, Evidence, Validity, Verdict
+from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.cluster.driver import Driver
@@ -25,6 +26,7 @@ from seatrial.harness.output.report.summary import CheckerSummary, RunSummary, l
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.earned import ASSUMPTIONS, Claims
+from seatrial.harness.trial.judge.result import Result, signature_of
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.harness.trial.judge.verdict import claims_of, described, document
 from seatrial.harness.trial.live.crash_watch import load_crashes
@@ -67,15 +69,18 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
         system = driver if observed is None else observed.statuses
         checks = Checks.of(system, (), checkers, statuses=evidence.statuses, gap_max_s=trial.unavailability_max_s)
         if observed is None:
-            verdicts = _judge_without_observations(run, trial, evidence, checks, problems)
+            result = Result.of(_judge_without_observations(run, trial, evidence, checks, problems), evidence.history)
         else:
             observed = replace(observed, unfinished=[*observed.unfinished, *problems])
-            verdicts = list(judge(RunRecord(evidence, load_crashes(run), observed), checks).verdicts)
-    if merge(verdicts) is Validity.VALID and recorded.validity == "INVALID" and consistency is None:
+            result = judge(RunRecord(evidence, load_crashes(run), observed), checks)
+    if result.validity is Validity.VALID and recorded.validity == "INVALID" and consistency is None:
         reason = "the run itself was INVALID: the history or the checkers have changed since then"
-        verdicts.append(Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason))
-    verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=recorded.started)
-    verdict = described(verdict, verdicts, evidence)
+        verdicts = [*result.verdicts, Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason)]
+        result = replace(result, verdicts=verdicts, doubts=[Doubt(DoubtKind.UNDECIDED, reason)])
+    statements = {problem.signature: problem.documented for problem in recorded.problems}
+    result = result.with_documented(lambda anomaly: statements.get(signature_of(anomaly), ""), evidence)
+    verdict = document(trial=trial, run=run, result=result, evidence=evidence, started=recorded.started)
+    verdict = described(verdict, result.verdicts, evidence)
     verdict["reached"]["snapshots_installed"] = recorded.reached.snapshots_installed
     verdict["replay"] = recorded.replay or verdict["replay"]
     documented = msgspec.to_builtins(recorded.documented)

@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from seatrial import __version__
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.environments.local.free_space import ROOM_MIN
@@ -28,16 +28,15 @@ from seatrial.harness.environments.local.projects import unreached_services
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.explain.sentence import explanations
-from seatrial.harness.output.explain.timing import kinds_at
+from seatrial.harness.output.explain.timing import crashes_within, kinds_at
 from seatrial.harness.output.report.client_errors import most_common_errors
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.judge.earned import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.reached import count_log_lines, reached
+from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, Json, Op, OpType
 from seatrial.inputs import plugins
-
-DOCUMENTED_FAILED = "the driver's method `documented` failed"
 
 
 def claims_of(trial: Trial, *, ended_early: bool = False, observed: Claims | None = None) -> Claims:
@@ -83,11 +82,12 @@ def stats_of(evidence: Evidence) -> dict[str, Json]:
     }
 
 
-def decided(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
+def decided(result: Result, evidence: Evidence) -> dict[str, Json]:
     """Return the fields of verdict.json that state the result. Those that `described` fills in are empty."""
     injected, bit = fault_counts(evidence.faults)
+    verdicts = result.verdicts
     return {
-        "validity": merge(verdicts).name,
+        "validity": result.validity.name,
         "node_ids": list(evidence.nodes),
         "stats": stats_of(evidence),
         "explanations": [],
@@ -96,6 +96,9 @@ def decided(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
         "reached": {},
         "assumptions": [v.reason for v in verdicts if v.checker == ASSUMPTIONS and v.reason],
         "checkers": [_as_json(verdict) for verdict in verdicts],
+        "problems": msgspec.to_builtins([*result.problems.values()]),
+        "doubts": msgspec.to_builtins([*result.doubts]),
+        "not_tested": msgspec.to_builtins([*result.not_tested]),
     }
 
 
@@ -169,13 +172,11 @@ def _compute_field(key: str, compute: Callable[[], object]) -> dict[str, Json]:
 
 def results(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
     """Return the fields of verdict.json that come from the records and the verdicts."""
-    result_fields = decided(verdicts, evidence)
+    result_fields = decided(Result.of(verdicts, evidence.history), evidence)
     return described(result_fields, verdicts, evidence)  # This adds the explanations to the bare result.
 
 
-def document(
-    *, trial: Trial, run: RunDirectory, verdicts: Sequence[Verdict], evidence: Evidence, started: str
-) -> dict[str, Json]:
+def document(*, trial: Trial, run: RunDirectory, result: Result, evidence: Evidence, started: str) -> dict[str, Json]:
     """Return the JSON object of a trial's verdict.json, without the fields of `described` and `with_system`."""
     return {
         "validity": None,  # This places it first.
@@ -188,14 +189,14 @@ def document(
         "duration_s": trial.duration_s,
         "workloads": list(trial.workloads),
         "tunables": trial.tunables or {},
-        **decided(verdicts, evidence),
+        **decided(result, evidence),
         "run_directory": str(run.root),
         "report": str(run.report),
     }
 
 
 def with_system(
-    verdict: dict[str, Json], driver: Driver, run: RunDirectory, verdicts: Sequence[Verdict], evidence: Evidence
+    verdict: dict[str, Json], driver: Driver, run: RunDirectory, result: Result, evidence: Evidence
 ) -> dict[str, Json]:
     """Return the verdict with the fields that require the driver: versions, snapshots and documented behavior."""
     host = f"{platform.system()} {platform.release()} {platform.machine()}"
@@ -212,26 +213,38 @@ def with_system(
         verdict["reached"]["services_without_faults"] = unreached
     if isinstance(driver, RoutedDriver):
         verdict["reached"] |= driver.reached()
-    return verdict | {"versions": versions, "documented": _documented(driver, verdicts, evidence)}
+    return verdict | {"versions": versions} | _documented(driver, result, evidence)
 
 
-def _documented(driver: Driver, verdicts: Sequence[Verdict], evidence: Evidence) -> list[dict[str, Json]]:
-    """Return the statements in the system's documentation that allow the anomalies that were found.
+def _documented(driver: Driver, result: Result, evidence: Evidence) -> dict[str, Json]:
+    """Return the fields that quote the statements by which the system's documentation allows problems of the run.
 
-    Each anomaly is judged by the faults at its time. A name is covered only if all its listed anomalies are.
+    Each anomaly is judged by the faults at its time, and then by each crash that can have caused it alone.
     """
-    by_name: dict[str, list[str | None]] = {}
-    for anomaly in (one for verdict in verdicts if verdict.validity is Validity.INVALID for one in verdict.anomalies):
+    failures: dict[str, str] = {}
+
+    def statement_for(anomaly: Anomaly) -> str:
+        suspects = [kinds_at(anomaly, evidence), *({kind} for kind in sorted(crashes_within(anomaly, evidence)))]
         try:
-            statement = driver.documented(anomaly.name, kinds_at(anomaly, evidence))
-        except Exception as error:  # A mistake in a user's driver must not lose the verdict.
-            statement = f"{DOCUMENTED_FAILED}: {plugins.where(error)}"
-        by_name.setdefault(anomaly.name, []).append(statement)
-    statements: dict[str, list[str]] = {}
-    for name, found in by_name.items():
-        if all(found):
-            statements.setdefault(str(found[0]), []).append(name)
-    return [{"anomalies": anomalies, "statement": statement} for statement, anomalies in statements.items()]
+            statements = [driver.documented(anomaly.name, kinds) for kinds in suspects]
+        except Exception as error:  # A mistake in a user's driver must neither lose the verdict nor excuse a problem.
+            failures[anomaly.name] = f"the driver's method `documented` failed: {plugins.where(error)}"
+            return ""
+        return str(next(filter(None, statements), ""))
+
+    problems = [*result.with_documented(statement_for, evidence).problems.values()]
+    statements = {problem.signature.anomaly: problem.documented for problem in problems if problem.documented}
+    by_statement: dict[str, list[str]] = {}
+    for name, statement in (statements | failures).items():
+        by_statement.setdefault(statement, []).append(name)
+    documented = [{"anomalies": names, "statement": statement} for statement, names in by_statement.items()]
+    return {"problems": msgspec.to_builtins(problems), "documented": documented}
+
+
+def relocate(run: RunDirectory, replay: str) -> None:
+    """Rewrite the verdict and the report of a run that another host made, so that they name its new directory."""
+    paths = {"replay": replay, "run_directory": str(run.root), "report": str(run.report)}
+    write_with_report(run, json.loads(run.verdict.read_bytes()) | paths)
 
 
 def write(run: RunDirectory, verdict: Mapping[str, Json]) -> None:

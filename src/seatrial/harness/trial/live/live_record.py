@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.checking import Checks, Result, judge
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.dead_threads import dead_threads
+from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.judge.run_record import RunRecord
 from seatrial.harness.trial.judge.sanitizers import with_sanitizers
 from seatrial.harness.trial.live.crash_watch import store_crashes
@@ -28,7 +30,8 @@ def judge_live(record: RunRecord, checks: Checks, run: RunDirectory | None = Non
 def _with_logs(record: RunRecord, run: RunDirectory) -> RunRecord:
     observed = record.observed
     environment = with_sanitizers(observed.environment, run, observed.nodes)
-    return replace(record, observed=replace(observed, environment=environment))
+    deaths = dead_threads(run, observed.nodes, record.evidence.faults)
+    return replace(record, observed=replace(observed, environment=environment, dead_threads=deaths))
 
 
 def _store(record: RunRecord, run: RunDirectory) -> None:

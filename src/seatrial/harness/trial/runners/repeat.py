@@ -6,6 +6,7 @@ overall verdict is the worst of all runs. A run that ended without a verdict is 
 
 from __future__ import annotations
 
+import dataclasses
 import json as json_library
 import math
 import os
@@ -14,8 +15,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
@@ -24,16 +24,17 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from seatrial.checkers import assertions
 from seatrial.env import RealClock
-from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.output.report.junit import junit
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.verdict import write_with_report
+from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.runners.dask_runner import NoWorkers, on_workers
+from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.process_pool import in_batches, init_worker
+from seatrial.harness.trial.runners.repeat_summary import RepeatedRuns, describe_run
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -44,7 +45,6 @@ PROGRESS_EVERY_S: Final = 10.0
 PROGRESS_WIDTH: Final = 100
 TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
 
-Verdict = dict[str, Any]
 Files = dict[str, bytes]
 
 
@@ -78,14 +78,14 @@ class Repeats:
 class Job:
     """One run of a trial with a seed.
 
-    The worker calls `examine` before it deletes any file. The result becomes the verdict's key "examination". The
-    directory of a VALID run is deleted, unless `keeps` is true of that result. With `shows_progress`, the worker
-    prints the run's progress line to its stderr at intervals.
+    The worker calls `examine` before it deletes any file. The result becomes `Finished.examination`. The
+    directory of a VALID run is deleted, unless it has a problem or `keeps` is true of that result. With
+    `shows_progress`, the worker prints the run's progress line to its stderr at intervals.
     """
 
     trial: Trial
     seed: int
-    examine: Callable[[RunDirectory, Verdict], object] | None = None
+    examine: Callable[[RunDirectory, RunSummary], object] | None = None
     keeps: Callable[[Any], bool] | None = None
     shows_progress: bool = False
 
@@ -97,7 +97,7 @@ def repeat_command(
     out: Path | None,
     json: bool,
     junit_file: Path | None,
-    then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
+    then: Callable[[RunDirectory, RunSummary], None] | None,
     lcov: Path | None = None,
 ) -> int:
     """Run the trial with each seed, print the failures, and return the exit status.
@@ -122,62 +122,50 @@ def _repeat(
     *,
     json: bool,
     junit_file: Path | None,
-    then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
+    then: Callable[[RunDirectory, RunSummary], None] | None,
 ) -> int:
     print(f"seeds from {trial.seed} on, in {root}", file=sys.stderr, flush=True)
-    runs, problem = [], ""
+    runs: list[RunSummary] = []
+    problem = ""
     coverage = Coverage()
     jobs = (Job(trial, seed, _coverage_of) for seed in repeats.seeds(trial.seed))
     try:
-        for _, verdict in run_jobs(jobs, repeats, root):
-            coverage = coverage.merged(verdict.get("examination", coverage))
-            runs.append(_in_short(verdict))
-            print(f"{len(runs):>4}  {_described(runs[-1])}", file=sys.stderr, flush=True)
-            if len(runs) == TRIES and all(run["stats"] is None for run in runs):
+        for _, finished in run_jobs(jobs, repeats, root):
+            coverage = coverage.merged(finished.examination or coverage)
+            runs.append(finished.summary)
+            print(f"{len(runs):>4}  {describe_run(runs[-1])}", file=sys.stderr, flush=True)
+            if len(runs) == TRIES and not any(run.was_checked for run in runs):
                 print_error(problem := f"none of the first {TRIES} runs could be completed, so no more are started")
                 break
     except (KeyboardInterrupt, NoWorkers) as error:
         print_error(problem := str(error) or INTERRUPTED)
     if coverage.programs:
         coverage.save(root)
-    runs.sort(key=lambda run: run["seed"])
-    counts = Counter(run["validity"] for run in runs)
-    outcomes = {*counts, "UNKNOWN"} if problem else set(counts)
-    validity = next(word for word in EXIT_STATUS if word in outcomes)
-    in_system = assertions.merged(run["assertions"] for run in runs if "assertions" in run)
-    if json:
-        more = {"assertions": in_system} if in_system else {}
-        failure = error_object(problem) if problem else {}
-        print(json_library.dumps({**failure, "validity": validity, "reason": problem, "runs": runs, **more}))
-    else:
-        print(_summary(validity, counts, runs))
-        if in_system:
-            print(printable(f"assertions in all runs: {assertions.describe(in_system)}"))
+    outcome = RepeatedRuns(sorted(runs, key=lambda run: run.seed or 0), problem)
+    print(json_library.dumps(outcome.to_data()) if json else outcome.describe())
     if junit_file is not None:
-        cases = [{**run, "checker": f"seed {run['seed']}"} for run in runs]
-        cases += [{"checker": "all seeds", "validity": "UNKNOWN", "reason": problem}] if problem else []
-        junit_file.write_bytes(junit({"checkers": cases}))
-    if then is not None and validity == "INVALID" and not problem:
-        first = _directory(root, next(run["seed"] for run in runs if run["validity"] == validity))
-        then(first, json_library.loads(first.verdict.read_bytes()))
-    return EXIT_STATUS[validity]
+        junit_file.write_bytes(outcome.to_junit())
+    failed = next((run for run in outcome.runs if run.is_invalid), None)
+    if then is not None and failed is not None and not problem:
+        then(RunDirectory(Path(failed.run_directory)), failed)
+    return EXIT_STATUS[outcome.validity]
 
 
-def _coverage_of(run: RunDirectory, verdict: Verdict) -> Coverage:
+def _coverage_of(run: RunDirectory, summary: RunSummary) -> Coverage:
     return Coverage.of_run(run.root)
 
 
-def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Verdict]]:
+def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Finished]]:
     """Yield the verdicts as the runs end. A job is taken only when a worker is free. Raises NoWorkers."""
     options = ["--keep-going"] if repeats.keep_going else []
     if repeats.on is None:
         for job, result in in_batches(jobs, partial(_run_here, root, options), repeats.jobs, batch=1, ahead=1):
-            verdict = _unknown(result) if isinstance(result, str) else result
-            yield job, _at_home(job.trial, job.seed, root, verdict, {})
+            finished = _unknown(result) if isinstance(result, str) else result
+            yield job, _at_home(job.trial, job.seed, root, finished, {})
         return
     parcels = map(_with_files, jobs)
-    for (job, _), (verdict, files) in on_workers(repeats.on, partial(_run_elsewhere, options), parcels, ahead=1):
-        yield job, _at_home(job.trial, job.seed, root, verdict, files)
+    for (job, _), (finished, files) in on_workers(repeats.on, partial(_run_elsewhere, options), parcels, ahead=1):
+        yield job, _at_home(job.trial, job.seed, root, finished, files)
 
 
 def _with_files(job: Job) -> tuple[Job, Files]:
@@ -190,25 +178,24 @@ def _directory(root: Path, seed: int) -> RunDirectory:
     return RunDirectory(root / f"seed-{seed}")
 
 
-def _unknown(reason: str) -> Verdict:
-    return {"validity": "UNKNOWN", "reason": reason}
+def _unknown(reason: str) -> Finished:
+    return Finished(RunSummary.not_run(reason))
 
 
-def _run_here(root: Path, options: list[str], job: Job) -> Verdict:
+def _run_here(root: Path, options: list[str], job: Job) -> Finished:
     with tempfile.NamedTemporaryFile(dir=root, prefix=".trial-", suffix=".toml") as file:
         job.trial.save(Path(file.name))
         return _run(Path(file.name), _directory(root, job.seed), options, job)
 
 
-def _run(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
+def _run(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Finished:
     """Run a job whose trial is in the file `stored`, and add its CPU time to the verdict."""
     before_s = _cpu_s()
-    verdict = _verdict_of(stored, run, options, job)
-    if job.examine is not None:
-        verdict["examination"] = job.examine(run, verdict)
-    if verdict["validity"] == "VALID" and not (job.keeps and job.keeps(verdict["examination"])):
+    summary = _result_of(stored, run, options, job)
+    examination = None if job.examine is None else job.examine(run, summary)
+    if summary.validity == "VALID" and not (summary.problems or (job.keeps and job.keeps(examination))):
         shutil.rmtree(run.root)
-    return verdict | {"cpu_s": round(_cpu_s() - before_s, 2)}
+    return Finished(summary, round(_cpu_s() - before_s, 2), examination)
 
 
 def _cpu_s() -> float:
@@ -217,7 +204,7 @@ def _cpu_s() -> float:
     return times.user + times.system + times.children_user + times.children_system
 
 
-def _verdict_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Verdict:
+def _result_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -> RunSummary:
     seconds = job.trial.duration_s + OVERTIME_S
     argv = [sys.executable, "-m", "seatrial", "run", "--json", "--one-of-many", *options]
     argv += [f"--seed={job.seed}", f"--out={run.root}"]
@@ -231,14 +218,16 @@ def _verdict_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -
         try:
             stdout, stderr = _output_of(process, job, seconds)
         except TimeoutError:
-            return _unknown(f"it did not end within {seconds:g} s")
+            return RunSummary.not_run(f"it did not end within {seconds:g} s")
         finally:
             process.kill()
     try:  # Ignore earlier output, which a user's client may have printed.
-        verdict: Verdict = json_library.loads(stdout.splitlines()[-1])
+        verdict = json_library.loads(stdout.splitlines()[-1])
     except (IndexError, ValueError):
-        return _unknown(f"it ended with status {process.returncode}: {stderr.decode(errors='replace')[-2000:]}")
-    return verdict
+        return RunSummary.not_run(
+            f"it ended with status {process.returncode}: {stderr.decode(errors='replace')[-2000:]}"
+        )
+    return RunSummary.of(verdict)
 
 
 def _output_of(process: subprocess.Popen[bytes], job: Job, seconds: float) -> tuple[bytes, bytes]:
@@ -257,7 +246,7 @@ def _output_of(process: subprocess.Popen[bytes], job: Job, seconds: float) -> tu
     raise TimeoutError
 
 
-def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Verdict, Files]:
+def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Finished, Files]:
     """Run a job, which comes with its trial's files, on a Dask worker.
 
     Returns the verdict and the files of the run directory, without the nodes' data directories.
@@ -267,10 +256,10 @@ def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Verdi
         job, sent = parcel
         _unpack(sent, root)
         run = _directory(root, job.seed)
-        verdict = _run(RunDirectory(root).trial, run, options, job)
+        finished = _run(RunDirectory(root).trial, run, options, job)
         for data in run.root.glob("nodes/*/data"):
             shutil.rmtree(data)
-        return verdict, _packed(run.root)
+        return finished, _packed(run.root)
 
 
 def _packed(root: Path) -> Files:
@@ -283,8 +272,8 @@ def _unpack(files: Files, root: Path) -> None:
         (root / name).write_bytes(content)
 
 
-def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files) -> Verdict:
-    """Store the files that a worker sent, and return the verdict with local paths."""
+def _at_home(trial: Trial, seed: int, root: Path, finished: Finished, files: Files) -> Finished:
+    """Store the files that a worker sent, and return its result with local paths."""
     run, stored = _directory(root, seed), RunDirectory(root).trial
     _unpack(files, run.root)
     if run.trial.exists():  # An exact run repeats only with the recording that is beside its own trial file.
@@ -292,43 +281,7 @@ def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files
     else:
         replay = replace(trial, seed=seed).command(stored)
         replay += f" --seed {seed}" if replay == shlex.join(["seatrial", "run", str(stored)]) else ""
-    verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
     if run.verdict.name in files:
-        write_with_report(run, {key: value for key, value in verdict.items() if key not in ("examination", "cpu_s")})
-    return verdict
-
-
-def _in_short(verdict: Verdict) -> Verdict:
-    """Reduce one run's verdict to the fields that `--json` prints for each seed."""
-    checkers = verdict.get("checkers", ())
-    reasons = [checker["reason"] for checker in checkers if checker["validity"] == "UNKNOWN"]
-    anomalies = [anomaly for checker in checkers for anomaly in checker["anomalies"][:1]]
-    return {
-        **{name: verdict.get(name) for name in ("seed", "validity", "replay", "stats", "faults")},
-        **{one["checker"]: one["stats"] for one in checkers if one["checker"] == assertions.NAME},
-        "reason": verdict.get("reason", "; ".join(reasons)),
-        "anomalies": [{"name": anomaly["name"], "message": anomaly["message"]} for anomaly in anomalies],
-        **{name: verdict[name] if Path(verdict[name]).exists() else None for name in ("run_directory", "report")},
-    }
-
-
-def _described(run: Verdict) -> str:
-    why = "{name}: {message}".format(**run["anomalies"][0]) if run["anomalies"] else run["reason"]
-    return f"{run['validity']:<7}  seed {run['seed']}  {printable(' '.join(why.split()))}".rstrip()
-
-
-def _summary(validity: str, counts: Counter[str], runs: Iterable[Verdict]) -> str:
-    each = ", ".join(f"{counts[word]:,} {word}" for word in EXIT_STATUS if counts[word])
-    lines = [f"{validity}  {counts.total():,} runs: {each or 'none ended'}"]
-    bit: Counter[str] = Counter()
-    for run in runs:
-        bit.update(run["faults"]["bit"] if run["faults"] else {})
-        if run["validity"] != "VALID":
-            lines += ["", _described(run), f"  replay  {run['replay']}"]
-            lines += [f"  report  {shlex.quote(run['report'])}"] if run["report"] else []
-    if bit:
-        lines += [
-            "",
-            "faults that took effect: " + ", ".join(f"{kind} {times:,}" for kind, times in sorted(bit.items())),
-        ]
-    return "\n".join(lines)
+        relocate(run, replay)
+    summary = replace(finished.summary, seed=seed, replay=replay, run_directory=str(run.root))
+    return dataclasses.replace(finished, summary=summary)

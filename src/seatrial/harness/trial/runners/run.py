@@ -195,12 +195,12 @@ def conclude(
     extra = map(by_model, trial.checkers)
     gap_max_s = trial.unavailability_max_s
     checks = Checks.of(observed.statuses, prepared.workloads, extra, statuses=evidence.statuses, gap_max_s=gap_max_s)
-    verdicts = judge_live(RunRecord(evidence, collected.crashes, observed), checks, run, store=True).verdicts
-    verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
+    result = judge_live(RunRecord(evidence, collected.crashes, observed), checks, run, store=True)
+    verdict = document(trial=trial, run=run, result=result, evidence=evidence, started=started)
     with writing(run.root):
         write(run, verdict)
-        verdict = described(verdict, verdicts, evidence)
-        of_system = partial(with_system, verdict, driver, run, verdicts, evidence)
+        verdict = described(verdict, result.verdicts, evidence)
+        of_system = partial(with_system, verdict, driver, run, result, evidence)
         return write_with_report(run, amended(verdict, "the description of the system", of_system))
 
 

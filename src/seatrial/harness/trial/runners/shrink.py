@@ -6,7 +6,7 @@ rerun at the end to report a failure rate such as "4 of 5". In the simulator, on
 
 Removing faults leaves idle gaps in a plan. Candidates are first run with those gaps shortened, which is much faster.
 
-Invariant: a candidate counts as failing only if the same checker finds the same anomaly as in the original run.
+Invariant: a candidate counts as failing only if it has the signature of the original run's worst problem.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ from typing import Any, Final, TextIO
 
 from msgspec.structs import replace
 
+from seatrial.checkers.problems import Signature
 from seatrial.exit_status import explain
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import CannotRecord, RunDirectory
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.dispatch import run_in_environment
@@ -42,9 +44,8 @@ Plan = Sequence[dict[str, Any]]
 Attempt = Callable[[Trial], int | None]
 
 
-def found_in(verdict: Mapping[str, Any]) -> set[tuple[str, str]]:
-    """Return the (checker, anomaly name) pairs of a verdict."""
-    return {(c["checker"], a["name"]) for c in verdict.get("checkers", ()) for a in c["anomalies"]}
+def has_signature(verdict: Mapping[str, Any], signature: Signature) -> bool:
+    return any(problem.signature == signature for problem in RunSummary.of(verdict).problems)
 
 
 def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
@@ -153,9 +154,9 @@ class _Runs:
     It returns the number of faults that started if the original anomaly recurs, and None otherwise.
     """
 
-    def __init__(self, place: RunDirectory, verdict: Mapping[str, Any]) -> None:
+    def __init__(self, place: RunDirectory, signature: Signature) -> None:
         self._place = place
-        self._wanted = found_in(verdict)
+        self._signature = signature
         self._count = 0
 
     def __call__(self, trial: Trial) -> int | None:
@@ -166,9 +167,9 @@ class _Runs:
             verdict = run_in_environment(
                 Prepared.of(replace(trial, bundle=False)), self._place, Console(sys.stderr, quiet=True), quiet=True
             )
-            if found_in(verdict) & self._wanted:
+            if has_signature(verdict, self._signature):
                 begun = len(_as_it_went(trial.plan, self._place))
-            outcome = str(verdict["validity"]) if begun is None else "fails"
+            outcome = RunSummary.of(verdict).validity if begun is None else "fails"
         except (CouldNotRun, CannotRecord, BadTrial) as error:
             outcome = f"could not run: {explain(error) if isinstance(error, OSError) else error}"
         finally:
@@ -178,18 +179,19 @@ class _Runs:
         return begun
 
 
-def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) -> None:
+def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
     """Minimize the trial of an INVALID run, and print the result to `out`.
 
     The smallest failing trial so far is saved as smallest.toml in the run directory after each step.
     """
+    signature = min((problem.signature for problem in summary.problems), key=lambda signature: signature.rank)
     stored = replace(Trial.load(run.trial), recording=None)
     if stored.runs_in.has_engine:
         from seatrial.harness.environments.exact.trial.replay import report_inevitable
 
-        report_inevitable(run, lambda other: bool(found_in(other) & found_in(verdict)), out)
+        report_inevitable(run, lambda other: has_signature(other, signature), out)
     plan = Prepared.of(stored).plan.to_data()
-    attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)
+    attempt = _Runs(RunDirectory(run.root / "shrinking"), signature)
     smallest = run.root / "smallest.toml"
     steps = [replace(stored, faults=(), generated=None, plan=_as_it_went(plan, run))]
     steps[0].save(smallest)

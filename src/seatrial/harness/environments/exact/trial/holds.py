@@ -15,6 +15,7 @@ import msgspec
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.catch_up import CatchUp
+from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.environments.exact.blocks.sources import Location, Sources
@@ -23,7 +24,6 @@ from seatrial.harness.environments.exact.execution import ErrorExit
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.report.summary import AnomalySummary, Explanation, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.earned import NO_RECOVERY
 from seatrial.harness.trial.judge.run_record import Observations
 from seatrial.history import FaultEvent, History, Json, Op, OpType
 

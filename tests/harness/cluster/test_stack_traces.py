@@ -1,4 +1,4 @@
-"""A crash is named by its message, however long the stack trace is."""
+"""A crash is named by its message and its place in the program, however long the stack trace is."""
 
 import json
 import shutil
@@ -10,7 +10,7 @@ import pytest
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import complaint_in
 from seatrial.harness.environments.local.process import LOG_TAIL_BYTES, last_words_of
-from seatrial.harness.search.findings import symptoms_of
+from seatrial.harness.trial.judge.result import identity_of_crash
 
 PROGRAM = """package main
 func handleError(depth int) { if depth == 0 { panic("index is behind the snapshot") }; handleError(depth - 1) }
@@ -42,7 +42,7 @@ def test_the_announcement_of_an_exit_does_not_hide_its_cause():
 
 CAUSE = "the log has a gap"
 CRASHES = {
-    "crash.py": ([sys.executable], f'raise RuntimeError("{CAUSE}")'),
+    "crash.py": ([sys.executable], f'def load(): raise RuntimeError("{CAUSE}")\nload()'),
     "crash.js": (["node"], f'function load() {{ throw new Error("{CAUSE}") }}\nload()'),
     "Crash.java": (
         ["java"],
@@ -51,9 +51,23 @@ CRASHES = {
     ),
     "crash.go": (
         ["sh", "-c", 'go build "$0" && ./crash'],
-        f'package main\nfunc main() {{ panic("{CAUSE}") }}',
+        f'package main\nimport "log"\nfunc load() {{ log.Panic("{CAUSE}") }}\nfunc main() {{ load() }}',
     ),
     "crash.rs": (["sh", "-c", 'rustc "$0" && ./crash'], f'fn main() {{ panic!("{CAUSE}") }}'),
+    "traced.rs": (
+        ["sh", "-c", 'RUST_BACKTRACE=1; export RUST_BACKTRACE; rustc -g "$0" && ./traced'],
+        f'fn load() {{ None::<u8>.expect("{CAUSE}"); }}\nfn main() {{ load() }}',
+    ),
+    "crash.c": (["sh", "-c", 'cc "$0" && exec ./a.out'], f'#include <assert.h>\nint main() {{ assert(!"{CAUSE}"); }}'),
+}
+PLACES = {
+    "crash.py": ("load", "crash.py:1"),
+    "crash.js": ("load", "crash.js:1"),
+    "Crash.java": ("Crash.main", "Crash.java:2"),
+    "crash.go": ("main.load", "crash.go:3"),
+    "crash.rs": ("crash.rs:1", "crash.rs:1"),
+    "traced.rs": ("traced::load", "traced.rs:1"),
+    "crash.c": ("main", "crash.c:2"),
 }
 
 
@@ -61,15 +75,18 @@ CRASHES = {
 @pytest.mark.external
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("file", CRASHES)
-def test_the_summary_of_a_crash_ends_with_its_cause_in_each_runtime(file, tmp_path):
+def test_the_summary_of_a_crash_ends_with_its_cause_and_its_place_is_found_in_each_runtime(file, tmp_path):
     command, source = CRASHES[file]
-    tool = command[-1].split()[0]
+    tool = "rustc" if file.endswith(".rs") else command[-1].split()[0]
     if not shutil.which(tool):
         pytest.skip(f"requires {tool}")
     (tmp_path / file).write_text(source)
     done = subprocess.run([*command, file], cwd=tmp_path, capture_output=True, text=True, timeout=280)
-    summary = NodeExited("node 1", done.returncode, done.stderr.strip()).summary
-    assert summary.endswith(CAUSE), done.stderr
+    crash = NodeExited("node 1", done.returncode, done.stderr.strip())
+    assert crash.summary.endswith(CAUSE + "\"' failed." * (tool == "cc")), done.stderr
+    identity = identity_of_crash(crash)
+    assert (identity.get("place"), identity.get("location")) == PLACES[file], done.stderr
+    assert "log has gap" in identity["error"]
 
 
 @pytest.mark.parametrize(
@@ -90,12 +107,14 @@ def test_crashes_that_are_logged_as_json_are_told_apart_by_their_errors():
     def crash(error, time):
         fields = {"level": "fatal", "ts": time, "caller": "etcdmain/etcd.go:157", "msg": "discovery failed"}
         line = json.dumps(fields | {"error": error, "stacktrace": "main.main\n\tmain.go:31"})
-        summary = NodeExited("node 1", 1, line).summary
-        return {"name": "process-crashed", "message": summary, "detail": {"log_tail": line}}
+        return identity_of_crash(NodeExited("node 1", 1, line))
 
-    crashes = [crash('crc mismatch in "0.wal"', 1), crash('crc mismatch in "7.wal"', 2), crash("no snapshot file", 3)]
-    symptoms = symptoms_of({"checkers": [{"validity": "INVALID", "anomalies": crashes}]})
-    assert [symptom.message for symptom in symptoms] == [
-        'node 1 exited with status 1: discovery failed: crc mismatch in "0.wal"',
-        "node 1 exited with status 1: discovery failed: no snapshot file",
-    ]
+    first, second = crash("crc mismatch in /runs/found/0.wal", 1), crash("crc mismatch in /tmp/again/7.wal", 2)
+    assert first == second == {"error": "discovery failed crc mismatch in wal"}
+    assert crash("no snapshot file", 3) == {"error": "discovery failed no snapshot file"}
+
+
+def test_a_crash_is_not_identified_by_an_earlier_error_in_its_log():
+    log = 'Traceback (most recent call last):\n  File "s.py", line 3, in serve\nKeyError: 7\n'
+    assert identity_of_crash(NodeExited("node 1", -11, log)) == {"error": "SIGSEGV"}
+    assert identity_of_crash(NodeExited("node 1", 1, log + "fatal: no space\n")) == {"error": "fatal no space"}

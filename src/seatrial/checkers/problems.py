@@ -1,0 +1,118 @@
+"""The parts of a run's result: its problems, each with a signature, its doubts, and the things that it did not test."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+
+from seatrial.checkers.base import Validity
+
+PROCESS_CRASHED: Final = "process-crashed"
+THREAD_DIED: Final = "thread-died"
+NO_RECOVERY: Final = "no-recovery"
+# Every problem fails a search. Every problem but these also makes a single run or a test INVALID.
+VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {NO_RECOVERY: Validity.UNKNOWN, THREAD_DIED: Validity.VALID}
+SPECIFIC_ERROR_WORDS_MIN: Final = 3  # "AssertionError" or "exit status" fits many bugs.
+
+
+class Harm(StrEnum):
+    """The effect of a problem on users. The worst is listed first."""
+
+    DATA = "wrong data"
+    CRASH = "crash"
+    OUTAGE = "outage"
+
+
+HARMS: Final = {
+    PROCESS_CRASHED: Harm.CRASH,
+    THREAD_DIED: Harm.CRASH,
+    NO_RECOVERY: Harm.OUTAGE,
+    "replica-stuck": Harm.OUTAGE,
+    "replica-behind": Harm.OUTAGE,
+    "unavailable": Harm.OUTAGE,
+}
+LOSSES: Final = frozenset({"lost", "lost-write", "lost-effect", "lost-transaction"})
+# Only the nodes' statuses show these, so no client may have been affected.
+OF_STATUSES: Final = frozenset({"term-went-back", "commit-index-went-back", "two-leaders-in-one-term"})
+
+
+class Signature(msgspec.Struct, frozen=True, order=True):
+    """The identity of a problem. Two problems with different signatures are never reported as one.
+
+    Attributes:
+        anomaly: The name of the anomaly, such as "lost-write".
+        error: The words of a crash's or a dead thread's message, without its numbers and paths.
+        place: The innermost function of the program in a stack trace, or else the source line that failed.
+    """
+
+    anomaly: str
+    error: str = ""
+    place: str = ""
+
+    @property
+    def harm(self) -> Harm:
+        return HARMS.get(self.anomaly, Harm.DATA)
+
+    @property
+    def is_weak(self) -> bool:
+        """Whether many different bugs can have this signature."""
+        return not self.place and len(self.error.split()) < SPECIFIC_ERROR_WORDS_MIN
+
+    @property
+    def rank(self) -> tuple[int, bool, bool]:
+        """A key that sorts the most harmful signature first."""
+        return list(Harm).index(self.harm), self.anomaly not in LOSSES, self.anomaly in OF_STATUSES
+
+    def describe(self) -> str:
+        return f"{self.anomaly} in {self.place}" if self.place else self.anomaly
+
+
+class Problem(msgspec.Struct, frozen=True, kw_only=True):
+    """The first occurrence of a signature in a run.
+
+    Attributes:
+        location: The source file and line of the signature's place, if they are known.
+        time_ns: The time at which the problem was seen, if it has one.
+        written_ns: The time at which the write that it misses was acknowledged.
+        documented: The statement of the system's manual that permits every occurrence, or "".
+    """
+
+    signature: Signature
+    message: str
+    location: str = ""
+    node: int | None = None
+    time_ns: int | None = None
+    written_ns: int | None = None
+    documented: str = ""
+
+    def describe(self) -> str:
+        """Return the message, followed by the place in the program if that is known."""
+        places = dict.fromkeys(filter(None, (self.signature.place, self.location)))
+        return f"{self.message} (in {', '.join(places)})" if places else self.message
+
+
+class DoubtKind(StrEnum):
+    """The kinds of reason for which a run proves less than it should."""
+
+    NOT_RUN = "not-run"  # It ended before it could be checked.
+    INCOMPLETE = "incomplete"  # It ended early, or lacks some of its final checks.
+    FAULT_WITHOUT_EFFECT = "fault-without-effect"
+    CONDITION = "condition"  # It misses another of the conditions for VALID.
+    HOST = "host"  # The host or the harness may have caused what it saw.
+    UNDECIDED = "undecided"  # A checker could not decide.
+
+
+class Doubt(msgspec.Struct, frozen=True):
+    """One reason why a run is not a pass."""
+
+    kind: DoubtKind
+    text: str
+
+
+class Omission(msgspec.Struct, frozen=True):
+    """Something that a run did not test, with the reason and the setting that would test it."""
+
+    text: str

@@ -1,0 +1,105 @@
+"""Reads the stack traces of Python, Java, Go, Rust and Node.js, and C's failed assertions, in the nodes' logs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from pathlib import PurePosixPath
+from typing import Final, NamedTuple
+
+from seatrial.harness.cluster.logs import LINE_MAX, message_of
+
+ERROR_WORDS_MAX: Final = 30
+LINES_BEFORE_FRAMES_MAX: Final = 6  # between an error and its first frame
+_WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
+_ABSOLUTE_PATH: Final = re.compile(r"(?<![\w.])/[^\s:'\"]*/")  # without its last part
+
+_PYTHON_FRAME: Final = re.compile(r'\s+File "(?P<file>.*)", line (?P<line>\d+), in (?P<function>.+)')
+_JAVA_FRAME: Final = re.compile(r"\s+at (?:\S*/)?(?P<function>[\w.$<>]+)\((?P<file>[^:()]*):?(?P<line>\d*)\)")
+_NODE_FRAME: Final = re.compile(r"\s+at (?:async |new )?(?P<function>\S+) \((?P<file>.+):(?P<line>\d+):\d+\)")
+# Go and Rust print a function on one line, and its place on the next.
+_GO_FRAME: Final = re.compile(r"(?P<function>\S+)\([^()\n]*\)\n\s+(?P<file>.+\.(?:go|s)):(?P<line>\d+)")
+_RUST_FRAME: Final = re.compile(
+    r"\s+\d+: (?:\s*0x\w+ - )?(?P<function>.+?)(?:::h\w{16})?\n\s+at (?P<file>.+?):(?P<line>\d+)"
+)
+_RUST_PANIC: Final = re.compile(r"panicked at (?:'.*', )?(?P<file>.+?):(?P<line>\d+):\d+")
+_C_ASSERTION: Final = re.compile(r"(?P<file>\S+):(?P<line>\d+): (?P<function>.+): Assertion [`'].*' failed")
+_RUNTIME_FILE: Final = re.compile(r"/lib/python[\d.]+/(?!\w+-packages/)|^<frozen |^node:|^/rustc/")
+_RUNTIME_FUNCTION: Final = re.compile(
+    r"(?:javax?|jdk|sun|com\.sun|kotlin|scala|runtime|sync|log|reflect)\.|internal/|panic$|go\.uber\.org/zap"
+    r"|<?(?:std|core|alloc)::|.*\.(?:Panic|Fatal)(?:f|ln)?$"
+)
+
+
+class Frame(NamedTuple):
+    """A place in a program's source. The function or the line may be unknown."""
+
+    function: str
+    file: str
+    line: str
+
+    @property
+    def location(self) -> str:
+        name = PurePosixPath(self.file).name
+        return f"{name}:{self.line}" if self.line else name
+
+    @property
+    def place(self) -> str:
+        """The function, which survives edits of the file, or else the location."""
+        return self.function or self.location
+
+    @property
+    def is_of_runtime(self) -> bool:
+        return bool(_RUNTIME_FILE.search(self.file) or _RUNTIME_FUNCTION.match(self.function))
+
+
+def error_template(message: str) -> str:
+    """Return the words of an error message, without the numbers and directories in which its occurrences differ."""
+    return " ".join(_WORD.findall(_ABSOLUTE_PATH.sub("", message[:LINE_MAX]))[:ERROR_WORDS_MAX])
+
+
+def frame_of_message(log: str, message: str) -> Frame | None:
+    """Return the program's innermost frame in the stack trace of the last line of a log that begins this message."""
+    lines = log.splitlines()
+    for index in reversed(range(len(lines))):
+        text = message_of(lines[index])[:LINE_MAX]
+        if text and message.startswith(text):
+            return frame_of_error(lines, index)
+    return None
+
+
+def frame_of_error(lines: Sequence[str], index: int) -> Frame | None:
+    """Return the program's innermost frame in the stack trace that belongs to the error in `lines[index]`."""
+    if assertion := _C_ASSERTION.search(lines[index]):
+        return _frame(assertion)
+    frames = [*_frames_before(lines, index)] or [*_frames_after(lines, index)]
+    if panic := _RUST_PANIC.search(lines[index]):  # Rust prints no frames unless RUST_BACKTRACE is set.
+        frames.append(Frame("", panic["file"], panic["line"]))
+    return next((frame for frame in frames if not frame.is_of_runtime), None)
+
+
+def _frames_before(lines: Sequence[str], index: int) -> Iterator[Frame]:
+    """Yield the frames of Python's traceback above an error, the innermost first."""
+    for line in takewhile(lambda line: line.startswith(" "), reversed(lines[:index])):
+        if found := _PYTHON_FRAME.match(line):
+            yield _frame(found)
+
+
+def _frames_after(lines: Sequence[str], index: int) -> Iterator[Frame]:
+    """Yield the frames of the first stack trace below an error, the innermost first."""
+    has_begun = False
+    for number in range(index + 1, len(lines)):
+        two_lines = "\n".join(lines[number : number + 2])
+        matches = (pattern.match(two_lines) for pattern in (_NODE_FRAME, _JAVA_FRAME, _GO_FRAME, _RUST_FRAME))
+        if found := next(filter(None, matches), None):
+            has_begun = True
+            yield _frame(found)
+        elif (has_begun and not lines[number].startswith((" ", "\t"))) or (
+            not has_begun and number - index >= LINES_BEFORE_FRAMES_MAX
+        ):
+            return
+
+
+def _frame(found: re.Match[str]) -> Frame:
+    return Frame(found["function"], found["file"], found["line"])

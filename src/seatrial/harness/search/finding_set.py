@@ -1,0 +1,174 @@
+"""The findings of a search: the smallest run of each signature, and whether the user has accepted it.
+
+Invariant: every signature that is added is either reported or accepted by name, whatever the order of the runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from seatrial.checkers.problems import Harm, Signature
+from seatrial.harness.faults.storm import Storm
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.findings import Failure
+from seatrial.harness.search.shrinking import size_of
+from seatrial.harness.search.stored_findings import Cover, StoredFinding
+from seatrial.harness.trial.settings.model import Trial
+
+KINDS_IN_TITLE_MAX: Final = 3
+
+Tunable = tuple[str, str]  # a name and a value
+
+
+@dataclass(frozen=True, slots=True)
+class Example:
+    """A run that is kept. `faults` counts the injected ones, including those of its storms."""
+
+    trial: Trial
+    directory: Path
+    replay: str
+    faults: int
+    signatures: frozenset[Signature]
+    is_invalid: bool
+
+    @classmethod
+    def of(cls, trial: Trial, summary: RunSummary) -> Example:
+        faults = sum(count for kind, count in summary.faults.injected.items() if kind != Storm.name)
+        signatures = frozenset(problem.signature for problem in summary.problems)
+        return cls(trial, Path(summary.run_directory), summary.replay, faults, signatures, summary.is_invalid)
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Finding:
+    """The runs that had one signature, and the smallest of them.
+
+    Attributes:
+        entry: The accepted entry that covers these runs, or may cover them.
+        first_cpu_s: The CPU time of the search until the end of the first.
+        seeds: Those of the trials. The runs that only varied a failure do not count.
+        tunables: The values that all of them had.
+    """
+
+    failure: Failure
+    example: Example
+    entry: StoredFinding | None = None
+    first_cpu_s: float = 0.0
+    seeds: set[int] = field(default_factory=set)
+    tunables: set[Tunable] = field(default_factory=set)
+    is_shrunk: bool = False
+    is_minimal: bool = False
+
+    @property
+    def signature(self) -> Signature:
+        return self.failure.problem.signature
+
+    @property
+    def title(self) -> str:
+        name, kinds = self.signature.describe(), self.failure.kinds
+        if len(kinds) > KINDS_IN_TITLE_MAX:
+            return f"{name} after {len(kinds)} kinds of fault"
+        return f"{name} after {' and '.join(kinds)}" if kinds else name
+
+    def add(self, failure: Failure, example: Example) -> None:
+        """Keep another run if it is the smallest so far."""
+        self.tunables &= tunables_of(example.trial)
+        if (example.faults, size_of(failure.rounds)) < (self.example.faults, size_of(self.failure.rounds)):
+            self.failure, self.example, self.is_minimal = failure, example, False
+
+
+def tunables_of(trial: Trial) -> set[Tunable]:
+    return set((trial.tunables or {}).items())
+
+
+class _Key(NamedTuple):
+    """The faults of a run split its signature only by the accepted entry that covers them."""
+
+    signature: Signature
+    cover: Cover
+    entry_index: int | None = None
+
+
+class FindingSet:
+    """The findings of one search. `stored` holds the entries of earlier searches."""
+
+    def __init__(self, stored: Sequence[StoredFinding] = ()) -> None:
+        self.stored = stored
+        self._findings: dict[_Key, Finding] = {}
+
+    def __iter__(self) -> Iterator[Finding]:
+        return iter(self._findings.values())
+
+    def add(self, failure: Failure, example: Example, cpu_s: float) -> Finding:
+        """Add one problem of a run, and return the finding to which it belongs."""
+        key = self._key_of(failure)
+        entry = None if key.entry_index is None else self.stored[key.entry_index]
+        tunables = tunables_of(example.trial)
+        first = Finding(failure=failure, example=example, entry=entry, first_cpu_s=cpu_s, tunables=tunables)
+        finding = self._findings.setdefault(key, first)
+        finding.add(failure, example)
+        return finding
+
+    def _key_of(self, failure: Failure) -> _Key:
+        signature = failure.problem.signature
+        covers = [entry.cover(signature, failure.kinds) for entry in self.stored]
+        for cover in (Cover.CERTAIN, Cover.POSSIBLE):
+            if cover in covers:
+                return _Key(signature, cover, covers.index(cover))
+        return _Key(signature, Cover.NONE)
+
+    def possible_cover_of(self, failure: Failure) -> StoredFinding | None:
+        """Return the entry that accepts a failure's weak signature, if the failure also had other faults."""
+        key = self._key_of(failure)
+        return self._findings[key].entry if key.cover is Cover.POSSIBLE else None
+
+    def _is_accepted(self, key: _Key) -> bool:
+        """A run that also had other faults counts as the accepted bug only if that bug is seen to still exist."""
+        return key.cover is not Cover.NONE and key._replace(cover=Cover.CERTAIN) in self._findings
+
+    def accepted(self) -> list[Finding]:
+        return _worst_first([finding for key, finding in self._findings.items() if key.cover is Cover.CERTAIN])
+
+    def reported(self) -> list[Finding]:
+        """Return one finding for each signature that is not accepted, the most harmful first."""
+        unaccepted = [key for key in self._findings if not self._is_accepted(key)]
+        unaccepted.sort(key=lambda key: -1 if key.entry_index is None else key.entry_index)
+        by_signature: dict[Signature, Finding] = {}
+        for key in unaccepted:  # A run that no entry can cover shows a new bug best.
+            by_signature.setdefault(key.signature, self._findings[key])
+        return _worst_first([*by_signature.values()])
+
+    def grouped(self) -> list[list[Finding]]:
+        """Arrange the reported findings for the page. Each group begins with its most harmful finding."""
+        groups: list[list[Finding]] = []
+        for finding in self.reported():
+            group = next((group for group in groups if _occur_together(group[0], finding)), None)
+            if group is None:
+                groups.append([finding])
+            else:
+                group.append(finding)
+        return groups
+
+    def entry_of(self, finding: Finding) -> StoredFinding | None:
+        """Return the entry of an earlier search that describes a reported finding, if there is one."""
+        unaccepted = (entry for entry in self.stored if not entry.accepted)
+        return next((entry for entry in unaccepted if entry.has_signature(finding.signature)), None)
+
+    def has_seen(self, entry: StoredFinding) -> bool:
+        if entry.accepted:
+            return any(finding.entry is entry for finding in self.accepted())
+        return any(entry.has_signature(finding.signature) for finding in self)
+
+
+def _worst_first(findings: list[Finding]) -> list[Finding]:
+    return sorted(findings, key=lambda finding: (finding.signature.rank, finding.signature))
+
+
+def _occur_together(first: Finding, second: Finding) -> bool:
+    """Return whether two findings do the same harm, and the smallest run of one also shows the other."""
+    harm = first.signature.harm
+    if harm is not second.signature.harm or harm is Harm.CRASH:
+        return False
+    return first.signature in second.example.signatures or second.signature in first.example.signatures

@@ -1,0 +1,130 @@
+"""The result of a run. Everything that a command reports about the run is a function of it."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from numbers import Integral
+from typing import Any, Final
+
+from msgspec import structs
+
+from seatrial.checkers.access import access_of
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
+from seatrial.checkers.problems import Doubt, DoubtKind, Omission, Problem, Signature
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.logs import cause_in, complaint_in
+from seatrial.harness.cluster.stack_traces import error_template, frame_of_message
+from seatrial.history import History, Json, OpType
+from seatrial.text.terminal import without_colors
+
+# A process that dies of one of these has printed no message about it.
+SILENT_SIGNALS: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The verdict of each check of a run, and what they mean.
+
+    Attributes:
+        problems: Everything that went wrong, by signature, including what leaves a single run's validity unaffected.
+        doubts: The reasons why the run is not a pass, even if it has no problem.
+        not_tested: The things that it was not able or not allowed to test.
+    """
+
+    verdicts: Sequence[Verdict]
+    problems: dict[Signature, Problem] = field(default_factory=dict)
+    doubts: Sequence[Doubt] = ()
+    not_tested: Sequence[Omission] = ()
+
+    @classmethod
+    def of(cls, verdicts: Sequence[Verdict], history: History) -> Result:
+        """Return the result that consists of these verdicts alone."""
+        problems: dict[Signature, Problem] = {}
+        for anomaly in defects_of(verdicts):
+            problems.setdefault(signature_of(anomaly), problem_of(anomaly, history))
+        doubts = [Doubt(DoubtKind.UNDECIDED, one.reason) for one in verdicts if one.validity is Validity.UNKNOWN]
+        if merge(verdicts) is Validity.UNKNOWN and not doubts:
+            doubts = [Doubt(DoubtKind.UNDECIDED, "no checker examined anything")]
+        return cls(verdicts, problems, doubts)
+
+    @property
+    def validity(self) -> Validity:
+        return merge(self.verdicts)
+
+    def with_documented(self, statement_for: Callable[[Anomaly], str], evidence: Evidence) -> Result:
+        """Mark the problems of which the system's manual permits every occurrence.
+
+        A problem with any other occurrence is represented by the first such one.
+        """
+        occurrences: dict[Signature, list[Anomaly]] = {}
+        for anomaly in defects_of(self.verdicts):
+            occurrences.setdefault(signature_of(anomaly), []).append(anomaly)
+        problems = {}
+        for signature, problem in self.problems.items():
+            anomalies = occurrences.get(signature) or [_anomaly_of(problem)]
+            statements = [statement_for(anomaly) for anomaly in anomalies]
+            if all(statements):
+                problem = structs.replace(problem, documented=statements[0])
+            elif any(statements):
+                problem = problem_of(anomalies[statements.index("")], evidence.history)
+            problems[signature] = problem
+        return replace(self, problems=problems)
+
+
+def defects_of(verdicts: Iterable[Verdict]) -> Iterator[Anomaly]:
+    """Yield the anomalies of the failed checks, except those that a checker has marked as following from another."""
+    for verdict in verdicts:
+        if verdict.validity is Validity.INVALID:
+            yield from [one for one in verdict.anomalies if "caused_by" not in _detail_of(one)] or verdict.anomalies
+
+
+def signature_of(anomaly: Anomaly) -> Signature:
+    """Return an anomaly's signature. A checker identifies a bug further by the details `error` and `place`."""
+    detail = _detail_of(anomaly)
+    return Signature(str(anomaly.name), str(detail.get("error", "")), str(detail.get("place", "")))
+
+
+def problem_of(anomaly: Anomaly, history: History) -> Problem:
+    """Describe an anomaly, in whose fields a user's checker may have put values of any type."""
+    detail = _detail_of(anomaly)
+    indexes: Sequence[Any] = anomaly.ops if isinstance(anomaly.ops, list | tuple) else ()
+    numbers = [int(index) for index in indexes if isinstance(index, Integral)]
+    cited = [history[number] for number in numbers if 0 <= number < len(history)]
+    writes_ns = [op.time_ns for op in cited if op.type is OpType.OK and access_of(op) == "write"]
+    return Problem(
+        signature=signature_of(anomaly),
+        message=str(anomaly.message),
+        location=str(detail.get("location", "")),
+        node=_integer(anomaly.node),
+        time_ns=_integer(anomaly.time_ns),
+        written_ns=_integer(detail.get("first_ns", max(writes_ns, default=None))),
+    )
+
+
+def _anomaly_of(problem: Problem) -> Anomaly:
+    """Return a problem that no checker has reported, such as a dead thread, as an anomaly."""
+    signature = problem.signature
+    detail = {"error": signature.error, "place": signature.place}
+    return Anomaly(name=signature.anomaly, message=problem.message, time_ns=problem.time_ns, detail=detail)
+
+
+def identity_of_crash(crash: NodeExited) -> dict[str, Json]:
+    """Return the details that give a crash its signature: its error and, if it printed a stack trace, its place."""
+    if -crash.exit_status in SILENT_SIGNALS:
+        return {"error": signal.Signals(-crash.exit_status).name}
+    log = without_colors(crash.log_tail)
+    last_line = cause_in(log)
+    message = last_line if frame_of_message(log, last_line) else complaint_in(log) or last_line
+    frame = frame_of_message(log, message)
+    identity: dict[str, Json] = {"error": error_template(message)}
+    return identity | {"place": frame.place, "location": frame.location} if frame else identity
+
+
+def _detail_of(anomaly: Anomaly) -> Mapping[str, Json]:
+    return anomaly.detail if isinstance(anomaly.detail, Mapping) else {}
+
+
+def _integer(value: object) -> int | None:
+    return int(value) if isinstance(value, int | float) else None

@@ -1,0 +1,17 @@
+"""The value that a worker returns for one run."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from seatrial.harness.output.report.summary import RunSummary
+
+
+@dataclass(frozen=True, slots=True)
+class Finished:
+    """A run's result, its CPU time with all its processes, and the return value of its job's `examine`, if it ran."""
+
+    summary: RunSummary
+    cpu_s: float = 0.0
+    examination: Any = None

@@ -1,0 +1,111 @@
+"""A search reports every signature that it has seen, unless the user has accepted that very signature."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from tests.harness.search.made_up import BASE, accepting, failure, finished, searched
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.search.summary import format_junit, format_summary
+
+SIGNATURES = [
+    *(Signature(name) for name in ("lost-write", "nonlinearizable", "term-went-back", "no-recovery")),
+    *(Signature("thread-died", "AssertionError", place) for place in ("compact", "export")),
+    *(Signature("process-crashed", error) for error in ("SIGSEGV", "panic the log has a gap")),
+]
+kinds = st.lists(st.sampled_from(["kill", "pause", "cut"]), min_size=1, max_size=3).map(" ".join)
+
+
+def failure_with(signature, faults):
+    return failure(faults, name=signature.anomaly, error=signature.error, place=signature.place)
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def listed(findings):
+    shown = [one for first in findings for one in (first, *first["related"])]
+    return {Signature(one["anomaly"], one["error"], one["place"]): one["faults"] for one in shown}
+
+
+@pytest.mark.slow
+@settings(max_examples=60, derandomize=True, deadline=None)
+@given(
+    st.lists(
+        st.tuples(st.lists(st.sampled_from(SIGNATURES), max_size=3, unique=True), kinds, st.booleans()), max_size=6
+    ),
+    st.lists(st.tuples(st.sampled_from(SIGNATURES), kinds), max_size=3),
+    st.booleans(),
+    st.randoms(use_true_random=False),
+)
+def test_each_signature_is_reported_or_accepted_by_name_in_any_order(runs, accepted, is_minimal, random):
+    stored = [entry for one in accepted for entry in accepting(failure_with(*one), is_minimal=is_minimal)]
+
+    def result_of(ordered):
+        campaign = searched(stored=stored)
+        for signatures, faults, is_attempt in ordered:
+            run = finished(*(failure_with(signature, faults) for signature in signatures))
+            (campaign.add_attempt if is_attempt else campaign.add)(BASE, run)
+        return campaign.to_data()
+
+    result = result_of(runs)
+    reported, passed = listed(result["findings"]), listed(result["accepted"])
+    assert {signature for signatures, _, _ in runs for signature in signatures} == {*reported, *passed}
+    assert set(passed) <= {signature for signature, _ in accepted}
+    assert (result["validity"] == "INVALID") == bool(reported)
+    text, junit = format_summary("store", result), format_junit(result).decode()
+    assert all(signature.describe() in text and signature.describe() in junit for signature in reported)
+    shuffled = result_of(random.sample(runs, len(runs)))
+    assert (shuffled["validity"], listed(shuffled["findings"])) == (result["validity"], reported)
+
+
+def test_the_worst_harm_leads_and_the_smallest_run_of_each_signature_is_kept(tmp_path):
+    term, lost = ({"name": name} for name in ("term-went-back", "lost-write"))
+    runs = [
+        finished(failure("kill kill kill", **term), failure("kill kill kill", **lost), directory=tmp_path / "both"),
+        finished(failure("kill kill", **term), directory=tmp_path / "larger"),
+        finished(failure("kill", **term), directory=tmp_path / "smallest"),
+    ]
+    for name in ("both", "larger", "smallest"):
+        (tmp_path / name).mkdir()
+    campaign = searched(*runs)
+    (finding,) = campaign.to_data()["findings"]
+    assert (finding["title"], finding["also"]) == ("lost-write after kill", ["term-went-back"])
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["both", "smallest"]
+    assert [entry.title for entry in campaign.to_store(BASE)] == ["lost-write after kill", "term-went-back after kill"]
+
+
+LOST = {"name": "lost-write"}
+DIED = {"name": "thread-died", "error": "AssertionError"}
+
+
+@pytest.mark.parametrize(
+    ("accepted", "seen", "reported"),
+    [
+        (failure("kill", **LOST), [failure("kill kill", **LOST)], []),
+        (failure("kill", name="term-went-back"), [failure("kill", **LOST)], ["lost-write after kill"]),
+        (failure("kill", **LOST), [failure("pause", **LOST)], ["lost-write after pause"]),
+        (failure("kill pause", **LOST), [failure("pause", **LOST)], ["lost-write after pause"]),
+        # With further faults, it is the accepted bug only if that still exists.
+        (failure("kill", **LOST), [failure("cut kill", **LOST), failure("kill", **LOST)], []),
+        (failure("kill", **LOST), [failure("cut kill", **LOST)], ["lost-write after cut and kill"]),
+        (failure("kill", **DIED, place="export"), [failure("pause", **DIED, place="export")], []),
+        (
+            failure("kill", **DIED, place="export"),
+            [failure("kill", **DIED, place="a")],
+            ["thread-died in a after kill"],
+        ),
+    ],
+)
+def test_accepting_covers_only_what_the_user_saw(accepted, seen, reported):
+    result = searched(*map(finished, seen), stored=accepting(accepted)).to_data()
+    assert [finding["title"] for finding in result["findings"]] == reported
+    assert result["validity"] == ("INVALID" if reported else "VALID")
+
+
+@pytest.mark.parametrize(("faults", "validity"), [("kill", "VALID"), ("pause", "INVALID"), ("kill pause", "INVALID")])
+def test_an_entry_that_was_not_shrunk_covers_the_subsets_of_its_faults(faults, validity):
+    stored = accepting(failure("kill cut", **LOST), is_minimal=False)
+    assert searched(finished(failure(faults, **LOST)), stored=stored).to_data()["validity"] == validity

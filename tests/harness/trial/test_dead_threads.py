@@ -1,0 +1,123 @@
+"""Threads of real runtimes die of a bug, or of a connection's error. Only the first is reported."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.dead_threads import dead_threads
+from seatrial.history import FaultEvent
+
+PYTHON = """
+import asyncio, json, socket, threading
+def apply(): raise ValueError("the index 7 is behind")
+def reset(): socket.socket().send(b"x")
+def wrapped():
+    try: reset()
+    except OSError as error: raise RuntimeError("no peer") from error
+def cut_short(): json.loads(b"")
+def clean_up():
+    try: reset()
+    except OSError: {}["ConnectionError"]
+def caught():
+    try: apply()
+    except ValueError: import traceback; traceback.print_exc()
+async def tick(): raise RuntimeError("no tick")
+async def main(): asyncio.create_task(tick()); await asyncio.sleep(0)
+for function in apply, apply, reset, wrapped, cut_short, clean_up, caught:
+    thread = threading.Thread(target=function); thread.start(); thread.join()
+asyncio.run(main())
+"""
+RUST = """
+fn main() {
+    std::thread::spawn(|| assert!(std::env::args().len() > 7, "the index is behind")).join().ok();
+    std::thread::spawn(|| std::fs::File::open("/missing").unwrap()).join().ok();
+    std::thread::spawn(|| std::sync::mpsc::channel::<u8>().1.try_recv().unwrap_err()).join().ok();
+    panic!("the process ends");
+}
+"""
+JAVA = """
+class Store {
+    static void apply() { throw new IllegalStateException("the index is behind"); }
+    static void send() { throw new RuntimeException("no peer", new java.net.SocketException("closed")); }
+    public static void main(String[] words) throws Exception {
+        for (Runnable task : new Runnable[] {Store::apply, Store::send}) {
+            Thread thread = new Thread(task); thread.start(); thread.join();
+        }
+    }
+}
+"""
+
+
+def found_in(log, directory, faults=()):
+    run = RunDirectory(directory)
+    run.node(1).mkdir(parents=True, exist_ok=True)
+    (run.node(1) / "stderr.log").write_text(log)
+    return [(one.signature.error, one.signature.place) for one in dead_threads(run, [1], faults)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("file", "source", "command", "expected"),
+    [
+        pytest.param(
+            "store.py",
+            PYTHON,
+            [sys.executable],
+            [
+                ("ValueError the index is behind", "apply"),
+                ("KeyError ConnectionError", "clean_up"),
+                ("RuntimeError no tick", "tick"),
+            ],
+            id="python",
+        ),
+        pytest.param(
+            "store.rs",
+            RUST,
+            ["sh", "-c", 'rustc "$0" && RUST_BACKTRACE=0 ./store'],
+            [("the index is behind", "store.rs:3")],
+            marks=[pytest.mark.external, pytest.mark.skipif(not shutil.which("rustc"), reason="requires Rust")],
+            id="rust",
+        ),
+        pytest.param(
+            "Store.java",
+            JAVA,
+            ["java"],
+            [("IllegalStateException the index is behind", "Store.apply")],
+            marks=[pytest.mark.external, pytest.mark.skipif(not shutil.which("javac"), reason="requires a JDK")],
+            id="java",
+        ),
+    ],
+)
+def test_an_uncaught_error_is_a_dead_thread_unless_it_is_an_io_error(file, source, command, expected, tmp_path):
+    (tmp_path / file).write_text(source)
+    log = subprocess.run([*command, file], cwd=tmp_path, capture_output=True, text=True, timeout=100).stderr
+    assert found_in(log, tmp_path) == expected, log
+    decorated = "".join(f"\x1b[31m[{number} n1] {line}\x1b[0m\r\n" for number, line in enumerate(log.splitlines()))
+    assert found_in(decorated, tmp_path) == expected
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        "Exception in thread pool was handled:\nretrying\n",
+        "a peer says that its thread 'x' panicked at startup\n",
+        'Exception in thread "sync" handled\n',
+        "Exception in thread a:\nTraceback (most recent call last):\n  File",
+    ],
+)
+def test_a_line_that_only_resembles_a_death_is_none(log, tmp_path):
+    assert found_in(log, tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "healed_s", "is_reported"), [("disk-error", 6, 0), ("disk-error", 2, 1), ("pause", 6, 1)]
+)
+def test_a_thread_may_give_up_while_its_disk_fails(kind, healed_s, is_reported, tmp_path):
+    RunDirectory(tmp_path).log_sizes.write_text('{"time_ns": 5000000000, "node": 1, "name": "stderr.log", "size": 9}\n')
+    fault = {"id": 0, "fault": kind, "description": "", "targets": (1,)}
+    faults = [FaultEvent(time_ns=0, type="inject", **fault), FaultEvent(time_ns=healed_s * 10**9, type="heal", **fault)]
+    log = "thread 'wal' panicked at 'cannot append', src/wal.rs:7:9\n"
+    assert found_in(log, tmp_path, faults) == [("cannot append", "wal.rs:7")] * is_reported
