@@ -30,10 +30,8 @@ from msgspec.structs import replace
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.campaign import had_storms
 from seatrial.harness.search.findings import failure_of
 from seatrial.harness.search.log_lines import logged_errors, read_logs, template_of
-from seatrial.harness.search.schedule import is_below_storm_share
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, run_jobs
 from seatrial.harness.trial.settings.model import Trial
@@ -89,24 +87,19 @@ BUGS = (
 )
 
 
-def trials_of(bug: Bug, method: str, first_seed: int, records: Sequence[Record]) -> Callable[[int], Trial]:
-    """Install the system, and return the function that gives the trial for a seed, after the growing `records`."""
+def trials_of(bug: Bug, method: str, first_seed: int) -> Callable[[int], Trial]:
+    """Install the system, and return the function that gives the trial for a seed."""
     request = {"system": bug.system, "version": bug.version_for(method), "nodes": bug.nodes, "environment": "exact"}
     registry.prepare(registry.by_name(bug.system, bug.version_for(method), {}))
     if method in ("search", "fixed"):
         space = Space.of(request | {"seed": first_seed})
-        return lambda seed: space.trial(seed, may_storm=may_storm(records))
+        return space.trial
 
     def baseline(seed: int) -> Trial:
         trial = resolve(request | {"faults": ("all",), "seed": seed})
         return replace(trial, rate=None) if method == "full-rate" else trial
 
     return baseline
-
-
-def may_storm(records: Sequence[Record]) -> bool:
-    storms_cpu_s = sum(record["cpu_s"] for record in records if record["has_storms"])
-    return is_below_storm_share(storms_cpu_s, sum(record["cpu_s"] for record in records))
 
 
 def observed(run: RunDirectory, summary: RunSummary) -> list[str]:
@@ -158,7 +151,7 @@ def extend(results: Path, bug: Bug, method: str, seed: int, cpu_s: float, *, unt
         return is_unfinished(records, cpu_s) and not (until_hit and is_hit)
 
     def jobs() -> Iterator[Job]:
-        trial_of = trials_of(bug, method, seed * TRIALS_PER_SEED, records)
+        trial_of = trials_of(bug, method, seed * TRIALS_PER_SEED)
         root.mkdir(parents=True, exist_ok=True)
         while needs_more():
             number = seed * TRIALS_PER_SEED + len(records)
@@ -170,7 +163,7 @@ def extend(results: Path, bug: Bug, method: str, seed: int, cpu_s: float, *, unt
     for job, finished in run_jobs(jobs(), Repeats(budget_s=math.inf), root):
         summary = finished.summary
         record = {"series": series, "seed": job.seed, "cpu_s": finished.cpu_s, "validity": summary.validity}
-        record |= {"faults": sum(summary.faults.bit.values()), "has_storms": had_storms(summary)}
+        record |= {"faults": sum(summary.faults.bit.values())}
         record |= {"symptoms": finished.examination or [], "failure": "" if summary.was_checked else summary.reason}
         records.append(record)
         print(json.dumps(record), flush=True)

@@ -9,7 +9,7 @@ from seatrial.harness.cluster.machine_faults import Machines
 from seatrial.harness.faults import base
 from seatrial.harness.faults.plan import RAPID, parse_kinds
 from seatrial.harness.faults.process import Kill, Restart, Terminate
-from seatrial.harness.faults.sequential import generate, pace_of
+from seatrial.harness.faults.released.sequential import generate, pace_of
 from seatrial.scenario import ScenarioCluster
 
 ATTRIBUTES = [("crash", "kills_only"), ("by_name", "explicit_only"), ("on_us", "duration_range_us")]

@@ -23,6 +23,7 @@ from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.faults.episodes import plan_of
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.rundir import write_whole
@@ -30,7 +31,6 @@ from seatrial.harness.search.campaign import Campaign, examination_of
 from seatrial.harness.search.finding_set import Finding, FindingSet
 from seatrial.harness.search.findings import Failure, examine, is_worth_keeping
 from seatrial.harness.search.memory import MEMORY, Memory, load_memory
-from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.schedule import Schedule
 from seatrial.harness.search.shrinking import Rounds, candidates, has_storm, is_short, without_kinds, without_storm
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings

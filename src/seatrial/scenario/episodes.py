@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import in_sequence
+from seatrial.harness.faults.catalogue import episode_named
+from seatrial.harness.faults.episodes import Scope, in_sequence
 from seatrial.harness.faults.plan import FaultPlan, build_fault, parse_kinds
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.trial.settings.model import Trial
@@ -19,7 +19,7 @@ def plan_of_episode(name: str, faults: str, cluster: Cluster, seed: int) -> Faul
         Trial(nodes=len(cluster.nodes), faults=tuple(faults.split(","))), cluster.driver, may_grow=True
     )
     setting = replace(setting_of(trial, cluster.driver), has_engine=cluster.has_engine)
-    episode = Catalogue(parse_kinds(faults), setting).episode(name, seed)
+    episode = episode_named(name, Scope(parse_kinds(faults), setting), seed)
     for kind in (kind for fault in episode.faults for kind in fault.kinds):
         if reason := build_fault(kind, {}).unavailable(cluster):
             raise NotSupported(reason)

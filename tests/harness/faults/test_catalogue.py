@@ -1,15 +1,17 @@
 """The catalogue of episodes, which `run`, `search` and pytest share."""
 
+import hashlib
 import json
 
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.catalogue import GENERATORS, episode_named
+from seatrial.harness.faults.episodes import Scope, Setting, episodes_of, plan_of
+from seatrial.harness.faults.generators.obligations import draw_obligation, obligations_of
 from seatrial.harness.faults.plan import FaultPlan, Load, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
-from seatrial.harness.search.rounds import draw_rounds, plan_of
+from seatrial.harness.search.episodes import draw_episodes
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -23,7 +25,7 @@ def plan_of_run(kinds, seed):
 
 
 def plan_of_search(kinds, seed):
-    return plan_of(draw_rounds(parse_kinds(kinds), SETTING, Rng(seed), count=20))
+    return plan_of(draw_episodes(Scope(parse_kinds(kinds), SETTING), 0, Rng(seed)))
 
 
 @pytest.mark.slow
@@ -39,10 +41,37 @@ def test_a_renamed_kill_gets_the_same_plan(planned, tmp_path):
 @pytest.mark.slow
 def test_a_search_meets_every_obligation_of_a_run_with_its_load():
     kinds = "kill,power-failure,isolate,latency"
-    due = {(one.episode.name, one.episode.load) for one in Catalogue(parse_kinds(kinds), SETTING).obligations(0)}
-    met = {(fault.episode_name, fault.load) for seed in range(80) for fault in plan_of_search(kinds, seed).faults}
+    due = {(one.episode.name, one.episode.load) for one in obligations_of(parse_kinds(kinds), SETTING, 0)}
+    drawn = (draw_obligation(Scope(parse_kinds(kinds), SETTING), Rng(seed)) for seed in range(300))
+    met = {(episode.name, episode.load) for episode in drawn}
     assert ("kill of all nodes at rest", Load.AT_REST) in due
     assert due <= met
+
+
+def test_a_seed_of_run_has_the_plan_that_it_had_in_release_0_5():
+    plan = plan_of_run("kill,partition,latency,disk-full", 1).to_data()
+    for fault in plan:
+        del fault["purpose"]
+        fault["settings"].pop("restart_share", None)
+    assert {"storm", "disk-full"} <= {fault["kind"] for fault in plan}
+    assert hashlib.sha256(json.dumps(plan).encode()).hexdigest()[:16] == "68d3cfadf20ffbc1"
+
+
+@pytest.mark.parametrize("generator", GENERATORS, ids=lambda generator: generator.purpose)
+def test_a_stored_plan_keeps_each_episode_and_its_purpose(generator):
+    scope = Scope(parse_kinds("kill,isolate,cpu,maintenance"), SETTING)
+    plan = plan_of([generator.draw(scope, Rng(seed)) for seed in range(10)])
+    stored = FaultPlan.from_data(json.loads(json.dumps(plan.to_data())))
+    assert stored == plan
+    assert [episode.purpose for episode in episodes_of(stored)] == [generator.purpose] * 10
+
+
+def test_an_upgrade_of_release_0_5_is_recognized_without_a_purpose():
+    fault = {"target": [1], "duration_us": 0, "ordered": True, "required": True}
+    plan = FaultPlan.from_data(
+        fault | {"kind": kind, "at_us": n, "episode": n} for n, kind in enumerate(["kill", "upgrade"])
+    )
+    assert [episode.is_upgrade for episode in episodes_of(plan)] == [False, True]
 
 
 def test_the_workloads_of_a_search_probe_like_those_of_a_run():
@@ -64,7 +93,7 @@ def test_a_plan_of_release_0_4_keeps_the_loads_that_its_names_implied():
 
 def test_an_unknown_episode_is_rejected_with_a_similar_name():
     with pytest.raises(ValueError, match="crash storm"):
-        Catalogue(parse_kinds("kill"), SETTING).episode("crash strom", 0)
+        episode_named("crash strom", Scope(parse_kinds("kill"), SETTING), 0)
 
 
 def test_a_search_of_one_node_has_no_follower():

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from seatrial.cli.parser import run_arguments
 from seatrial.env import Rng
-from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.episodes import Scope, Setting
+from seatrial.harness.faults.generators.mixed import draw_mixed
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.registry import FAULTS, by_name
@@ -119,9 +119,7 @@ def test_the_kinds_get_similar_shares(kinds):
 
 def test_a_drawn_episode_starts_at_once_and_may_crash_all_nodes():
     setting = Setting(nodes=3, duration_range_us=(200_000, SECOND_US))
-    episodes = [
-        Catalogue([Choice("kill")], setting).random_episode(Choice("kill"), Rng(seed)).faults for seed in range(50)
-    ]
+    episodes = [draw_mixed(Scope([Choice("kill")], setting), Rng(seed)).faults for seed in range(50)]
     assert {min(fault.at_us for fault in faults) for faults in episodes} == {0}
     assert any(faults[0].target is Target.ALL for faults in episodes)
 

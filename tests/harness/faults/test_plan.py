@@ -25,7 +25,7 @@ from seatrial.harness.faults.plan import (
     parse_kinds,
 )
 from seatrial.harness.faults.registry import FAULTS
-from seatrial.harness.faults.sequential import QUICKEST, generate, pace_of
+from seatrial.harness.faults.released.sequential import QUICKEST, generate, pace_of
 from seatrial.harness.faults.targets import NEED_LEADER, Target
 
 REAL = {"links", "messages"}  # what a cluster of processes of our own server has

@@ -7,7 +7,7 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import SECOND_US, FaultPlan, build_fault, parse_kinds
-from seatrial.harness.faults.sequential import generate
+from seatrial.harness.faults.released.sequential import generate
 from seatrial.harness.faults.single_requests import ERRORS, RequestError
 from seatrial.history import FaultEvent
 from seatrial.scenario import ScenarioCluster

@@ -11,13 +11,12 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cues import Cue, CueKind, Cues
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
-from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.episodes import Scope, Setting
+from seatrial.harness.faults.generators.storms import draw_storm, planned_storm
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.storm import Aim, Reaction, Storm
-from seatrial.harness.faults.storm_draws import planned_storm
 
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
 THREE = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), has_engine=True)
@@ -25,8 +24,8 @@ LONG = (60_000, 60_000)
 
 
 def storms(faults, count=200):
-    catalogue = Catalogue(parse_kinds(faults), THREE)
-    return [catalogue.storm(Rng(seed)).faults[0] for seed in range(count)]
+    scope = Scope(parse_kinds(faults), THREE)
+    return [draw_storm(scope, Rng(seed)).faults[0] for seed in range(count)]
 
 
 def test_a_storm_has_only_requested_faults_that_may_overlap():
@@ -77,8 +76,8 @@ def test_a_wrong_rule_is_rejected(reaction, message):
 
 @pytest.mark.parametrize(("nodes", "kinds"), [(3, set()), (5, {"partition"})])
 def test_in_a_large_cluster_a_leader_may_be_cut_off_with_a_follower(nodes, kinds):
-    catalogue = Catalogue(parse_kinds("kill,isolate,partition"), Setting(nodes=nodes, duration_range_us=(1, 10**6)))
-    reactions = [rule for seed in range(20) for rule in catalogue.storm(Rng(seed)).faults[0].build().reactions]
+    scope = Scope(parse_kinds("kill,isolate,partition"), Setting(nodes=nodes, duration_range_us=(1, 10**6)))
+    reactions = [rule for seed in range(20) for rule in draw_storm(scope, Rng(seed)).faults[0].build().reactions]
     assert {rule.kind for rule in reactions if rule.aim is Aim.MINORITY} == kinds
 
 

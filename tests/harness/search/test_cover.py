@@ -6,18 +6,15 @@ from itertools import combinations, islice, product
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search import contention
 from seatrial.harness.search.cover import covering
-from seatrial.harness.search.trials import LARGE_ROUNDS, STORMS, Space, Unusable
 
 SEEDS = range(10)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_twenty_trials_cover_every_pair_of_five_settings(seed):
+def test_two_dozen_trials_cover_every_pair_of_five_settings(seed):
     factors = [dict.fromkeys(range(count), 1) for count in (3, 3, 3, 2, 2)]
-    trials = list(islice(covering(factors, Rng(seed)), 20))
+    trials = list(islice(covering(factors, Rng(seed)), 24))
     for first, second in combinations(range(len(factors)), 2):
         assert {(one[first], one[second]) for one in trials} == set(product(factors[first], factors[second]))
 
@@ -30,40 +27,6 @@ def test_the_usual_value_comes_first_and_each_keeps_its_share(seed):
     assert all(abs(count - 3 * sizes[size]) <= 1 for size, count in Counter(trials).items())
 
 
-@pytest.fixture(scope="module")
-def space():
-    return Space.of({"system": "own", "environment": "local", "seed": 5})
-
-
-@pytest.mark.slow
-def test_ten_trials_have_every_size_large_values_and_a_backlog(space):
-    trials = [space.trial(seed) for seed in range(5, 15)]
-    assert trials[0].nodes == 3
-    assert {trial.nodes for trial in trials} == {1, 3, 5}
-    assert max(trial.value_size or 0 for trial in trials) >= 4096
-    storms = [fault for trial in trials for fault in FaultPlan.from_data(trial.plan).faults if fault.kind == "storm"]
-    assert max(storm.settings["load"] * storm.duration_us / 1e6 * trials[0].rate for storm in storms) > 1000
-
-
-@pytest.mark.slow
-def test_two_short_trials_have_a_backlog_and_large_values_and_the_third_has_storms(space):
-    first, second = space.trial(5), space.trial(6)
-    absence = next(fault for fault in first.plan if fault["kind"] == "storm")
-    assert absence["settings"]["load"] * absence["duration_us"] / 1e6 * first.rate > 1000
-    assert second.value_size >= 4096
-    for trial in (first, second):
-        episodes = {fault["episode"] for fault in trial.plan if fault["episode_name"] != contention.NAME}
-        assert len(episodes) == 1 + LARGE_ROUNDS
-    assert sum(fault["kind"] == "storm" for fault in space.trial(7).plan) >= STORMS
-
-
-@pytest.mark.slow
-def test_the_first_trial_has_each_named_fault_although_storms_lack_some():
-    faults = ("kill", "restart", "kill-all", "flapping")
-    trial = Space.of({"system": "own", "environment": "local", "seed": 5, "faults": faults}).trial(5)
-    assert {fault["kind"] for fault in trial.plan} >= set(faults)
-
-
-@pytest.mark.slow
-def test_a_system_that_rejects_large_values_gets_none(space):
-    assert {space.trial(seed, unusable=Unusable(large_values=True)).value_size for seed in range(5, 15)} == {None}
+def test_each_value_occurs_before_any_occurs_again():
+    trials = list(islice(covering([{"usual": 100, "rare": 1}, {1: 1, 3: 60, 5: 2}], Rng(0)), 4))
+    assert trials == [["usual", 3], ["rare", 5], ["usual", 1], ["usual", 3]]

@@ -5,17 +5,17 @@ import pickle
 from dataclasses import replace
 
 import pytest
-from tests.harness.search.made_up import finished, problem
+from tests.harness.search.made_up import problem
 
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
+from seatrial.harness.faults.episodes import episodes_of, plan_of
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination, Visit, examine
 from seatrial.harness.search.memory import Memory, load_memory
-from seatrial.harness.search.rounds import plan_of, rounds_of
 from seatrial.harness.search.schedule import BREADTH_FIRST, VARIED_ROUNDS, VARIED_SEEDS, VARIED_STORMS, Schedule
 from seatrial.harness.search.trials import Setup, Space
 from seatrial.harness.search.variations import vary
@@ -32,7 +32,7 @@ def space():
 
 
 def rounds_in(trial):
-    return rounds_of(FaultPlan.from_data(trial.plan))
+    return episodes_of(FaultPlan.from_data(trial.plan))
 
 
 def searched(space, memory, trials):
@@ -71,19 +71,6 @@ def test_a_resumed_search_has_new_seeds_and_uses_only_the_rounds_that_suit_it(sp
     file.write_text(file.read_text().replace('"at_us"', '"at"'))
     with pytest.raises(BadTrial, match=r"learned\.json: fault 0"):
         load_memory(file, space)
-
-
-@pytest.mark.slow
-def test_storms_come_first_and_then_leave_most_of_the_time_to_short_rounds(space):
-    campaign = Campaign(kinds=space.kinds)
-    schedule, has_storms = Schedule(space, campaign, Memory(system="etcd")), []
-    for _ in range(30):
-        trial = schedule.next_trial()
-        injected = dict.fromkeys((fault["kind"] for fault in trial.plan), 1)
-        campaign.add(trial, finished(faults=injected, cpu_s=30))
-        has_storms.append("storm" in injected)
-    assert sum(has_storms[:10]) >= 7
-    assert 11 <= sum(has_storms) <= 14
 
 
 @pytest.mark.slow

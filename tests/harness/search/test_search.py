@@ -9,12 +9,11 @@ import pytest
 from seatrial.cli.parser import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.faults.chains import STEP_WEIGHTS, Chains
-from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.episodes import Setting, plan_of
+from seatrial.harness.faults.generators.chains import STEP_WEIGHTS, Chains
 from seatrial.harness.faults.plan import Choice, FaultPlan
-from seatrial.harness.search.contention import NAME as CONTENTION
-from seatrial.harness.search.rounds import plan_of
-from seatrial.harness.search.trials import LARGE_ROUNDS, ROUNDS, STORMS, Space, exact_obstacle
+from seatrial.harness.search.episodes import EPISODES
+from seatrial.harness.search.trials import Space, exact_obstacle
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -29,10 +28,7 @@ def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
     for trial in trials:
         trial.save(tmp_path / "trial.toml")
         assert resolve({"seed": trial.seed}, Trial.read_fields(tmp_path / "trial.toml")) == trial
-        rounds = (ROUNDS, STORMS)
-        episodes = len({fault.episode for fault in Prepared.of(trial).plan.faults if fault.episode_name != CONTENTION})
-        # One more round may leave a node far behind. A trial with a backlog or large values is short.
-        assert episodes in rounds or episodes - 1 in (*rounds, LARGE_ROUNDS)
+        assert len(Prepared.of(trial).plan.episodes()) == EPISODES
     assert Space.of(ETCD | {"seed": 0}).trial(7) == trials[7]
     assert {trial.nodes for trial in trials} == {1, 3, 5}
     assert len({str(trial.tunables) for trial in trials}) > 3
@@ -148,7 +144,7 @@ def test_an_early_acknowledgement_is_found_shrunk_and_replayed(ledger, result_of
 def test_the_sound_twin_has_no_finding(ledger, result_of):
     result = result_of("search", *ledger("sound"), "--faults", "kill", "--repeat", 1)
     assert result["validity"] == "VALID", result
-    assert result["rounds"] == ROUNDS and result["situations"]["site"] > 0
+    assert result["rounds"] == EPISODES and result["situations"]["site"] > 0
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FIRST_AT_US, SECOND_US, FaultPlan, Pace, every_kind, parse_kinds
 from seatrial.harness.faults.registry import FAULTS
-from seatrial.harness.faults.sequential import generate
+from seatrial.harness.faults.released.sequential import generate
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kafka.groups import GroupsWorkload
 from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload

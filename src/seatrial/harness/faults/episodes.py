@@ -1,14 +1,16 @@
 """Composes episodes. An episode is a short sequence of faults, scaled to the system's failover time.
 
-A compound episode combines several outages to expose recovery bugs. `catalogue` lists all episodes.
+A compound episode combines several outages to expose recovery bugs. `catalogue` lists all kinds of episode.
 
 Invariant: the random draws keep their order, because the trials that release 0.2 stored hold no plan.
 """
 
 from __future__ import annotations
 
+import math
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -34,8 +36,11 @@ from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
 from seatrial.harness.faults.targets import Target, budget_of
 from seatrial.harness.faults.triggers import Trigger
+from seatrial.harness.faults.upgrades import Upgrade
 
 FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
+UPGRADE_PURPOSE: Final = "upgrade"
+PAUSE_US: Final = 10_000  # between two episodes of a search
 FEW_KINDS: Final = 7  # With more kinds of fault than this, there is no time for a long fault of each.
 STALE_FAILOVERS: Final = 3
 QUICK_FAILOVER_US: Final = 2 * SECOND_US
@@ -63,6 +68,7 @@ class Setting:
         service_groups: The further groups of a Compose project. Each has the names of its services by their nodes.
         has_engine: Whether the trial runs under the engine, which sees the nodes' messages and syncs.
         maintenance: The names of the system's maintenance operations.
+        has_large_values: Whether each write has kilobytes, so that an episode can afford only few.
     """
 
     nodes: int
@@ -73,6 +79,7 @@ class Setting:
     service_groups: Sequence[Mapping[int, str]] = ()
     has_engine: bool = False
     maintenance: Sequence[str] = ()
+    has_large_values: bool = False
 
     @property
     def failover_us(self) -> int:
@@ -83,17 +90,35 @@ class Setting:
         return total_crash_of(by_name(kind).traits) in self.survives_on_all_nodes
 
 
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The limits within which a generator draws an episode.
+
+    Attributes:
+        choices: The requested faults.
+        uses: How often the plan has each kind of fault so far.
+        left_us: The time that the plan has left.
+    """
+
+    choices: Sequence[Choice]
+    setting: Setting
+    uses: Counter[str] = field(default_factory=Counter)
+    left_us: float = math.inf
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Episode:
     """A short sequence of faults, with times relative to its own start.
 
     Attributes:
+        purpose: Its kind: the name of its generator in the catalogue, or `UPGRADE_PURPOSE`.
         required: Whether a run that is late is extended for it.
         calm_us: The fault-free period that follows it.
         cost_us: An estimate of its real duration, including that period.
     """
 
     name: str = ""
+    purpose: str = ""
     faults: Sequence[PlannedFault]
     load: Load = Load.ANY
     required: bool = False
@@ -104,12 +129,18 @@ class Episode:
     def of(cls, faults: Sequence[PlannedFault]) -> Episode:
         """Return the episode that a plan stores as these faults."""
         first = faults[0]
-        return cls(name=first.episode_name, faults=faults, load=first.load, required=first.required)
+        # Release 0.5 stored no purpose. Its upgrades were the required episodes with that fault.
+        purpose = first.purpose or (UPGRADE_PURPOSE if first.required and first.kind == Upgrade.name else "")
+        return cls(name=first.episode_name, purpose=purpose, faults=faults, load=first.load, required=first.required)
+
+    @property
+    def is_upgrade(self) -> bool:
+        return self.purpose == UPGRADE_PURPOSE
 
     def planned(self, number: int, at_us: int) -> list[PlannedFault]:
         """Return its faults as a plan stores them, for the episode with this number and start."""
         stored = partial(replace, episode=number, episode_name=self.name, load=self.load, required=self.required)
-        return [stored(fault, at_us=at_us + fault.at_us, ordered=True) for fault in self.faults]
+        return [stored(fault, at_us=at_us + fault.at_us, purpose=self.purpose, ordered=True) for fault in self.faults]
 
 
 def in_sequence(episodes: Sequence[Episode], at_us: int) -> FaultPlan:
@@ -119,6 +150,21 @@ def in_sequence(episodes: Sequence[Episode], at_us: int) -> FaultPlan:
         faults += episode.planned(number, at_us)
         at_us += end_us(episode.faults) + episode.calm_us
     return FaultPlan(tuple(sorted(faults, key=lambda fault: fault.at_us)))
+
+
+def plan_of(episodes: Sequence[Episode]) -> FaultPlan:
+    """Return the plan that runs the episodes one after another, without idle time between them."""
+    compact = []
+    for episode in episodes:
+        first_us = min(fault.at_us for fault in episode.faults)
+        faults = [replace(fault, at_us=fault.at_us - first_us) for fault in episode.faults]
+        compact.append(replace(episode, faults=faults, calm_us=PAUSE_US))
+    return in_sequence(compact, PAUSE_US)
+
+
+def episodes_of(plan: FaultPlan) -> list[Episode]:
+    """Split a plan into its episodes."""
+    return [Episode.of([plan.faults[number] for number in numbers]) for numbers in plan.episodes()]
 
 
 def name_of(compose: Callable[..., object]) -> str:

@@ -28,7 +28,7 @@ from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import BACKLOGS, FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.storm_runner import StormRunner, Strike
@@ -241,7 +241,8 @@ class _Nemesis:
         tested_kinds: set[str] = set()
         for healed in self._past:
             turn = healed.turn
-            if self._observer.were_clients_idle(turn.began_ns, healed.end_ns):
+            is_idle_by_design = turn.planned.load in BACKLOGS
+            if not is_idle_by_design and self._observer.were_clients_idle(turn.began_ns, healed.end_ns):
                 is_from_storm = turn.strike is not None
                 if not is_from_storm:  # A storm's faults have no plan that could be repeated.
                     repetitions[turn.planned.kind] = healed.repetition()
@@ -327,7 +328,7 @@ class _Nemesis:
             if trigger.otherwise == "skip":
                 self._event("skip", turn, description=turn.fault.name, reason=reason)
                 return False
-            turn.evidence = {"trigger_missed": reason}
+            turn.evidence = {"trigger_missed": reason, **self._untested(turn, trigger)}
         else:
             triggered_ns = self._now_ns()
             await self._timetable.until_ns(triggered_ns + trigger.delay_us * 1000)
@@ -336,6 +337,12 @@ class _Nemesis:
         if turn.target is Target.TRIGGER:
             turn.target = (event.node,) if event else nodes if len(nodes) == 1 else Target.ONE
         return True
+
+    def _untested(self, turn: _Turn, missed: Trigger) -> dict[str, str]:
+        """Return the evidence that a generated episode has not observed the event that it needed."""
+        is_reported = bool(turn.planned.purpose) and not self._stop.is_set()
+        untested = missed.untested_without()
+        return {NOT_TESTED: untested} if is_reported and untested else {}
 
     async def _watched(self, trigger: Trigger, turn: _Turn, default: tuple[int, ...]) -> tuple[int, ...]:
         """Return the nodes on which to watch for the trigger's event, or `default` if the trigger names none.
@@ -461,6 +468,8 @@ class _Nemesis:
                         await turn.strike.over.wait()
                     elif event := await self._timetable.until_end(number, planned, ending):
                         turn.evidence["ended_by"] = event.text
+                    elif planned.until is not None:
+                        turn.evidence |= self._untested(turn, planned.until)
                     halt = self._halt_evidence(number, fault, before)
                     if planned.ordered:
                         stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._unblock, turn).cancel)

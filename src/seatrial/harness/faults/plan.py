@@ -43,6 +43,11 @@ class Load(StrEnum):
     VOLLEYS = "volleys"  # Several of them send at the same moment, mostly to one key and node.
     OVERWRITING_VOLLEYS = "overwriting-volleys"  # Those use few keys, so that the garbage starts compactions.
     QUIET_RECOVERY = "quiet-recovery"  # They stop during the last fault, so that no new write repairs its target.
+    BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.
+    BACKLOG_THEN_QUIET = "backlog-then-quiet"  # They also rest while its target catches up.
+
+
+BACKLOGS = (Load.BACKLOG, Load.BACKLOG_THEN_QUIET)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +65,9 @@ class PlannedFault:
         episode: The number of the fault's episode. If all faults of a plan are ordered and have one, a run checks the
             cluster after each episode.
         episode_name: The name of that episode in the catalogue, such as "kill of all nodes".
+        purpose: The kind of that episode, such as "storm", "chain" or "upgrade".
         load: What the clients do in that episode.
+        flood: The number of further writes that spare clients send to the fault's first target when the fault begins.
         required: Whether a run that is late is extended for that episode.
         assumes_survival: Whether the fault is skipped if it would leave no majority, and the system or a checker may
             need one. The planner sets this where it exceeds the budget without having been asked to.
@@ -77,7 +84,9 @@ class PlannedFault:
     ordered: bool = False
     episode: int | None = None
     episode_name: str = ""
+    purpose: str = ""
     load: Load = Load.ANY
+    flood: int = 0
     required: bool = False
     assumes_survival: bool = False
 
@@ -113,7 +122,7 @@ class PlannedFault:
     @property
     def needs(self) -> set[str]:
         """The capabilities that the fault and its triggers use."""
-        return self.requirements | {trigger.needs for trigger in self.triggers}
+        return self.requirements | {trigger.needs for trigger in self.triggers if trigger.needs}
 
     @property
     def requirements(self) -> set[str]:
@@ -135,7 +144,9 @@ class PlannedFault:
             **({"ordered": True} if self.ordered else {}),
             **({} if self.episode is None else {"episode": self.episode}),
             **({"episode_name": self.episode_name} if self.episode_name else {}),
+            **({"purpose": self.purpose} if self.purpose else {}),
             **({} if self.load is Load.ANY else {"load": str(self.load)}),
+            **({"flood": self.flood} if self.flood else {}),
             **({"required": True} if self.required else {}),
             **({"assumes_survival": True} if self.assumes_survival else {}),
         }
@@ -390,10 +401,12 @@ def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
         for key in ("over_budget", "ordered", "required", "assumes_survival"):
             if not isinstance(raw.get(key, False), bool):
                 raise ValueError(f"{key} must be true or false, not {raw[key]!r}")
-        if type(raw.get("episode", 0)) is not int:
-            raise ValueError(f"episode must be a whole number, not {raw['episode']!r}")
-        if not isinstance(raw.get("episode_name", ""), str):
-            raise ValueError(f"episode_name must be text, not {raw['episode_name']!r}")
+        for key in ("episode", "flood"):
+            if type(raw.get(key, 0)) is not int:
+                raise ValueError(f"{key} must be a whole number, not {raw[key]!r}")
+        for key in ("episode_name", "purpose"):
+            if not isinstance(raw.get(key, ""), str):
+                raise ValueError(f"{key} must be text, not {raw[key]!r}")
         if (load := raw.get("load", Load.ANY)) not in list(Load):
             raise ValueError(f"load must be one of {', '.join(Load)}, not {load!r}")
         triggers = {key: _trigger(key, raw[key]) for key in ("when", "until") if key in raw}

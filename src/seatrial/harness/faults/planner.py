@@ -1,4 +1,4 @@
-"""Planner 2, which draws a plan from the catalogue: first the obligations, and then storms while time is left.
+"""Planner 2, which draws a plan from the catalogue: first the obligations, and then random episodes while time is left.
 
 The faults keep their planned order and spacing even if restarts and elections are slow.
 
@@ -13,29 +13,25 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import Episode, Setting, in_sequence
-from seatrial.harness.faults.obligations import Rank
+from seatrial.harness.faults.catalogue import GENERATORS, Generator
+from seatrial.harness.faults.episodes import Episode, Scope, Setting, in_sequence
+from seatrial.harness.faults.generators.obligations import Rank, obligations_of
 from seatrial.harness.faults.plan import FIRST_AT_US, Choice, FaultPlan, Load
-from seatrial.harness.faults.storm_draws import RECOVERY_FAILOVERS
 from seatrial.harness.faults.targets import Target
 
-STORM_FAILOVERS_MIN: Final = 6  # with the recovery that follows
-STORM_SHARE: Final = 0.75
-STORM_US_MIN: Final = 2_000_000
+RELEASED_STREAMS: Final = {"storm": "storms", "mixed": "more"}  # With these random streams, a seed keeps its plan.
 MISFITS_MAX: Final = 12  # A plan is full once this many random episodes were too long for it.
 
 
 def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_us: int, seed: int) -> FaultPlan:
     """Return a plan that includes every requested fault, even if that exceeds the duration. Raises ValueError."""
-    catalogue = Catalogue(choices, setting)
     rng = Rng(seed).child("episodes")
     at_us = rng.integer(*FIRST_AT_US)
     left_us = duration_us - at_us
     basic: list[Episode] = []
     closing: list[Episode] = []
     is_complete = True
-    for obligation in catalogue.obligations(seed):
+    for obligation in obligations_of(choices, setting, seed):
         episode = obligation.episode
         if obligation.rank is not Rank.FIRST and episode.cost_us - episode.calm_us > left_us:
             is_complete = False
@@ -44,10 +40,8 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
         left_us -= episode.cost_us
     if is_complete:
         rng.shuffle(basic)
-    storms = list(_storms(catalogue, left_us, rng.child("storms")))
-    left_us -= sum(storm.cost_us for storm in storms)
-    more = _random_episodes(catalogue, [*basic, *closing], left_us, rng.child("more"))
-    episodes = [*basic, *storms, *more, *closing]
+    uses = Counter(fault.kind for episode in (*basic, *closing) for fault in episode.faults)
+    episodes = [*basic, *_drawn(Scope(choices, setting, uses, left_us), rng), *closing]
     if not (is_complete or setting.service_groups):
         episodes = _for_a_short_run(episodes)
     return in_sequence(_with_quiet_end(episodes), at_us)
@@ -75,30 +69,25 @@ def _with_quiet_end(episodes: Sequence[Episode]) -> Sequence[Episode]:
     return [*others, replace(last, load=Load.QUIET_RECOVERY)]
 
 
-def _storms(catalogue: Catalogue, left_us: int, rng: Rng) -> Iterator[Episode]:
-    """Yield storms that fill at most about `STORM_SHARE` of `left_us`.
+def _drawn(scope: Scope, rng: Rng) -> Iterator[Episode]:
+    """Yield the episodes that fill the time that is left. Each generator gets its share, and passes on what remains."""
+    generators = [generator for generator in GENERATORS if generator.run]
+    left_us = scope.left_us
+    for place, generator in enumerate(generators):
+        share = generator.run / sum(later.run for later in generators[place:])
+        stream = rng.child(RELEASED_STREAMS.get(generator.purpose, generator.purpose))
+        for episode in _filling(generator, replace(scope, left_us=round(left_us * share)), stream):
+            left_us -= episode.cost_us
+            yield episode
 
-    The remaining time is for the kinds of fault and the long outages that storms lack.
-    """
-    left_us = round(left_us * STORM_SHARE) if catalogue.storm_kinds else 0
-    failover_us = catalogue.setting.failover_us
-    while left_us >= max(STORM_US_MIN, STORM_FAILOVERS_MIN * failover_us):
-        storm = catalogue.storm(rng, longest_us=left_us - RECOVERY_FAILOVERS * failover_us)
-        left_us -= storm.cost_us
-        yield storm
 
-
-def _random_episodes(catalogue: Catalogue, planned: Sequence[Episode], left_us: int, rng: Rng) -> Iterator[Episode]:
-    """Yield episodes that fit into `left_us`. Each has the kind of fault that the plan has used least so far."""
-    choices = catalogue.choices
-    counts = Counter(fault.kind for episode in planned for fault in episode.faults)
+def _filling(generator: Generator, scope: Scope, rng: Rng) -> Iterator[Episode]:
+    """Yield episodes of one kind while they fit, and count their faults in `scope.uses`."""
     misfits = 0
-    while choices and misfits < MISFITS_MAX:
-        rarest = min(rng.sample(choices, len(choices)), key=lambda choice: counts[choice.kind])
-        episode = catalogue.random_episode(rarest, rng)
-        if episode.cost_us > left_us:
+    while misfits < MISFITS_MAX and (episode := generator.draw(scope, rng)):
+        if episode.cost_us > scope.left_us:
             misfits += 1
             continue
-        left_us -= episode.cost_us
-        counts.update(fault.kind for fault in episode.faults)
+        scope = replace(scope, left_us=scope.left_us - episode.cost_us)
+        scope.uses.update(fault.kind for fault in episode.faults)
         yield episode

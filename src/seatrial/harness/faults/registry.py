@@ -100,8 +100,8 @@ def names() -> tuple[str, ...]:
 
 def by_name(name: str) -> type[Fault]:
     """Return a fault's class. Raises ValueError with the valid names."""
-    if isinstance(name, str) and fault_name(name) in FAULTS:
-        return FAULTS[fault_name(name)]
+    if isinstance(name, str) and (built_in := FAULTS.get(name) or FAULTS.get(fault_name(name))):
+        return built_in
     if name == storm.Storm.name:  # It is an episode, so only plans have it.
         return storm.Storm
     if not isinstance(name, str) or not plugins.is_reference(name):

@@ -1,6 +1,6 @@
 """The description of a storm: rules by which faults follow the events of a cluster, and overlap without a heal.
 
-`storm_draws` generates these rules, and `storm_runner` executes them.
+`generators.storms` generates these rules, and `storm_runner` executes them.
 """
 
 from __future__ import annotations
@@ -63,8 +63,9 @@ class Storm(Fault):
 
     `failover_ms` is the time scale of the system. After `patience` such times without an acknowledged write, the storm
     pauses until there is one. If no majority has been connected for `standstill` such times, the oldest outages end.
-    Unless `standstill` is None, they also end after half the patience without an election or a write. `load` scales the
-    clients' request rate.
+    Unless `standstill` is None, they also end after half the patience without an election or a write. If the pause
+    brings no write either, all faults end, and later the storm itself. `load` scales the clients' request rate. No
+    process is stopped while restarts have taken more than `restart_share` of the storm's time.
     """
 
     reactions: Annotated[tuple[Reaction, ...], msgspec.Meta(max_length=REACTIONS_MAX)] = ()
@@ -72,6 +73,7 @@ class Storm(Fault):
     patience: Annotated[float, msgspec.Meta(gt=0)] = 3
     standstill: Annotated[float, msgspec.Meta(ge=0)] | None = None
     load: Annotated[float, msgspec.Meta(gt=0, le=1000)] = 1
+    restart_share: Annotated[float, msgspec.Meta(gt=0)] | None = None
 
     traits: ClassVar[Collection[Trait]] = (Trait.NEEDS_LOAD,)
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)

@@ -27,14 +27,18 @@ from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Reaction, Storm
 from seatrial.harness.faults.targets import budget_of
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 # These times are in failover times.
 SILENCE_FAILOVERS: Final = 0.2  # A node's activity is a cue if nothing like it has occurred for this long.
 UNDO_FAILOVERS: Final = 0.01  # The time that one outage gets to end, before the next is ended to regain a majority.
-CALM_FAILOVERS_MAX: Final = 3.0  # A paused storm continues after this long, even without an acknowledged write.
+CALM_FAILOVERS_MAX: Final = 3.0  # Without `standstill`, a paused storm continues after this long, even without a write.
 # Without an election or a commit for this share of its patience, a storm is stalled. It then ends one outage at a time.
 STALL_SHARE: Final = 0.5
 STALL_CHECK_FAILOVERS: Final = 0.2
+ESCALATION: Final = 1.5  # If an outage was ended before it caused an election, the next may last this much longer.
+RELIEF_FAILOVERS: Final = 1.5  # If a pause has brought no write for this long, all faults end, including the slowdowns.
+DEAD_FAILOVERS: Final = 3.0  # If no write follows for this long either, the storm ends.
 # A rule may start this many faults at once, and regains one in each `REFILL_FAILOVERS`.
 # Otherwise its own faults could feed it.
 BURST: Final = 3
@@ -50,7 +54,12 @@ class Strike:
     nodes: tuple[int, ...]
     cause: str  # the cue that it follows, as a sentence, or ""
     has_begun: bool = False
+    ended_at: float = math.inf
     over: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def end(self) -> None:
+        self.ended_at = min(self.ended_at, asyncio.get_running_loop().time())
+        self.over.set()
 
 
 @dataclass(slots=True)
@@ -108,7 +117,11 @@ class StormRunner:
         self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
         self._reason_to_spare_majority = _reason_to_spare_majority(storm, cluster)
         self._loop = asyncio.get_running_loop()
-        self._committed_at = self._loop.time()
+        self._began_at = self._committed_at = self._loop.time()
+        self._restarting_s = 0.0  # summed over the nodes
+        self._stall_failovers = STALL_SHARE * storm.patience
+        self._has_relieved_stall = False  # since the last election or commit
+        self._is_dead = asyncio.Event()
         self._progressed_at = self._loop.time()  # the time of the last election or commit
         self._healed_at = -math.inf
         self._is_over = False
@@ -117,7 +130,7 @@ class StormRunner:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def run(self, until_end: Callable[[], Awaitable[object]]) -> None:
-        """React to cues until `until_end` returns, and then undo all faults."""
+        """React to cues until `until_end` returns or the cluster is dead, and then undo all faults."""
         try:
             async with self._cluster.watching_nodes(SILENCE_FAILOVERS * self._failover_s):
                 with self._cluster.cues.listening(self._on_cue):
@@ -126,16 +139,27 @@ class StormRunner:
                         if rule.reaction.on is CueKind.CLOCK:
                             self._loop.call_soon(self._tick, rule)
                     self._relieve_stall()
-                    await until_end()
+                    await self._until_dead_or(until_end)
         finally:
             self._is_over = True
             for strike in self._active:
-                strike.over.set()
+                strike.end()
             await asyncio.gather(*self._tasks)
+
+    async def _until_dead_or(self, until_end: Callable[[], Awaitable[object]]) -> None:
+        waits = [asyncio.ensure_future(until_end()), asyncio.ensure_future(self._is_dead.wait())]
+        try:
+            done, _ = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+            for wait in done:
+                wait.result()
+        finally:
+            await cancel_and_wait(waits)
 
     def effect(self) -> Effect:
         """Return the storm's evidence: its counts of faults, elections and commits, and whether it took effect."""
         details = {"last_error": self._last_error, NOT_TESTED: self._reason_to_spare_majority}
+        if self._is_dead.is_set():
+            details["ended_by"] = "no write was acknowledged, although its faults had ended"
         had_faults_and_commits = self._counted["faults"] > 0 and self._counted["commits"] > 0
         # A storm that had to spare the majority always counts as effective. Its details report what was not tested.
         took_effect = had_faults_and_commits or bool(self._reason_to_spare_majority)
@@ -161,7 +185,7 @@ class StormRunner:
         now = self._loop.time()
         self._counted["elections"] += cue.kind is CueKind.ELECTION
         if cue.kind in (CueKind.ELECTION, CueKind.COMMIT):
-            self._progressed_at = now
+            self._on_progress(cue)
         if cue.kind is CueKind.COMMIT:
             self._counted["commits"] += 1
             since_s, self._committed_at = now - self._committed_at, now
@@ -171,14 +195,25 @@ class StormRunner:
             if rule.matches(cue) and rule.rng.chance(rule.reaction.chance):
                 self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._strike, rule, cue)
 
+    def _on_progress(self, cue: Cue) -> None:
+        """Note an election or a commit. If the old leader resumes after a stall, its outage was too short."""
+        if self._has_relieved_stall and cue.kind is CueKind.COMMIT:
+            self._stall_failovers = min(self._stall_failovers * ESCALATION, self._storm.patience)
+        self._has_relieved_stall = False
+        self._progressed_at = self._loop.time()
+
+    def _failovers_since_commit(self) -> float:
+        return (self._loop.time() - self._committed_at) / self._failover_s
+
     def _is_paused(self) -> bool:
         """Return whether new faults are suspended, because no write has been committed for too long.
 
-        While nothing is committed, the storm repeats a cycle: faults for `patience` failover times, and then a pause.
+        A storm that may not end anything early repeats a cycle instead: faults for `patience`, and then a pause.
         """
-        failovers_since_commit = (self._loop.time() - self._committed_at) / self._failover_s
-        cycle_failovers = self._storm.patience + CALM_FAILOVERS_MAX
-        return failovers_since_commit % cycle_failovers >= self._storm.patience
+        patience = self._storm.patience
+        if self._storm.standstill is not None:
+            return self._failovers_since_commit() >= patience
+        return self._failovers_since_commit() % (patience + CALM_FAILOVERS_MAX) >= patience
 
     def _is_stalled(self) -> bool:
         """Return whether the cluster has had no election and no commit for too long.
@@ -186,15 +221,21 @@ class StormRunner:
         That can happen even with a connected majority: a leader that can send but not receive prevents elections.
         """
         failovers_without_progress = (self._loop.time() - self._progressed_at) / self._failover_s
-        return failovers_without_progress >= STALL_SHARE * self._storm.patience
+        return failovers_without_progress >= self._stall_failovers
 
     def _relieve_stall(self) -> None:
-        """End the oldest outage if the cluster is stalled, and schedule the next check."""
-        if self._is_over:
+        """End ever more while the cluster is stalled: the oldest outage, then all faults, and then the storm."""
+        if self._is_over or self._storm.standstill is None:
             return
-        may_end_outages_early = self._storm.standstill is not None
-        if may_end_outages_early and self._is_stalled() and (outages := self._outages()):
-            outages[0].over.set()
+        paused_failovers = self._failovers_since_commit() - self._storm.patience
+        if paused_failovers >= RELIEF_FAILOVERS + DEAD_FAILOVERS:
+            self._is_dead.set()
+        elif paused_failovers >= RELIEF_FAILOVERS:
+            for strike in self._active:
+                strike.end()
+        elif self._is_stalled() and (outages := self._outages()):
+            outages[0].end()
+            self._has_relieved_stall = True
         self._loop.call_later(STALL_CHECK_FAILOVERS * self._failover_s, self._relieve_stall)
 
     def _outages(self) -> list[Strike]:
@@ -208,7 +249,7 @@ class StormRunner:
             return
         nodes, settings = self._choose_targets(rule.reaction, cue, rule.rng)
         fault = build_fault(rule.reaction.kind, settings)
-        if not self._can_inject(fault, nodes):
+        if not self._can_inject(fault, nodes) or self._is_too_costly(fault):
             return
         if self._reason_to_spare_majority and not self._is_safe_for_majority(fault, nodes, cue):
             return
@@ -220,7 +261,7 @@ class StormRunner:
     def _start(self, strike: Strike, duration_s: float) -> None:
         """Inject a fault in the background and schedule its end. For an outage, also schedule a majority check."""
         self._active.append(strike)
-        self._loop.call_later(duration_s, strike.over.set)
+        self._loop.call_later(duration_s, strike.end)
         self._tasks.append(asyncio.ensure_future(self._execute(strike)))
         failovers_without_majority_max = self._storm.standstill
         if strike.fault.takes_out and failovers_without_majority_max is not None:
@@ -233,7 +274,7 @@ class StormRunner:
             return
         if not self._should_await_ending_outage():
             oldest = outages[0]
-            oldest.over.set()
+            oldest.end()
         self._loop.call_later(UNDO_FAILOVERS * self._failover_s, self._restore_majority)
 
     def _should_await_ending_outage(self) -> bool:
@@ -281,6 +322,12 @@ class StormRunner:
         suspended = {node for strike in self._active if _suspends(strike) for node in strike.nodes}
         return not would_suspend or suspended.isdisjoint(nodes)
 
+    def _is_too_costly(self, fault: Fault) -> bool:
+        """Return whether the fault requires a restart, and restarts have used up their share of the time so far."""
+        if self._storm.restart_share is None or Trait.STOPS_PROCESS not in fault.traits:
+            return False
+        return self._restarting_s > self._storm.restart_share * (self._loop.time() - self._began_at)
+
     def _is_safe_for_majority(self, fault: Fault, nodes: Sequence[int], cue: Cue) -> bool:
         """Return whether this is a periodic outage of a minority, and the cluster has recovered from earlier faults."""
         has_committed_well_after_heal = self._committed_at > self._healed_at + self._failover_s
@@ -301,6 +348,8 @@ class StormRunner:
         finally:
             self._active.remove(strike)
             self._healed_at = self._loop.time()
+        if Trait.STOPS_PROCESS in strike.fault.traits:
+            self._restarting_s += len(strike.nodes) * max(0, self._healed_at - strike.ended_at)
         if not strike.fault.takes_out:
             return
         for node in strike.nodes:

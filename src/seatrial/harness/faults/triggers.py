@@ -1,4 +1,4 @@
-"""Triggers, which start or end a planned fault at an event: a log line, a leader change, a system call or a site.
+"""Triggers, which start or end a planned fault at an event: a log line, an election, a system call, a site or writes.
 
 Invariant: only events after the trigger was armed count. A matching system call is held until the trigger is disarmed,
 so a fault that begins meanwhile precedes the call. Log lines and leader changes are polled, so they are seen late.
@@ -10,7 +10,7 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Any, Literal, Self, TypeAlias
@@ -18,6 +18,7 @@ from typing import Annotated, Any, Literal, Self, TypeAlias
 import msgspec
 
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.log_tail import LogTail
 from seatrial.harness.cluster.machine_faults import SITE_KINDS, FileCall, HeldThread
@@ -25,10 +26,13 @@ from seatrial.harness.cluster.status import of_group
 from seatrial.harness.faults.base import CENTURY_MS, node_names
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.structs import parse_struct
+from seatrial.text.wording import plural
 
 LOG_POLL_S = 0.005
 CALL_POLL_S = 0.02  # A matching syscall stays blocked, so the polling interval does not make the trigger less exact.
 LEADER_POLL_S = 0.05
+STALL_FAILOVERS = 3
+STALL_S_MIN = 3.0  # longer than a client waits for the node that is away
 SHOWN_CHARACTERS = 200
 SITE = re.compile(rf"({'|'.join(SITE_KINDS)})(:[0-9a-f]{{8}})?")
 
@@ -36,7 +40,7 @@ _Microseconds = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS * 1000)]
 
 
 class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """An event to wait for. Exactly one of `log`, `syscall`, `site` and `leader_change` is set.
+    """An event to wait for. Exactly one of `log`, `syscall`, `site`, `leader_change` and `writes` is set.
 
     Attributes:
         log: A regular expression that is searched for in each line of a node's output.
@@ -46,6 +50,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             Rarely reached calls are preferred. "KIND:ID", as in a fault's evidence, selects one call.
         hold_us: The time for which that thread stays held after the fault has begun.
         leader_change: Whether the event is the election of a leader.
+        writes: The number of acknowledged writes to wait for. The wait ends if none succeeds for three failover times.
         files: A glob pattern, relative to the data directory. It selects the files of the system call, or the log files
             to read instead of the node's output.
         nth: The number of the matching event, from 1. Log lines and system calls are counted for each node.
@@ -66,10 +71,14 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     otherwise: Literal["skip", "inject"] = "skip"
     site: str = ""
     hold_us: _Microseconds = 0
+    writes: Annotated[int, msgspec.Meta(ge=0)] = 0
 
     def __post_init__(self) -> None:
-        if sum(map(bool, (self.log, self.syscall, self.site, self.leader_change))) != 1:
-            raise ValueError("a trigger needs exactly one of the keys 'log', 'syscall', 'site' and 'leader_change'")
+        if sum(map(bool, (self.log, self.syscall, self.site, self.leader_change, self.writes))) != 1:
+            keys = "'log', 'syscall', 'site', 'leader_change' and 'writes'"
+            raise ValueError(f"a trigger needs exactly one of the keys {keys}")
+        if self.writes and (self.files, self.on, self.nth) != ("", None, 1):
+            raise ValueError("the keys 'files', 'on' and 'nth' do not apply to writes")
         if self.site and not SITE.fullmatch(self.site):
             raise ValueError(f"site = {self.site!r}: give one of {', '.join(SITE_KINDS)}, or KIND:ID from a run")
         if self.site and (self.files or self.nth > 1):
@@ -103,7 +112,9 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     @property
     def needs(self) -> str:
-        """The required capability, as named in `Cluster.unsupported_reason`."""
+        """The required capability, as named in `Cluster.unsupported_reason`, or "" if there is none."""
+        if self.writes:
+            return ""
         if self.syscall or self.site:
             return "calls"
         return "logs" if self.log else "leaders"
@@ -111,11 +122,21 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def describe(self) -> str:
         """Return a noun phrase for the event, such as "rename of *.snap"."""
         number = f" number {self.nth}" if self.nth > 1 else ""
+        if self.writes:
+            return f"acknowledged write number {self.writes}"
         if self.site:
             return f"hold at a site ({self.site})"
         if self.syscall:
             return f"{'file operation' if self.syscall == 'any' else self.syscall}{number} on {self.files or '*'}"
         return f"log line{number} that matches {self.log!r}" if self.log else f"leader change{number}"
+
+    def untested_without(self) -> str:
+        """Return what an episode has not tested if this event does not occur, or "" if the event is only a moment."""
+        if self.writes:
+            return "the whole backlog of some episodes, because too few writes succeeded while a node was away"
+        if self.leader_change:
+            return "the failover of some episodes, because no other leader was elected in time"
+        return f"a fault at a log line that matches {self.log!r} in some episodes, which had none" if self.log else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +152,7 @@ class Event:
     site: str | None = None
 
 
-Wait: TypeAlias = Callable[[], Awaitable[Event]]
+Wait: TypeAlias = Callable[[], Awaitable[Event | None]]  # It returns None if it no longer expects the event.
 _Poll: TypeAlias = Callable[[], Awaitable[str | None]]
 
 
@@ -141,6 +162,9 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
 
     Raises ClusterError if the nodes cannot be watched.
     """
+    if trigger.writes:
+        yield partial(_written, cluster, trigger.writes)
+        return
     if reason := cluster.unsupported_reason(trigger.needs):
         raise CannotRunHere(reason)
     if trigger.leader_change:
@@ -161,6 +185,23 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
             else:
                 polls[node] = _Lines(cluster, node, trigger).poll
         yield partial(_held_call if trigger.syscall else _logged, polls)
+
+
+async def _written(cluster: Cluster, count: int) -> Event | None:
+    """Wait for this many acknowledged writes. Return None if the writes stall before that."""
+    acknowledgements: asyncio.Queue[Cue] = asyncio.Queue()
+    stall_s = max(STALL_S_MIN, STALL_FAILOVERS * (cluster.driver.failover_time or 0))
+
+    def on_cue(cue: Cue) -> None:
+        if cue.kind is CueKind.COMMIT:
+            acknowledgements.put_nowait(cue)
+
+    with cluster.cues.listening(on_cue), suppress(TimeoutError):
+        for _ in range(count):
+            async with asyncio.timeout(stall_s):
+                last = await acknowledgements.get()
+        return Event(last.node or cluster.nodes[0], f"{plural(count, 'write')} had been acknowledged")
+    return None
 
 
 async def _held(thread: HeldThread) -> Event:

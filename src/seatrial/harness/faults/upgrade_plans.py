@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import end_us
+from seatrial.harness.faults.episodes import UPGRADE_PURPOSE, end_us
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, Load, PlannedFault
 
 UPGRADE: Final = Choice("upgrade")
@@ -38,4 +38,4 @@ def with_upgrades(plan: FaultPlan, nodes: int, seed: int, *, may_downgrade: bool
 def _step(node: int, **settings: bool) -> PlannedFault:
     step = PlannedFault(at_us=0, duration_us=0, kind=UPGRADE.kind, target=(node,), settings=settings, ordered=True)
     name = f"{'downgrade' if settings else 'upgrade'} of node {node}"
-    return replace(step, episode_name=name, load=Load.STEADY, required=True)
+    return replace(step, episode_name=name, purpose=UPGRADE_PURPOSE, load=Load.STEADY, required=True)

@@ -16,10 +16,8 @@ from typing import Any, Final
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.faults.chains import STEP_WEIGHTS
+from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
-from seatrial.harness.faults.storm import Storm
-from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.finding_set import Example, Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings import Examination, Failure, doubt_of
 from seatrial.harness.search.log_lines import template_of
@@ -63,10 +61,6 @@ class Group:
         }
 
 
-def had_storms(summary: RunSummary) -> bool:
-    return Storm.name in summary.faults.injected
-
-
 def examination_of(run: Finished) -> Examination:
     """Return the examination that the worker has added to a run. One that died has none."""
     return run.examination or Examination()
@@ -87,7 +81,6 @@ class Campaign:
     operations: int = 0
     elections: int = 0
     cpu_s: float = 0.0
-    storms_cpu_s: float = 0.0  # of the trials that had storms
     novel_cpu_s: float = 0.0  # when the last new situation was reached
     situations: set[str] = field(default_factory=set)
     coverage: Coverage = field(default_factory=Coverage)
@@ -202,8 +195,6 @@ class Campaign:
         self.rounds += examination.rounds
         self.tunables.update(tunables_of(trial))
         self.cpu_s += run.cpu_s
-        if had_storms(summary):
-            self.storms_cpu_s += run.cpu_s
         before = self._reached().total()
         self.situations.update(examination.situations)
         self.coverage = self.coverage.merged(examination.coverage)

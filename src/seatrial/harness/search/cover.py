@@ -1,6 +1,6 @@
 """Chooses the settings of a search's trials so that even a few trials cover the pairs of their values.
 
-Independent draws would be lopsided, because a search has time for only some dozens of trials.
+Independent draws would be lopsided, if a search has time for only a few trials.
 
 Invariant: after any number of trials, each value and each pair of values has occurred about as often as its share says.
 """
@@ -40,6 +40,10 @@ class _Tally:
         for first, second in self._index_pairs:
             self._seen[_Pair(first, values[first], second, values[second])] += 1
 
+    def untried(self, index: int) -> list[Hashable]:
+        """Return the values of a factor that have not occurred."""
+        return [value for value in self._shares[index] if not self._seen[_Pair(index, value, index, value)]]
+
     def deficit(self, values: Sequence[Hashable], index: int, trials: int) -> float:
         """Return how far the pairs that include `values[index]` lag behind their shares of so many trials."""
         total = 0.0
@@ -66,21 +70,19 @@ def _shares_of(factor: Factor) -> dict[Any, float]:
     return {value: weight / total for value, weight in factor.items()}
 
 
-def covering(factors: Sequence[Factor], rng: Rng, opening: Sequence[Mapping[int, Any]] = ()) -> Iterator[list[Any]]:
+def covering(factors: Sequence[Factor], rng: Rng) -> Iterator[list[Any]]:
     """Yield the settings of each trial, without end: a list with one value of each factor.
 
     Each trial greedily takes the values, and pairs of values, that have occurred least in relation to their weights.
-    The first trial therefore has the values with the largest weights. `opening` prescribes values for the first trials,
-    by the indexes of their factors.
+    The first trial therefore has the values with the largest weights. No value of a factor occurs again until
+    each has occurred, so that even a short search has the rare ones.
     """
     tally = _Tally(factors)
     for trials in count(1):
-        prescribed = opening[trials - 1] if trials <= len(opening) else {}
-        random_values = [rng.choice(list(factor)) for factor in factors]
-        values = [prescribed.get(index, value) for index, value in enumerate(random_values)]
-        free_indexes = [index for index in range(len(factors)) if index not in prescribed]
-        for index in free_indexes * PASSES:  # Improve the random start, one factor at a time.
-            candidates = [[*values[:index], value, *values[index + 1 :]] for value in factors[index]]
+        allowed = [tally.untried(index) or list(factor) for index, factor in enumerate(factors)]
+        values = [rng.choice(of_factor) for of_factor in allowed]
+        for index in list(range(len(factors))) * PASSES:  # Improve the random start, one factor at a time.
+            candidates = [[*values[:index], value, *values[index + 1 :]] for value in allowed[index]]
             rng.shuffle(candidates)
             deficits = [tally.deficit(candidate, index, trials) for candidate in candidates]
             values = candidates[deficits.index(max(deficits))]

@@ -27,7 +27,6 @@ from seatrial.harness.search.log_lines import (
     read_logs,
     template_of,
 )
-from seatrial.harness.search.rounds import is_upgrade
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType
 
@@ -208,7 +207,7 @@ def _visits(
     visits = [Visit(round=None, reached=[])]
     for number, injections in enumerate(by_round):
         episode = _round_of(injections, plan)
-        may_be_repeated = number < passed_rounds and not is_upgrade(episode)
+        may_be_repeated = number < passed_rounds and not episode.is_upgrade
         visits.append(Visit(round=episode if may_be_repeated else None, reached=[]))
     starts_ns = [injections[0].time_ns for injections in by_round]
     for name, time_ns in first_times_ns.items():

@@ -12,11 +12,10 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.episodes import Episode, plan_of
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.findings import Examination
-from seatrial.harness.search.rounds import plan_of
 from seatrial.harness.search.trials import Setup, Space
 from seatrial.harness.trial.settings.model import VALUE_SIZE_MAX, BadTrial, Trial
 from seatrial.inputs.structs import parse_struct_json

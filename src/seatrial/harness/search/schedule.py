@@ -11,32 +11,22 @@ from typing import Final
 from msgspec.structs import replace
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.episodes import Episode, episodes_of, plan_of
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.memory import KeptRound, Memory
-from seatrial.harness.search.rounds import is_upgrade, plan_of, rounds_of
 from seatrial.harness.search.shrinking import has_storm
 from seatrial.harness.search.trials import SEQUENCE, Space, Unusable, with_plan
 from seatrial.harness.search.variations import vary
 from seatrial.harness.trial.settings.model import Trial
 
-# Storms find the mistakes of a young Raft within minutes. Short rounds reach more code for their CPU time, and so suit
-# a mature system. Trials with storms therefore get this much CPU time at first, and then at most this share.
-STORMS_FIRST_S: Final = 240.0
-STORMS_SHARE: Final = 0.4
 BREADTH_FIRST: Final = 12  # drawn trials. An earlier start gained nothing in benchmarks/learning.py.
 DRAWN_PER_VARIED: Final = 3
 VARIED_STORMS: Final = 4  # in a trial
 VARIED_ROUNDS: Final = 12  # in a trial without storms
 VARIED_SEEDS: Final = 2000 * SEQUENCE  # The distance of their seeds from those of the drawn trials.
-
-
-def is_below_storm_share(storms_cpu_s: float, cpu_s: float) -> bool:
-    """Return whether the next trial may have storms, after such trials have used `storms_cpu_s` of all `cpu_s`."""
-    return storms_cpu_s < max(STORMS_FIRST_S, STORMS_SHARE * cpu_s)
 
 
 class Schedule:
@@ -78,8 +68,7 @@ class Schedule:
         self._drawn_in_a_row += 1
         unusable = Unusable(node_counts=set(campaign.unusable), large_values=bool(campaign.large_values_refused))
         space = self._space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
-        may_storm = is_below_storm_share(campaign.storms_cpu_s, campaign.cpu_s)
-        return space.trial(seed, unusable=unusable, avoided=avoided, may_storm=may_storm)
+        return space.trial(seed, unusable=unusable, avoided=avoided)
 
     def _is_usable(self, kept: KeptRound, avoided: Collection[str]) -> bool:
         """Return whether a kept round suits this search, and has none of the `avoided` kinds of fault."""
@@ -105,10 +94,10 @@ class Schedule:
         count = VARIED_STORMS if is_storm else VARIED_ROUNDS
         chosen = [first, *(_take(alike, rng) for _ in range(count - 1))]
         # A newly drawn trial supplies the upgrades, and fresh rounds from which the variations can take faults.
-        trial = self._space.trial(seed, avoided=avoided, like=first.setup, may_storm=is_storm)
-        rounds = rounds_of(FaultPlan.from_data(trial.plan))
-        upgrades = [episode for episode in rounds if is_upgrade(episode)]
-        fresh = [episode for episode in rounds if not is_upgrade(episode)]
+        trial = self._space.trial(seed, avoided=avoided, like=first.setup)
+        rounds = episodes_of(FaultPlan.from_data(trial.plan))
+        upgrades = [episode for episode in rounds if episode.is_upgrade]
+        fresh = [episode for episode in rounds if not episode.is_upgrade]
         varied = [vary(kept_round.episode, fresh, rng) for kept_round in chosen]
         for upgrade in upgrades:
             _insert_upgrade(varied, upgrade)
@@ -117,7 +106,7 @@ class Schedule:
 
 def _insert_upgrade(rounds: list[Episode], upgrade: Episode) -> None:
     """Insert an upgrade so that one round separates it from the previous upgrade. The first one follows two rounds."""
-    upgrade_indexes = [index for index, episode in enumerate(rounds) if is_upgrade(episode)]
+    upgrade_indexes = [index for index, episode in enumerate(rounds) if episode.is_upgrade]
     position = upgrade_indexes[-1] + 2 if upgrade_indexes else 2
     rounds.insert(position, upgrade)
 

@@ -22,7 +22,6 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import LogLine
-from seatrial.harness.search.rounds import is_upgrade
 from seatrial.history import FaultEvent
 
 REPEATS: Final = 4  # A race may need several attempts.
@@ -127,7 +126,7 @@ def without_storm(failure: Failure, line: LogLine | None) -> list[Rounds]:
     rule_by_fault = {by_name(rule["kind"]).name: rule for rule in rules}
     injections = [event for event in events_of_last_round if event.fault in rule_by_fault]
     suspects = _suspects(injections, failure.problem.signature.harm, line)
-    upgrades = [episode for episode in failure.rounds if is_upgrade(episode)]
+    upgrades = [episode for episode in failure.rounds if episode.is_upgrade]
     return [[*upgrades, _single_fault(rule_by_fault[fault], targets)] for fault, targets in suspects]
 
 
@@ -183,13 +182,13 @@ def _without_kinds(fault: PlannedFault, kinds: Collection[str]) -> list[PlannedF
 
 def is_short(rounds: Rounds) -> bool:
     """Return whether the plan has few enough rounds to try it without each of its faults."""
-    without_upgrades = [episode for episode in distinct(rounds) if not is_upgrade(episode)]
+    without_upgrades = [episode for episode in distinct(rounds) if not episode.is_upgrade]
     return len(without_upgrades) <= FEW_ROUNDS
 
 
 def _upgrades_and_last(rounds: Rounds, count: int) -> list[Episode]:
     """Return the last `count` rounds, preceded by the earlier upgrades, because the effect of an upgrade lasts."""
-    earlier_upgrades = [episode for episode in rounds[:-count] if is_upgrade(episode)]
+    earlier_upgrades = [episode for episode in rounds[:-count] if episode.is_upgrade]
     return [*earlier_upgrades, *rounds[-count:]]
 
 

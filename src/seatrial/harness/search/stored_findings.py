@@ -17,11 +17,10 @@ from msgspec import structs
 
 from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
-from seatrial.harness.faults.episodes import Episode
+from seatrial.harness.faults.episodes import Episode, episodes_of, plan_of
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
-from seatrial.harness.search.rounds import is_upgrade, plan_of, rounds_of
 from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, has_storm, is_short
 from seatrial.harness.search.trials import with_plan
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -139,10 +138,10 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         parsed = Trial.of_table(self.trial, Path())
         trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
         yield trial
-        rounds = [_at_any_sites(episode) for episode in rounds_of(FaultPlan.from_data(trial.plan))]
+        rounds = [_at_any_sites(episode) for episode in episodes_of(FaultPlan.from_data(trial.plan))]
         if is_short(rounds):
             rounds = distinct(rounds)
-            without_upgrades = [episode for episode in rounds if not is_upgrade(episode)]
+            without_upgrades = [episode for episode in rounds if not episode.is_upgrade]
             rounds += without_upgrades * (REPEATS - 1)
         for step in range(1, OTHER_SEEDS + 1):
             other = structs.replace(trial, seed=trial.seed + step)

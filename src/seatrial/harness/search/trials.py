@@ -5,7 +5,6 @@ Invariant: a trial depends only on the search's options and on its seed, apart f
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -24,18 +23,16 @@ from seatrial.harness.environments.exact.execution import Settings as EngineSett
 from seatrial.harness.environments.exact.execution import execute
 from seatrial.harness.environments.registry import EXACT, SIMULATED
 from seatrial.harness.faults.base import log_uniform
-from seatrial.harness.faults.catalogue import Catalogue
-from seatrial.harness.faults.episodes import FAILOVERS, Episode, Setting
+from seatrial.harness.faults.episodes import FAILOVERS, Scope, plan_of
 from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
-from seatrial.harness.search.contention import contention_rounds
 from seatrial.harness.search.cover import covering
-from seatrial.harness.search.extremes import Extreme, absence
-from seatrial.harness.search.rounds import draw_rounds, plan_of
+from seatrial.harness.search.episodes import draw_episodes
+from seatrial.harness.search.quotas import within_quotas, written_bytes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -44,18 +41,10 @@ from seatrial.harness.trial.settings.table import option_text
 
 T = TypeVar("T")
 
-# The rounds of a trial must pay for the start of a cluster, and still replay within a minute.
-# A trial has either storms or short rounds. Few of them leave the time for more combinations of settings.
-STORMS: Final = 4
-ROUNDS: Final = 16
 # The weights of the values that the trials cover. The first trial has those with the largest weights.
-USUAL_SIZE_WEIGHT: Final = 7
-OTHER_SIZES: Final = {1: 1.5, 5: 1.5}
-STORMY_WEIGHTS: Final = {True: 4, False: 1}
-EXTREME_WEIGHTS: Final = {Extreme.NONE: 24, Extreme.BACKLOG: 2, Extreme.LARGE_VALUES: 2, Extreme.LONG_OUTAGE: 2}
-FIRST_EXTREMES: Final = (Extreme.BACKLOG, Extreme.LARGE_VALUES)  # Even the shortest search has these.
-FIRST_PLAIN_TRIALS: Final = 2  # After those, this many trials have storms on the usual number of nodes.
-LARGE_ROUNDS: Final = 1  # after a large absence, because every later snapshot and check is large too
+USUAL_SIZE_WEIGHT: Final = 6
+OTHER_SIZES: Final = {1: 1, 5: 3}
+LARGE_VALUES_WEIGHTS: Final = {False: 11, True: 1}
 SMALLEST_WEIGHT: Final = 2  # of a tunable's smallest number, because a trial has too few writes for larger limits
 SMALL_LIMITS_WEIGHTS: Final = {True: 7, False: 3}
 REGISTER_WORKLOADS: Final = {"kv": 4, "set": 1.5}  # Any other workload has the weight 1.
@@ -63,7 +52,7 @@ SEQUENCE: Final = 512  # The settings repeat after this many trials.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
 REAL_TIME_PERIOD: Final = 4  # One in this many trials of an interpreted system runs without the engine.
-RATE: Final = 20.0  # outside the bursts, after the last round
+RATE: Final = 20.0  # outside the bursts, after the last episode
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,10 +60,10 @@ class Settings:
     """The settings in which the trials of a search differ, apart from their plans."""
 
     nodes: int
-    is_stormy: bool
-    extreme: Extreme
+    has_large_values: bool
     workloads: tuple[str, ...]
-    tunables: dict[str, str]
+    tunables: dict[str, Any]
+    has_small_limits: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +78,7 @@ NOTHING_UNUSABLE: Final = Unusable()
 
 
 class Setup(msgspec.Struct, frozen=True, kw_only=True):
-    """The settings of a trial on which the effect of its rounds depends."""
+    """The settings of a trial on which the effect of its episodes depends."""
 
     nodes: int
     workloads: tuple[str, ...]
@@ -159,8 +148,7 @@ class Space:
         if not is_interpreted or "environment" in self.fixed:
             return self
         trial_number = seed - self.base.seed
-        first_without_engine = len(FIRST_EXTREMES)  # The trials with those extremes come first, and use the engine.
-        return self._without_engine if trial_number % REAL_TIME_PERIOD == first_without_engine else self
+        return self._without_engine if trial_number % REAL_TIME_PERIOD == REAL_TIME_PERIOD // 2 else self
 
     @cached_property
     def _without_engine(self) -> Space:
@@ -180,8 +168,6 @@ class Space:
         unusable: Unusable = NOTHING_UNUSABLE,
         avoided: Collection[str] = (),
         like: Setup | None = None,
-        *,
-        may_storm: bool = True,
     ) -> Trial:
         """Return the trial of a seed, without the `unusable` settings, and if possible without the `avoided` faults.
 
@@ -191,74 +177,30 @@ class Space:
         number = (seed - self.base.seed) % SEQUENCE
         settings = self._sequence[number]
         if like is not None:
-            settings = dataclasses.replace(settings, extreme=Extreme.NONE, **asdict(like))
-        if not may_storm:
-            settings = dataclasses.replace(settings, is_stormy=False)
+            settings = Settings(**asdict(like), has_large_values=False, has_small_limits=False)
         trial = self._trial_without_plan(seed, settings, unusable, rng)
         possible = self._choices_for(trial.nodes)
         not_avoided = [choice for choice in possible if by_name(choice.kind).name not in avoided]
-        plan = plan_of(self._rounds(number, trial, settings, not_avoided or possible, rng))
+        scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
+        # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
+        plan = plan_of(draw_episodes(scope, number, rng, needs_every_fault="faults" in self.fixed))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
-        return with_plan(replace(trial, faults=()), plan)
+        tunables = self._option_texts(settings, written_bytes(plan, RATE, trial.value_size))
+        return with_plan(replace(trial, faults=(), tunables=tunables), plan)
 
     def _trial_without_plan(self, seed: int, settings: Settings, unusable: Unusable, rng: Rng) -> Trial:
         """Return the base trial with this seed and these settings, apart from the `unusable` ones."""
         nodes = self.base.nodes if settings.nodes in unusable.node_counts else settings.nodes
-        trial = replace(self.base, seed=seed, nodes=nodes, workloads=settings.workloads, tunables=settings.tunables)
+        trial = replace(self.base, seed=seed, nodes=nodes, workloads=settings.workloads)
         trial = replace(trial, load_shape="bursts", rate=RATE)
-        if settings.extreme is Extreme.LARGE_VALUES and not unusable.large_values:
+        if settings.has_large_values and not unusable.large_values:
             trial = self._with_large_values(trial, rng.child("values"))
         # Faults are scaled to the failover time even on a single node, which needs about that long to serve again.
         if self.driver.failover_time:
             longest_s = max(SHORTEST_S, FAILOVERS * self.driver.failover_time)
             trial = replace(trial, fault_duration_s=(SHORTEST_S, longest_s))
         return trial
-
-    def _rounds(
-        self, number: int, trial: Trial, settings: Settings, requested: Sequence[Choice], rng: Rng
-    ) -> list[Episode]:
-        """Return the rounds of the trial with this number, counted from 0.
-
-        Its main rounds are either storms or short rounds. They may be preceded by opening rounds, and by an extreme
-        round, in which one node misses very many requests or is absent for very long.
-        """
-        setting = setting_of(trial, self.driver)
-        choices = _without_preempt(requested)
-        catalogue = Catalogue(choices, setting)
-        has_storms = settings.is_stormy and bool(catalogue.storm_kinds)
-        if has_storms:
-            main = [catalogue.storm(rng.child(f"storm {n}")) for n in range(STORMS)]
-        else:
-            main = draw_rounds(choices, setting, rng.child("rounds"), count=ROUNDS, turn=number)
-        extreme = absence(settings.extreme, catalogue, RATE, rng.child("extreme"))
-        has_large_values = trial.value_size != self.base.value_size
-        if extreme and (has_large_values or settings.extreme is Extreme.BACKLOG):
-            main = main[:LARGE_ROUNDS]  # The extreme round leaves much data, which makes each later round slow.
-        if has_large_values:
-            # A hang in the opening rounds would be mistaken for the system's limit on the size of values.
-            return [*extreme, *main]
-        opening = self._opening_rounds(trial, setting, requested, rng, is_first=number == 0, has_storms=has_storms)
-        return [*opening, *extreme, *main]
-
-    def _opening_rounds(
-        self, trial: Trial, setting: Setting, requested: Sequence[Choice], rng: Rng, *, is_first: bool, has_storms: bool
-    ) -> list[Episode]:
-        """Return the rounds that open a trial: contention between threads, and sometimes one round for each fault.
-
-        `is_first` is whether this is the first trial, which a very short search may have as its only one.
-        """
-        if has_storms and trial.runs_in.has_engine and not is_first:
-            return []  # Under the engine, contention costs more than a storm, so the time is left to the storms.
-        contention = contention_rounds(requested, setting, rng.child("contention"))
-        if not (has_storms and is_first and "faults" in self.fixed):
-            return contention
-        # A search is VALID only if each fault that the user has named took effect, and storms may omit some of them.
-        one_per_fault = [
-            Catalogue([choice], setting).random_episode(choice, rng.child(choice.kind))
-            for choice in _without_preempt(requested)
-        ]
-        return [*contention, *one_per_fault]
 
     def allows(self, setup: Setup) -> bool:
         """Return whether a trial of this search could have these settings."""
@@ -296,31 +238,20 @@ class Space:
     def _covering(self) -> Iterator[Settings]:
         """Yield the settings of successive trials, so that each pair of values occurs in proportion to its weights."""
         tunables = {name: values for name, values in self.driver.tunables.items() if name not in self.base.options}
-        extremes = dict(EXTREME_WEIGHTS)
-        if not self.base.runs_in.is_deterministic:  # An outage of several minutes is cheap only in virtual time.
-            del extremes[Extreme.LONG_OUTAGE]
-        sizes = self._sizes()
         # Each factor is one setting, and maps its possible values to their weights.
-        factors: list[Mapping[Any, float]] = [sizes, STORMY_WEIGHTS, extremes, self._workloads(), SMALL_LIMITS_WEIGHTS]
-        factors += map(_weights_of, tunables.values())
-        for values in covering(factors, Rng(self.base.seed).child("cover"), opening=self._values_of_first_trials()):
-            nodes, is_stormy, extreme, workloads, has_small_limits, *value_indexes = values
-            drawn = {name: tunables[name][index] for name, index in zip(tunables, value_indexes, strict=True)}
-            texts = self._option_texts(drawn, has_small_limits=has_small_limits)
-            yield Settings(nodes=nodes, is_stormy=is_stormy, extreme=extreme, workloads=workloads, tunables=texts)
+        factors: list[Mapping[Any, float]] = [self._sizes(), LARGE_VALUES_WEIGHTS, self._workloads()]
+        factors += [SMALL_LIMITS_WEIGHTS, *map(_weights_of, tunables.values())]
+        for nodes, is_large, workloads, is_small, *indexes in covering(factors, Rng(self.base.seed).child("cover")):
+            drawn = {name: tunables[name][index] for name, index in zip(tunables, indexes, strict=True)}
+            yield Settings(
+                nodes=nodes, has_large_values=is_large, workloads=workloads, tunables=drawn, has_small_limits=is_small
+            )
 
-    def _values_of_first_trials(self) -> list[dict[int, Any]]:
-        """Return the values that are prescribed for each of the first trials: storms on the usual number of nodes."""
-        nodes_index, stormy_index, extreme_index = range(3)  # the positions of these factors in `_covering`
-        extremes = [*FIRST_EXTREMES] + [Extreme.NONE] * FIRST_PLAIN_TRIALS
-        return [{nodes_index: self.base.nodes, stormy_index: True, extreme_index: extreme} for extreme in extremes]
-
-    def _option_texts(self, drawn: Mapping[str, Any], *, has_small_limits: bool) -> dict[str, str]:
-        """Return a trial's option values as text, without the options that the user has set."""
-        options = dict(drawn)
-        if has_small_limits:
-            # `explore_options` holds low thresholds, at which even a few writes cause snapshots and new log files.
-            options |= self.driver.explore_options
+    def _option_texts(self, settings: Settings, written: float) -> dict[str, str]:
+        """Return the option values of a trial that writes so many bytes, without those that the user has set."""
+        # `explore_options` holds low thresholds, at which even a few writes cause snapshots and new log files.
+        small_limits = self.driver.explore_options if settings.has_small_limits else {}
+        options = within_quotas(settings.tunables, small_limits, written)
         texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
         return {name: text for name, text in texts.items() if name not in self.base.options}
 
@@ -367,11 +298,6 @@ class _Lazy(Generic[T]):
         return self._generated[index]
 
 
-def _without_preempt(choices: Sequence[Choice]) -> list[Choice]:
-    """Omit the fault `preempt`, which is used only in the rounds of contention between threads."""
-    return [choice for choice in choices if not choice.is_a(Preempt)]
-
-
 def _weights_of(values: Sequence[object]) -> dict[int, float]:
     """Return the weight of each of a tunable's values, by its index. The smallest of several numbers weighs more."""
     numbers = [value for value in values if isinstance(value, int | float) and not isinstance(value, bool)]
@@ -402,7 +328,11 @@ def _runs_alone(workload: str, base: Trial, driver: Driver) -> bool:
 
 
 def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
-    return replace(trial, plan=tuple(plan.to_data()), duration_s=(plan.faults[-1].at_us + 1000) / 1e6)
+    """Return the trial with this plan, and a duration that the plan takes at least. A run waits for the rest."""
+    first_us, last_us = (plan.faults[0].at_us, plan.faults[-1].at_us) if plan.faults else (0, 0)
+    # A fault may end as soon as the event of its `until` has occurred, and the later faults then start early.
+    saved_us = sum(max(0, fault.duration_us - fault.until.delay_us) for fault in plan.faults[:-1] if fault.until)
+    return replace(trial, plan=tuple(plan.to_data()), duration_s=(max(first_us, last_us - saved_us) + 1000) / 1e6)
 
 
 def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> str:

@@ -8,8 +8,8 @@ Invariant: every choice comes from the run's seed. The load is steady during a `
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
 
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
@@ -25,6 +25,17 @@ SILENCE_CHANCE: Final = 0.5  # No request follows an episode's first fault, unle
 BACKLOG: Final = 48  # requests, which exceed the small limits that a search sets
 BACKLOG_CHANCE: Final = 0.4
 BURST_CHANCE: Final = 0.5
+BACKLOG_SPEED: Final = 50  # times the usual rate
+
+
+class Backlog(NamedTuple):
+    """The writes that the target of a fault misses, and whether requests follow its return.
+
+    The other faults of its episode have 0 writes, and do not change the load.
+    """
+
+    writes: int
+    resumes: bool
 
 
 class Bursts(LoadShape):
@@ -36,6 +47,8 @@ class Bursts(LoadShape):
         self, rng: Rng, failover_s: float, loaded: Collection[int] = (), backlogged: Collection[int] = ()
     ) -> None:
         super().__init__(loaded=loaded, backlogged=backlogged)
+        self.backlogs: Mapping[int, Backlog] = {}  # by the id of each fault of an episode with a backlog
+        self._writes_due = 0
         self._is_silent = False
         self._bursts = rng
         self._failover_s = failover_s
@@ -54,7 +67,21 @@ class Bursts(LoadShape):
         elif rng.chance(WRITE_FIRST_CHANCE):
             self._set_steady(True)
 
+    def on_commit(self) -> None:
+        self._writes_due = max(0, self._writes_due - 1)
+
+    def _follow_backlog(self, event: FaultEvent, backlog: Backlog) -> None:
+        if not backlog.writes:
+            return
+        self.hold()
+        self._writes_due = backlog.writes if event.type == "inject" else 0
+        self._set_steady(event.type != "inject" and backlog.resumes)
+        self.resume()
+
     def _follow(self, event: FaultEvent) -> None:
+        if event.id in self.backlogs:
+            self._follow_backlog(event, self.backlogs[event.id])
+            return
         if event.type == "skip":
             if event.id in self._loaded:
                 self._set_steady(False)
@@ -91,9 +118,12 @@ class Bursts(LoadShape):
 
     def is_quiet(self, now: float) -> bool:
         # The load is eased while the harness waits for a recovery, which only requests can show.
-        return super().is_quiet(now) or not (self._allowed or self._is_steady or self._need_load or self.is_eased)
+        is_sending = any((self._allowed, self._writes_due, self._is_steady, self._need_load, self.is_eased))
+        return super().is_quiet(now) or not is_sending
 
     def interval(self, usual_s: float, now: float) -> float:
+        if self._writes_due:
+            return usual_s / BACKLOG_SPEED
         return 0.0 if self._allowed else super().interval(usual_s, now)
 
     def direct(self, request: Request, client: int) -> Request:

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
@@ -35,6 +35,13 @@ TURNS_S: Final = 8.0  # While the load is eased, each client has one turn in thi
 STALL_FAILOVERS: Final = 0.3  # without an election or a commit
 STALLED_SHARE: Final = 0.3
 _WRITES: Final = frozenset({"write", "append", "enqueue"})
+
+
+class Flood(NamedTuple):
+    """Writes that spare clients send to one node at once, without waiting long for responses."""
+
+    node: int
+    writes: int
 
 
 class LoadShape:
@@ -73,11 +80,16 @@ class LoadShape:
         self._need_load: set[int] = set()  # the ids of the active faults that rule out a quiet period
         self.storm_loads: Mapping[int, float] = {}  # by the id of each storm: the factor of the request rate in it
         self._storm: int | None = None
+        self.floods: Mapping[int, int] = {}  # by the id of a fault: the writes of the flood that it begins with
+        self.on_flood: Callable[[Flood], None] | None = None
         self.failover_s = 1.0
         self._progressed_at = -math.inf  # the time of the last election or commit
 
     def on_progress(self) -> None:
         self._progressed_at = asyncio.get_running_loop().time()
+
+    def on_commit(self) -> None:
+        """React to an acknowledged write."""
 
     def spare_share(self, now: float) -> float:
         """Return the fraction of the requests that blocked clients fail to send, which spare clients send instead.
@@ -93,6 +105,8 @@ class LoadShape:
 
         A storm (a rapid series of faults) has a steady load, so the events of other faults are ignored during it.
         """
+        if event.type == "inject" and event.id in self.floods and event.targets and self.on_flood:
+            self.on_flood(Flood(event.targets[0], self.floods[event.id]))
         is_storm_event = event.id in self.storm_loads
         if self._storm is not None and not is_storm_event:
             return

@@ -18,6 +18,7 @@ from functools import partial
 from seatrial.env import RealClock, Rng
 from seatrial.harness.workloads.arrivals import STALLED_S, Arrivals
 from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Generator, Request, Workload
+from seatrial.harness.workloads.floods import Floods
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import LoadShape, PaddingClient
 from seatrial.harness.workloads.reading_back import ReadingBack
@@ -74,6 +75,9 @@ async def run_workload(
     if isinstance(workload, KvWorkload) and workload.has_spares and not workload.needs_quiet:
         arrivals = Arrivals(workload, endpoints, rng.child("spares"), load.perform)
         tasks.append(asyncio.ensure_future(arrivals.run(load.missed_rate, stop)))
+        if shape.floods:
+            floods = Floods(workload, endpoints, rng.child("floods"), load.perform)
+            tasks.append(asyncio.ensure_future(floods.run(shape, stop)))
     try:
         await _all_ended(tasks, stop, shape)
     finally:

@@ -11,10 +11,9 @@ import msgspec
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import Setting
+from seatrial.harness.faults.episodes import Scope, Setting, plan_of
+from seatrial.harness.faults.generators.contention import draw_contention
 from seatrial.harness.faults.plan import parse_kinds
-from seatrial.harness.search.contention import contention_rounds
-from seatrial.harness.search.rounds import plan_of
 
 pytestmark = [
     pytest.mark.slow,
@@ -38,7 +37,7 @@ SEEDS = range(1, 13)  # The execution depends on the installation.
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
-    """A function that runs the first rounds of a search on one node, and returns the verdict."""
+    """A function that runs eight episodes of contention on one node, and returns the verdict."""
     directory = tmp_path_factory.mktemp("cabinet")
     source = Path(__file__).with_name("programs") / "cabinet.cpp"
     subprocess.run(["g++", "-O2", "-g", "-pthread", "-o", directory / "cabinet", source], check=True)
@@ -46,7 +45,8 @@ def run(tmp_path_factory):
     setting = Setting(nodes=1, duration_range_us=(1, 3), has_engine=True)
 
     def verdict_of(mode, seed):
-        plan = plan_of(contention_rounds(parse_kinds("preempt,kill"), setting, Rng(seed)))
+        rng = Rng(seed)
+        plan = plan_of([draw_contention(Scope(parse_kinds("preempt,kill"), setting), rng) for _ in range(8)])
         (directory / "plan.toml").write_bytes(msgspec.toml.encode({"plan": plan.to_data()}))
         options = [f"--option=mode={mode}", f"--seed={seed}", f"--duration={plan.faults[-1].at_us // 10**6 + 1}s"]
         command = [sys.executable, "-m", "seatrial", *TRIAL.split(), *options]
@@ -79,4 +79,5 @@ def test_a_request_that_hangs_is_reported_even_if_the_next_one_would_free_it(mod
 
 def test_the_sound_twin_passes(run):
     verdict = run("sound", 1)
-    assert (verdict["validity"], verdict["faults"]["bit"]) == ("VALID", {"preempt": 8, "kill": 4})
+    assert (verdict["validity"], verdict["faults"]["bit"]["preempt"]) == ("VALID", 8)
+    assert 0 < verdict["faults"]["bit"]["kill"] < 8

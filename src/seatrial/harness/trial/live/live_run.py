@@ -15,8 +15,8 @@ from typing import Final
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
+from seatrial.harness.faults.generators.obligations import IDLE_S
 from seatrial.harness.faults.nemesis import Observer
-from seatrial.harness.faults.obligations import IDLE_S
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.live import final_phase

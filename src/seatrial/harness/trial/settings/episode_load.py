@@ -8,12 +8,12 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cues import Cue, CueKind
-from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.plan import BACKLOGS, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Workload
-from seatrial.harness.workloads.bursts import Bursts
+from seatrial.harness.workloads.bursts import Backlog, Bursts
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.user_workload import UserWorkload
@@ -28,6 +28,7 @@ def load_shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) ->
     faults = [planned.build() for planned in plan.faults]
     # A storm's `load` is the factor by which it multiplies the request rate.
     shape.storm_loads = {number: fault.load for number, fault in enumerate(faults) if isinstance(fault, Storm)}
+    shape.floods = {number: fault.flood for number, fault in enumerate(plan.faults) if fault.flood > 0}
     shape.failover_s = failover_s
     return shape
 
@@ -36,6 +37,8 @@ def follow_cue(shape: LoadShape, cue: Cue) -> None:
     """Tell the load about the cluster's commits and elections."""
     if cue.kind in (CueKind.COMMIT, CueKind.ELECTION):
         shape.on_progress()
+    if cue.kind is CueKind.COMMIT:
+        shape.on_commit()
 
 
 def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:
@@ -50,7 +53,9 @@ def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> Loa
     if trial.load_shape == "bursts" and faults:
         loaded |= {number for number, fault in faults.items() if fault.has(Trait.NEEDS_LOAD)}
         long_faults = {number for number, fault in faults.items() if _outlasts(fault, failover_s)}
-        return Bursts(rng, failover_s, loaded=loaded, backlogged=long_faults)
+        bursts = Bursts(rng, failover_s, loaded=loaded, backlogged=long_faults)
+        bursts.backlogs = {number: _backlog_of(fault) for number, fault in faults.items() if fault.load in BACKLOGS}
+        return bursts
     backlogged = {number for number in loaded if _leaves_a_node_behind(faults[number])}
     quiet_number_and_duration_s = None
     if (quiet_number := _quiet_fault(trial, plan)) is not None:
@@ -58,6 +63,10 @@ def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> Loa
         loaded.discard(quiet_number)
     pace_rng = rng if trial.load_shape == "varied" else None  # Without one, there are no random bursts or pauses.
     return LoadShape(pace_rng, last=quiet_number_and_duration_s, loaded=loaded, backlogged=backlogged)
+
+
+def _backlog_of(fault: PlannedFault) -> Backlog:
+    return Backlog(writes=fault.until.writes if fault.until else 0, resumes=fault.load is Load.BACKLOG)
 
 
 def _quiet_fault(trial: Trial, plan: FaultPlan) -> int | None:

@@ -13,10 +13,11 @@ from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.local.projects import ProjectDriver
 from seatrial.harness.faults.episodes import FAILOVERS, FEW_KINDS, Setting
-from seatrial.harness.faults.obligations import Rank, obligations_of
+from seatrial.harness.faults.generators.obligations import Rank, obligations_of
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds, wide_pace
 from seatrial.harness.faults.planner import generate_episodes
-from seatrial.harness.faults.sequential import generate, plan_of_release_0_2
+from seatrial.harness.faults.released.sequential import generate
+from seatrial.harness.faults.released.unstored_episodes import plan_of_release_0_2
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.trial.settings.model import Generated, Trial
 from seatrial.harness.trial.settings.table import option_text
@@ -31,6 +32,7 @@ SHORTER_S = (3.0, 1.8, 0.9)
 RANDOM_FAILOVERS = 15  # The time for random episodes, in failover times. It is clamped to RANDOM_S.
 RANDOM_S = (15.0, 100.0)
 STEP_S = 10.0
+LARGE_VALUE_BYTES = 4 << 10
 
 
 def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
@@ -119,6 +121,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         service_groups=driver.service_groups() if isinstance(driver, ProjectDriver) else (),
         has_engine=trial.runs_in.has_engine,
         maintenance=tuple(driver.maintenance),
+        has_large_values=(trial.value_size or 0) >= LARGE_VALUE_BYTES,
     )
 
 

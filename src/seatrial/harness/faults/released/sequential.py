@@ -1,6 +1,6 @@
-"""The frozen planners: planner 1, which schedules one fault after another, and the episodes of release 0.2.
+"""Planner 1, which schedules one fault after another.
 
-Invariant: their plans never change. Trials that releases 0.1 and 0.2 stored hold no plan, and depend on them.
+Invariant: its plans never change. Trials that releases 0.1 and 0.2 stored hold no plan, and depend on it.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import Composer, Setting, in_sequence
 from seatrial.harness.faults.plan import (
     FIRST_AT_US,
     RAPID,
@@ -25,7 +24,6 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target, budget_of
 
 LONG_FIRST_KINDS_MAX = 4  # with at most this many kinds, the first outage of each kind is a long one
-MISFITS_MAX = 12
 QUICKEST = 40  # Durations shrink to no less than this percentage, because shorter faults rarely have an effect.
 
 
@@ -134,29 +132,3 @@ def _widen(
         at_us = fault.at_us + rng.integer(duration_us // 4, duration_us * 3 // 4)
         return [fault, plan_one(Choice(rng.choice(partners), Target.ONE), at_us, pace, rng, False)]
     return [fault]
-
-
-def plan_of_release_0_2(choices: Sequence[Choice], setting: Setting, *, duration_us: int, seed: int) -> FaultPlan:
-    """Return the plan of episodes that release 0.2 generated, and did not store. Raises ValueError."""
-    require_support(choices, setting.nodes, setting.tells_leader)
-    episodes = [
-        Composer(choices, setting, Rng(seed).child(f"required/{number}")).first_episode(choice)
-        for number, choice in enumerate(choices)
-    ]
-    rng = Rng(seed).child("episodes")
-    at_us = rng.integer(*FIRST_AT_US)
-    left_us = duration_us - at_us - sum(episode.cost_us for episode in episodes)
-    composer = Composer(choices, setting, rng.child("more"))
-    untried = composer.compounds()
-    rng.shuffle(untried)
-    misfits = 0
-    while choices and misfits < MISFITS_MAX:
-        episode = composer.episode(untried.pop()()) if untried else composer.any_episode()
-        if episode.cost_us > left_us:
-            misfits += 1
-        else:
-            episodes.append(episode)
-            left_us -= episode.cost_us
-    rng.shuffle(episodes)
-    faults = in_sequence(episodes, at_us).faults
-    return FaultPlan(tuple(replace(fault, episode=None, episode_name="", assumes_survival=False) for fault in faults))

@@ -7,7 +7,6 @@ Invariant: a storm has only the requested faults.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from typing import Final, TypeVar
 
@@ -16,11 +15,8 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.faults.base import log_uniform
-from seatrial.harness.faults.episodes import Episode, Setting
-from seatrial.harness.faults.plan import Choice, Load, PlannedFault
-from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.storm import Aim, Reaction, Storm
-from seatrial.harness.faults.storm_patterns import (
+from seatrial.harness.faults.episodes import Episode, Scope
+from seatrial.harness.faults.generators.storm_patterns import (
     ANY_TIME,
     AT_ONCE,
     BEATS,
@@ -37,12 +33,18 @@ from seatrial.harness.faults.storm_patterns import (
     splits_the_cluster,
     stops_the_process,
 )
+from seatrial.harness.faults.plan import Load, PlannedFault
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.storm import Aim, Reaction, Storm
 from seatrial.harness.faults.targets import Target, budget_of
 
 T = TypeVar("T")
 
 # Times are in failover times.
 RECOVERY_FAILOVERS: Final = 2  # an estimate of the time after a storm
+LEFT_FAILOVERS_MIN: Final = 6  # A storm and its recovery need this much time, and at least `LEFT_US_MIN`.
+LEFT_US_MIN: Final = 2_000_000
+RESTART_SHARE: Final = 0.25
 PATIENCE: Final = (1.5, 5.0)
 STANDSTILL: Final = (0.08, 0.4)
 FAILOVER_MS_MIN: Final = 50.0
@@ -57,20 +59,25 @@ ENGINE_CUES: Final = {**CUES, CueKind.LOG: 6, CueKind.MESSAGE: 4, CueKind.SYNC: 
 RANDOM_AIMS: Final = {Aim.NODE: 20, Aim.LINK: 6, Aim.LEADER: 4, Aim.OTHER: 4, Aim.OTHERS: 1, Aim.ALL: 1}
 
 
-def storm_kinds(choices: Sequence[Choice], setting: Setting) -> list[str]:
+def _storm_kinds(scope: Scope) -> list[str]:
     """Return those of the requested faults that a storm can use, or [] if they cannot keep this cluster busy."""
+    choices, setting = scope.choices, scope.setting
     kinds = [choice.kind for choice in choices if choice.target is None and by_name(choice.kind).storm_weight]
     is_replicated = setting.nodes > 1 and not setting.service_groups
     has_outage = any(by_name(kind).takes_out for kind in kinds)
     return kinds if is_replicated and has_outage else []
 
 
-def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: float = math.inf) -> Episode:
-    """Return an episode with one random storm, which uses some of these kinds of fault.
+def draw_storm(scope: Scope, rng: Rng) -> Episode | None:
+    """Return an episode with one random storm, which uses some of the requested faults.
 
     A storm is a set of rules that inject faults in reaction to the cluster's events. Its rules, duration and load are
     drawn from one of `BEATS`, each of which describes a style of storm.
     """
+    kinds, setting = _storm_kinds(scope), scope.setting
+    if not kinds or scope.left_us < max(LEFT_US_MIN, LEFT_FAILOVERS_MIN * setting.failover_us):
+        return None
+    longest_us = scope.left_us - RECOVERY_FAILOVERS * setting.failover_us
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
     beat = _weighted([(candidate, candidate.weight) for candidate in BEATS], rng)
     duration_ms = min(failover_ms * rng.uniform(*beat.duration), longest_us / 1000)
@@ -84,6 +91,7 @@ def draw_storm(kinds: Sequence[str], setting: Setting, rng: Rng, longest_us: flo
         patience=round(rng.uniform(*PATIENCE), 1),
         standstill=round(log_uniform(STANDSTILL, rng), 2),
         load=round(log_uniform(beat.load, rng) * load_share, 2),
+        restart_share=RESTART_SHARE,
     )
     duration_us = round(duration_ms * 1000)
     return Episode(

@@ -16,7 +16,7 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
-from seatrial.harness.faults.episodes import Composer, Episode, Setting, is_crash, is_cut, untargeted
+from seatrial.harness.faults.episodes import Composer, Episode, Scope, Setting, is_crash, is_cut, untargeted
 from seatrial.harness.faults.machine import DiskError, DiskFull, PowerFailure
 from seatrial.harness.faults.network import Latency
 from seatrial.harness.faults.plan import SECOND_US, Choice, Load, PlannedFault, require_support
@@ -25,6 +25,9 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.service_groups import alone, moved, suits_services
 from seatrial.harness.faults.targets import Target
 
+PURPOSE: Final = "obligation"
+OTHERS_DRAWN: Final = 5  # A random obligation is chosen among those of the crashes and of this many other faults.
+SPECIAL_CHANCE: Final = 2 / 3
 NODES_IN_TURN_MAX: Final = 5
 IDLE_S: Final = 2.0  # the pause of the load `Load.IDLE`
 
@@ -68,6 +71,16 @@ def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> li
         ranked += [(one.rank, place, one) for place, one in _of_services(group, choices, setting, seed)]
     singles = [obligation for _, _, obligation in sorted(ranked, key=lambda entry: entry[:2])]
     return [*singles, *_combinations(choices, setting, seed)]
+
+
+def draw_obligation(scope: Scope, rng: Rng) -> Episode | None:
+    """Return a random obligation, usually one that no other episode resembles. A search meets all over its trials."""
+    others = [choice for choice in scope.choices if not is_abrupt_crash(choice)]
+    choices = [*filter(is_abrupt_crash, scope.choices), *rng.sample(others, min(len(others), OTHERS_DRAWN))]
+    episodes = [one.episode for one in obligations_of(choices, scope.setting, rng.integer(0, 1 << 32))]
+    special = [one for one in episodes if one.load is not Load.STEADY or one.faults[0].target is Target.ALL]
+    candidates = special if special and rng.chance(SPECIAL_CHANCE) else episodes
+    return replace(rng.choice(candidates), required=False) if candidates else None
 
 
 def _closing_choice(choices: Sequence[Choice]) -> Choice | None:
@@ -126,7 +139,7 @@ def _obligation(
 ) -> Obligation:
     """Return an obligation whose episode consists of these faults, and runs under this load."""
     episode = with_power_cuts(composer.episode(faults, name))
-    return Obligation(rank, replace(episode, load=load, required=True))
+    return Obligation(rank, replace(episode, purpose=PURPOSE, load=load, required=True))
 
 
 def _of_services(
@@ -143,7 +156,7 @@ def _of_services(
             episode = moved(with_power_cuts(composer.episode(faults)), nodes, rng)
             targets = [group[int(node)] for node in episode.faults[0].target]
             name = f"{by_name(choice.kind).name} of {'+'.join(targets)}"
-            episode = replace(episode, name=name, load=Load.STEADY, required=True)
+            episode = replace(episode, name=name, purpose=PURPOSE, load=Load.STEADY, required=True)
             yield place, Obligation(Rank.OTHER if number or place else Rank.FIRST, episode)
 
 

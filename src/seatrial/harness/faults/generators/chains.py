@@ -24,6 +24,7 @@ from seatrial.harness.faults.base import Fault, log_uniform
 from seatrial.harness.faults.episodes import (
     ARMED_US,
     Episode,
+    Scope,
     Setting,
     beyond_budget,
     end_us,
@@ -81,7 +82,7 @@ class Moment(Enum):
 TRIGGER_CHANCES: Final = {Moment.BEGINNING: 1.0, Moment.MIDDLE: 0.3, Moment.END: 0.9, Moment.AFTER: 0.4}
 
 
-def repeated_by_weight(choices: Sequence[Choice]) -> list[Choice]:
+def _repeated_by_weight(choices: Sequence[Choice]) -> list[Choice]:
     """Return the faults that chains can use, each as often as its weight."""
     repeated = []
     for choice in choices:
@@ -109,11 +110,16 @@ def _nodes_suspended_at(at_us: int, faults: Sequence[PlannedFault]) -> set[int]:
     return nodes
 
 
+def draw_chain(scope: Scope, rng: Rng) -> Episode | None:
+    chains = Chains(scope.choices, scope.setting, rng)
+    return chains.draw() if chains.are_possible else None
+
+
 class Chains:
     """Draws chains from the faults of `STEP_WEIGHTS`. Without the engine, triggers wait for file operations."""
 
     def __init__(self, choices: Sequence[Choice], setting: Setting, rng: Rng) -> None:
-        self._choices = repeated_by_weight(choices)
+        self._choices = _repeated_by_weight(choices)
         self._setting = setting
         self._rng = rng
         self._failover_us = max(setting.failover_us, SHORTEST_US)

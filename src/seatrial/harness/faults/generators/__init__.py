@@ -1,0 +1,1 @@
+"""The generators of episodes. `faults.catalogue` has a row for each."""

@@ -1,0 +1,107 @@
+"""Generates absences, in which one node misses a backlog of writes, stays away, and then has to catch up.
+
+The backlog and the time away span orders of magnitude, so that they cross the limits for which a system has no option.
+Independently, the other nodes may run an operation meanwhile, the clients may stay quiet after the return, and another
+fault may interrupt the recovery.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.faults.base import log_uniform
+from seatrial.harness.faults.episodes import (
+    ARMED_US,
+    FAILOVERS,
+    Episode,
+    Scope,
+    Setting,
+    beyond_budget,
+    end_us,
+    is_crash,
+    is_cut,
+    untargeted,
+    without_delivery,
+)
+from seatrial.harness.faults.operations import Maintenance
+from seatrial.harness.faults.plan import SECOND_US, Load, PlannedFault
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.triggers import Trigger
+
+NAME: Final = "absence"
+BACKLOG_WRITES: Final = (8, 3000)
+LARGE_WRITES: Final = (20, 200)
+WRITES_PER_S_MIN: Final = 25  # A slower system ends the absence with a smaller backlog.
+AWAY_US_MAX: Final = 300 * SECOND_US  # only in virtual time
+AWAY_SKEW: Final = 4  # The cost of an absence grows with its length, so each order of magnitude is rarer than the last.
+OPERATION_CHANCE: Final = 0.6
+QUIET_CHANCE: Final = 0.5
+RELAPSE_CHANCE: Final = 0.5
+RELAPSE_OF_LEADER_CHANCE: Final = 0.3
+# These times are in failover times.
+DRAINED: Final = 0.2  # from the last write of the backlog until the requests in flight have ended
+AWAY_MIN: Final = 0.4
+RELAPSE_AFTER: Final = (0.002, 0.4)
+RELAPSE_FOR: Final = (0.005, 0.5)
+
+
+def draw_absence(scope: Scope, rng: Rng) -> Episode | None:
+    """Return an absence, or None if the cluster has one node or no requested fault can keep a node away."""
+    setting = scope.setting
+    kinds = _outages(scope)
+    if setting.nodes == 1 or not kinds:
+        return None
+    node = rng.integer(1, setting.nodes)
+    writes = round(log_uniform(LARGE_WRITES if setting.has_large_values else BACKLOG_WRITES, rng))
+    backlog_us_max = FAILOVERS * setting.failover_us + writes * SECOND_US // WRITES_PER_S_MIN
+    until = Trigger(writes=writes, delay_us=_away_us(setting, rng))
+    absence = _outage(rng.choice(kinds), (node,), ARMED_US, backlog_us_max + until.delay_us, rng)
+    faults = [replace(absence, until=until)]
+    operations = untargeted(scope.choices, lambda choice: choice.is_a(Maintenance))
+    if operations and rng.chance(OPERATION_CHANCE):
+        drained_us = round(DRAINED * setting.failover_us)
+        when = Trigger(writes=writes, delay_us=drained_us, within_us=backlog_us_max, otherwise="inject")
+        faults.insert(0, _operation(rng.choice(operations), node, when, setting, rng))
+    if rng.chance(RELAPSE_CHANCE):
+        faults.append(relapse(node, end_us(faults), scope, rng))
+    return Episode(name=NAME, faults=faults, load=Load.BACKLOG_THEN_QUIET if rng.chance(QUIET_CHANCE) else Load.BACKLOG)
+
+
+def relapse(node: int, back_us: int, scope: Scope, rng: Rng) -> PlannedFault:
+    """Plan a brief outage of a node that has returned at `back_us`, or of the leader from which it catches up."""
+    failover_us = scope.setting.failover_us
+    hits_leader = scope.setting.tells_leader and rng.chance(RELAPSE_OF_LEADER_CHANCE)
+    at_us = back_us + 1 + round(failover_us * log_uniform(RELAPSE_AFTER, rng))
+    duration_us = 1 + round(failover_us * log_uniform(RELAPSE_FOR, rng))
+    target = Target.LEADER if hits_leader else (node,)
+    return beyond_budget(_outage(rng.choice(_outages(scope)), target, at_us, duration_us, rng))
+
+
+def _outages(scope: Scope) -> list[str]:
+    """Return the requested faults under which a node misses messages. A paused node would get them afterwards."""
+    return untargeted(scope.choices, lambda choice: is_crash(choice) or is_cut(choice))
+
+
+def _outage(kind: str, target: Target | tuple[int, ...], at_us: int, duration_us: int, rng: Rng) -> PlannedFault:
+    settings = by_name(kind).draw(rng)
+    fault = PlannedFault(at_us=at_us, duration_us=duration_us, kind=kind, target=target, settings=settings)
+    return without_delivery(fault)
+
+
+def _away_us(setting: Setting, rng: Rng) -> int:
+    """Return the time from the last write of the backlog to the node's return."""
+    shortest_us = max(2 * ARMED_US, AWAY_MIN * setting.failover_us)
+    longest_us = max(shortest_us, AWAY_US_MAX if setting.has_engine else FAILOVERS * setting.failover_us)
+    return round(shortest_us * math.pow(longest_us / shortest_us, rng.random() ** AWAY_SKEW))
+
+
+def _operation(kind: str, absent: int, when: Trigger, setting: Setting, rng: Rng) -> PlannedFault:
+    """Plan one maintenance operation on all other nodes. Its trigger is armed just before the absence begins."""
+    others = tuple(node for node in range(1, setting.nodes + 1) if node != absent)
+    is_built_in = by_name(kind) is Maintenance and bool(setting.maintenance)
+    settings = {"operation": rng.choice(setting.maintenance)} if is_built_in else by_name(kind).draw(rng)
+    return PlannedFault(at_us=0, duration_us=2 * ARMED_US, kind=kind, target=others, settings=settings, when=when)

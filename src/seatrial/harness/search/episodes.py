@@ -1,0 +1,59 @@
+"""Draws the episodes of one trial of a search from the catalogue.
+
+Invariants:
+- The same scope, trial number and random stream give the same episodes.
+- Each kind of episode that the scope allows occurs before any occurs again, and then in proportion to its weight.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import cycle, islice
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.faults.catalogue import GENERATORS, MIXED, Generator
+from seatrial.harness.faults.episodes import Episode, Scope
+from seatrial.harness.faults.machine import PowerFailure
+from seatrial.harness.faults.operations import Maintenance
+from seatrial.harness.faults.plan import Choice
+from seatrial.harness.faults.registry import built_in_of
+
+EPISODES: Final = 8  # in a trial. They pay for the start of its cluster and for its final checks.
+# The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
+TRIAL_SHARES: Final = {PowerFailure: 0.4, Maintenance: 0.7}
+
+
+def draw_episodes(scope: Scope, number: int, rng: Rng, *, needs_every_fault: bool = False) -> list[Episode]:
+    """Return the episodes of the search's trial with this number, counted from 0.
+
+    With `needs_every_fault`, each requested fault that they lack gets one more episode. A storm's faults do not count,
+    because their cues may never occur. Otherwise some faults are omitted at random.
+    """
+    choices = scope.choices if needs_every_fault else _without_some(scope.choices, rng.child("omitted"))
+    scope = replace(scope, choices=choices, uses=Counter())
+    episodes = []
+    for place, generator in enumerate(_turns(scope, number)):
+        if episode := generator.draw(scope, rng.child(f"episode {place}")):
+            scope.uses.update(fault.kind for fault in episode.faults)
+            episodes.append(episode)
+    lacking = [choice for choice in choices if needs_every_fault and not scope.uses[choice.kind]]
+    of_lacking = (MIXED.draw(Scope([choice], scope.setting), rng.child("lacking")) for choice in lacking)
+    return [*episodes, *filter(None, of_lacking)]
+
+
+def _turns(scope: Scope, number: int) -> list[Generator]:
+    """Return the generators of a trial's episodes: its part of a cycle in which each has as many turns as it weighs."""
+    possible = [generator for generator in GENERATORS if generator.search and generator.draw(scope, Rng(0))]
+    turns = [(turn / generator.search, generator) for generator in possible for turn in range(generator.search)]
+    order = [generator for _, generator in sorted(turns, key=lambda turn: turn[0])]
+    first = number * EPISODES % max(1, len(order))
+    return sorted(islice(cycle(order), first, first + EPISODES), key=GENERATORS.index)
+
+
+def _without_some(choices: Sequence[Choice], rng: Rng) -> Sequence[Choice]:
+    """Omit each fault of `TRIAL_SHARES` at random, unless no fault would remain."""
+    omitted = [fault for fault, share in TRIAL_SHARES.items() if not rng.chance(share)]
+    return [choice for choice in choices if built_in_of(choice.kind) not in omitted] or choices

@@ -1,0 +1,102 @@
+"""The trials that a search draws: each is valid, and a few have every kind of episode, size and scale."""
+
+from collections import Counter
+from contextlib import suppress
+
+import pytest
+
+from seatrial.harness.faults import registry
+from seatrial.harness.faults.catalogue import GENERATORS
+from seatrial.harness.faults.episodes import episodes_of
+from seatrial.harness.faults.plan import FaultPlan, Load
+from seatrial.harness.search.trials import Space, Unusable
+from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.settings.prepared import Prepared
+
+pytestmark = pytest.mark.slow
+ETCD = {"system": "etcd", "environment": "exact", "seed": 0}
+
+
+def episodes_in(trials):
+    return [episode for trial in trials for episode in episodes_of(FaultPlan.from_data(trial.plan))]
+
+
+@pytest.fixture(scope="module")
+def trials():
+    return list(map(Space.of(ETCD).trial, range(69)))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("environment", ["local", "netns", "exact"])
+def test_every_fault_and_size_gives_valid_trials_or_is_rejected_at_once(environment):
+    searched = set()
+    for seed, kind in enumerate(registry.names()):
+        for nodes in (1, 2, 3, 5):
+            space = None
+            with suppress(BadTrial):
+                options = {"environment": environment, "faults": (kind,), "nodes": nodes, "seed": 10 * seed + nodes}
+                space = Space.of(ETCD | options, upgrade_from="3.5.0" if kind == "upgrade" else None)
+            for number in range(2) if space else ():
+                plan = Prepared.of(space.trial(space.base.seed + number)).plan
+                assert {name for fault in plan.faults for name in fault.kinds} == {kind}
+                assert kind in {fault.kind for fault in plan.faults} and plan.episodes()
+                searched.add(kind)
+    assert len(searched) > len(registry.names()) / 2
+    assert ("preempt" in searched) == (environment == "exact")
+
+
+def test_the_first_trial_has_every_kind_of_episode_and_the_second_five_nodes_and_large_values(trials):
+    assert {episode.purpose for episode in episodes_in(trials[:1])} == {one.purpose for one in GENERATORS}
+    assert [trial.nodes for trial in trials[:3]] == [3, 5, 1]
+    assert [bool(trial.value_size) for trial in trials[:3]] == [False, True, False]
+
+
+def test_the_kinds_of_episode_follow_their_weights():
+    cycle = sum(generator.search for generator in GENERATORS)
+    episodes = episodes_in(map(Space.of(ETCD | {"nodes": 3}).trial, range(cycle)))
+    turns = len(episodes) // cycle
+    assert Counter(episode.purpose for episode in episodes) == {one.purpose: one.search * turns for one in GENERATORS}
+
+
+def test_backlogs_outages_and_tails_span_orders_of_magnitude(trials):
+    faults = [fault for episode in episodes_in(trials) for fault in episode.faults]
+    absences = [fault for fault in faults if fault.until and fault.until.writes]
+    backlogs = [fault.until.writes for fault in absences]
+    outages_s = [fault.until.delay_us / 1e6 for fault in absences]
+    tails = [fault.flood for fault in faults if fault.flood]
+    assert min(backlogs) < 20 and max(backlogs) > 1000
+    assert min(outages_s) < 1 and max(outages_s) > 40
+    assert min(tails) < 20 and max(tails) > 100
+    assert {fault.load for fault in absences} == {Load.BACKLOG, Load.BACKLOG_THEN_QUIET}
+
+
+def test_every_trial_has_each_named_fault_although_storms_lack_some():
+    faults = ("kill", "restart", "kill-all", "flapping", "preempt", "power-failure")
+    for trial in map(Space.of(ETCD | {"faults": faults, "nodes": 3}).trial, range(5)):
+        assert {fault["kind"] for fault in trial.plan} >= set(faults)
+
+
+def test_a_system_that_rejects_large_values_gets_none():
+    assert Space.of(ETCD).trial(1, unusable=Unusable(large_values=True)).value_size is None
+
+
+def test_no_trial_has_a_quota_that_its_backlog_or_its_values_would_fill(tmp_path):
+    (tmp_path / "store.toml").write_text("""
+        name = "store"
+        command = ["true", "{max_bytes}", "{snapshot_every}"]
+        failover_time = "1s"
+        ports = { peer = 7000, http = 8000 }
+        endpoints = { http = "http://{http_address}" }
+        tunables = { max_bytes = [0, "1MB"], snapshot_every = [1000, 50] }
+        explore_options = { max_bytes = 120_000 }
+    """)
+    space = Space.of({"system": str(tmp_path / "store.toml"), "environment": "local", "seed": 0})
+    trials = list(map(space.trial, range(40)))
+    for trial in trials:
+        backlog = sum(fault.get("until", {}).get("writes", 0) for fault in trial.plan)
+        if trial.value_size:
+            assert trial.tunables.get("max_bytes", "0") == "0"
+        elif backlog > 1000:
+            assert trial.tunables.get("max_bytes") != "120000"
+    assert {trial.tunables.get("max_bytes") for trial in trials} >= {"0", "1MB", "120000"}
+    assert {trial.tunables["snapshot_every"] for trial in trials if trial.value_size} == {"1000", "50"}
