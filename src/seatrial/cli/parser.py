@@ -227,7 +227,6 @@ def run(
         bool, Option("--no-bundle", help="With --env exact, neither pack a failure's programs nor replay packed ones.")
     ] = False,
     # This option is internal. A search passes it to its trials, because it maps their merged coverage to the source.
-    one_of_many: Annotated[bool, Option("--one-of-many", help="", hidden=True)] = False,
     allow_code: AllowBundle = False,
     verbose: Verbose = False,
     json: Json = False,
@@ -265,8 +264,6 @@ def run(
         others = (json, shrink, view, junit, lcov, repeat, budget, on)
         return until_command(trial, parse_duration(until), out, others=others)
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
-    if one_of_many:
-        command = partial(command, maps_coverage=False)
     if dry_run:
         from seatrial.cli.dry_run_command import dry_run_command
 

@@ -13,21 +13,20 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
-from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
+from seatrial.exit_status import EXIT_STATUS, error_object, print_error
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.verdict import amended, nearly_full, write_with_report
-from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.judge.verdict import amended, write_with_report
 from seatrial.harness.trial.runners.coverage_command import (
     RUN_CODE_BYTES_MAX,
     coverage_field,
     require_coverage,
     write_lcov,
 )
-from seatrial.harness.trial.runners.dispatch import run_in_environment
+from seatrial.harness.trial.runners.dispatch import describe_failure, run_in_environment
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -45,15 +44,13 @@ def run_command(
     verbose: bool = False,
     junit_file: Path | None = None,
     lcov: Path | None = None,
-    maps_coverage: bool = True,
     then: Callable[[RunDirectory, RunSummary], None] | None = None,
     page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
 ) -> int:
     """Run the trial, print the verdict, and return the exit status.
 
     `page` returns a context manager that serves a live view of the run and yields its URL. If the verdict is INVALID,
-    `then` is called with the run directory and the verdict. With `maps_coverage`, the verdict names the functions that
-    never ran, which takes seconds. Raises BadTrial for invalid input.
+    `then` is called with the run directory and the verdict. Raises BadTrial for invalid input.
     """
     require_place_for_junit(junit_file)
     require_coverage(lcov, trial.environment)
@@ -69,16 +66,10 @@ def run_command(
             if page is not None:
                 print(f"view    {stack.enter_context(page(run))}", file=sys.stderr, flush=True)
             verdict, problem = run_in_environment(prepared, run, console, quiet=json, keep_going=keep_going), ""
-    except CouldNotRun as error:
-        full = nearly_full(run) if run.root.exists() else None
-        verdict, problem = {}, f"could not run: {error}" + (f"; {full}" if full else "")
     except BadTrial:
         raise
-    except KeyboardInterrupt as interrupt:  # `loop_watchdog.Blocked` carries the reason
-        verdict, problem = {}, str(interrupt) or INTERRUPTED
-    # A failure of the harness is not evidence about the cluster, so the result is never INVALID.
-    except Exception as error:
-        verdict, problem = {}, explain(error)
+    except (Exception, KeyboardInterrupt) as error:
+        verdict, problem = {}, describe_failure(error, run)
     finally:
         console.close()
     if junit_file is not None:
@@ -89,8 +80,7 @@ def run_command(
     if problem:
         write_lcov(run.root, lcov)
         return _without_verdict(trial, run, problem, json=json)
-    if maps_coverage:
-        verdict = _with_coverage(verdict, trial, run, lcov)
+    verdict = _with_coverage(verdict, trial, run, lcov)
     if json:
         print(json_library.dumps(verdict))
     else:

@@ -10,8 +10,7 @@ import json as json_library
 import math
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import replace
+from contextlib import closing, suppress
 from functools import partial
 from itertools import count, islice, takewhile
 from pathlib import Path
@@ -26,7 +25,7 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.episodes import plan_of
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.output.report.html import render_search
-from seatrial.harness.output.rundir import write_whole
+from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.search.campaign import Campaign, examination_of
 from seatrial.harness.search.finding_set import Finding, FindingSet
 from seatrial.harness.search.findings import Failure, examine, is_worth_keeping
@@ -44,8 +43,9 @@ from seatrial.harness.trial.runners.coverage_command import (
     require_coverage,
 )
 from seatrial.harness.trial.runners.dask_runner import NoWorkers
+from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, run_jobs
+from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, Runner
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
 from seatrial.text.terminal import printable
@@ -124,6 +124,7 @@ class _Search:
     ) -> None:
         self._space = space
         self._repeats = repeats
+        self._runner = Runner(repeats)
         self._root = root
         required = space.kinds if "faults" in space.fixed else ()
         self._campaign = Campaign(kinds=space.kinds, required=required, findings=FindingSet(stored))
@@ -146,13 +147,15 @@ class _Search:
             _note(f"searching with --env {space.base.environment} --seed {space.base.seed}, in {self._root}")
             if space.why_not_exact:
                 _note(f"not with --env exact: {space.why_not_exact}")
-            problem = self.run()
+            with closing(self._runner):
+                problem = self.run()
         except (KeyboardInterrupt, NoWorkers, CannotRunHere) as error:
             problem = str(error) or INTERRUPTED
         except OSError as error:
             problem = self._describe_os_error(error)
         try:
             result = self.save(problem)  # The findings are safe before the coverage is examined, which can take long.
+            self._complete_kept_runs()
             result = self._with_coverage(result, lcov, ended_early=bool(problem))
             self._write(result)
         except OSError as error:
@@ -235,9 +238,15 @@ class _Search:
             self._try_without_accepted_faults(*self._unclear.pop())
         while finding := self._unshrunk():
             self._shrink(finding)
+        self._complete_kept_runs()
         for directory in self._root.glob("retry-*"):
             with suppress(OSError):  # A directory that holds a finding's example is not empty, and stays.
                 directory.rmdir()
+
+    def _complete_kept_runs(self) -> None:
+        """Write their reports and bundles. Most failed runs are soon replaced by smaller ones, and never get these."""
+        for directory in self._campaign.directories:
+            complete_run(RunDirectory(directory))
 
     def _try_again(self, stored: StoredFinding) -> None:
         """Run the trials of an earlier search's finding until it recurs."""
@@ -257,7 +266,7 @@ class _Search:
     def _run_until_finding(self, trials: Iterator[Trial]) -> str:
         """Run trials until one has a finding that may be new. Return why the search cannot continue, or ""."""
         campaign = self._campaign
-        for job, run in run_jobs(self._jobs(trials), self._repeats, self._root):
+        for job, run in self._runner.run_all(self._jobs(trials), self._root):
             self._schedule.learn(job.trial, examination_of(run))
             for file in self._memory_files:
                 self._memory.save(file)
@@ -291,8 +300,7 @@ class _Search:
         """Run a trial in a directory of its own, because another run may have had the same seed."""
         place = self._root / f"retry-{next(self._retries)}"
         place.mkdir()
-        ((_, run),) = run_jobs([_job_of(trial)], replace(self._repeats, jobs=1), place)
-        return run
+        return self._runner.run(_job_of(trial), place)
 
     def _shrink(self, finding: Finding) -> None:
         """Look for a smaller trial that has the finding's signature."""
@@ -362,7 +370,7 @@ def _can_be_shown_minimal(rounds: Rounds) -> bool:
 
 
 def _job_of(trial: Trial) -> Job:
-    return Job(trial, trial.seed, examine, is_worth_keeping, shows_progress=True)
+    return Job(trial, trial.seed, examine, is_worth_keeping, shows_progress=True, completes=False)
 
 
 def _note(text: str) -> None:

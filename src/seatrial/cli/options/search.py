@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -31,7 +33,7 @@ def search(
         str | None, Option(help="Start new trials for this much wall time. Default: 10m without --repeat.")
     ] = None,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
-    jobs: Annotated[int, Option(help="The number of concurrent trials.")] = 1,
+    jobs: Annotated[int | None, Option(help="Concurrent trials. Default: one per core with --env exact, or 1.")] = None,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
     findings: Annotated[
@@ -63,8 +65,11 @@ def search(
 
     if budget is None and repeat is None:
         budget = "10m"
-    repeats = Repeats(runs=repeat, budget_s=None if budget is None else parse_duration(budget), jobs=jobs, on=on)
+    budget_s = None if budget is None else parse_duration(budget)
+    repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=1 if jobs is None else jobs, on=on)
     space = Space.of(changes, system_binary, upgrade_from)
+    if jobs is None and space.base.runs_in.has_engine:  # In virtual time, trials cannot disturb each other.
+        repeats = replace(repeats, jobs=len(os.sched_getaffinity(0)))
     return search_command(
         space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov, resume=resume
     )

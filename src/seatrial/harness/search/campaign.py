@@ -95,7 +95,7 @@ class Campaign:
     omissions: dict[str, tuple[str, int]] = field(default_factory=dict)  # a text and its trials, by its template
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, str], Group] = field(default_factory=dict)  # with any unusual number of nodes
-    _directories: set[Path] = field(default_factory=set)
+    directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, run: Finished, *, is_usual_size: bool = True) -> list[Failure]:
         """Record the result of a trial, and return its failures.
@@ -220,9 +220,9 @@ class Campaign:
         """Delete this run directory and the earlier ones, unless they are examples."""
         keepers = (*self.findings, *self._doubts.values(), *self.exceptions.values())
         kept = {keeper.example.directory for keeper in keepers}
-        for directory in {*self._directories, newest} - kept:
+        for directory in {*self.directories, newest} - kept:
             shutil.rmtree(directory, ignore_errors=True)
-        self._directories = kept
+        self.directories = kept
 
     def shortcoming(self) -> str:
         """Return why a search without a finding is not VALID, or ""."""

@@ -108,10 +108,8 @@ def test_a_directory_without_coverage_is_rejected(tmp_path):
 
 
 @pytest.mark.usefixtures("engine")
-@pytest.mark.parametrize(
-    "command", ["run --duration 1s", "search --repeat 1 --faults kill", "run --duration 1s --one-of-many"]
-)
-def test_the_page_lists_the_functions_that_never_ran_unless_it_is_one_of_many(command, tmp_path):
+@pytest.mark.parametrize("command", ["search --repeat 1 --faults kill", "run --duration 1s"])
+def test_the_page_lists_the_functions_that_never_ran(command, tmp_path):
     subprocess.run(["cc", "-w", "-g", "-pthread", "-o", tmp_path / "shelf", PROGRAMS / "shelf.c"], check=True)
     (tmp_path / "shelf.toml").write_text("""
         name = "shelf"
@@ -122,8 +120,7 @@ def test_the_page_lists_the_functions_that_never_ran_unless_it_is_one_of_many(co
     """)
     options = "--system shelf.toml --env exact --workload set --seed 1 --out out"
     subprocess.run([sys.executable, "-m", "seatrial", *command.split(), *options.split()], cwd=tmp_path, timeout=300)
-    is_listed = "<li><code>refuse_to_start (shelf.c:" in (tmp_path / "out" / "report.html").read_text()
-    assert is_listed != ("--one-of-many" in command)
+    assert "<li><code>refuse_to_start (shelf.c:" in (tmp_path / "out" / "report.html").read_text()
 
 
 def test_a_large_program_is_examined_only_on_request(as_node, tmp_path):

@@ -23,13 +23,14 @@ from seatrial.harness.trial.settings.resolver import resolve
 ROOT = Path(__file__).parents[4]
 RUN = [sys.executable, "-m", "seatrial", "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
 BY_SEED = """
-import os, sys
+import os
 from seatrial.api import Anomaly
 
 def judge(run):
-    if "--seed=5" in sys.argv:
+    directory = run.history._file._path.parent.name
+    if directory in ("seed-5", "runs"):
         yield Anomaly(name="mine", message="five")
-    if "--seed=6" in sys.argv:
+    if directory == "seed-6":
         os._exit(9)
 """
 

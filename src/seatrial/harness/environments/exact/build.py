@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +28,7 @@ def short_digest(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()[:16]
 
 
+@cache
 def source_digest() -> str:
     return short_digest(b"".join(path.name.encode() + b"\0" + path.read_bytes() for path in sorted(SOURCES.iterdir())))
 

@@ -72,6 +72,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         variables: The names of the user's variables that the run was given. Their values may be secret.
         mounts: For each path that programs see, the path of its entry.
         entries: A directory precedes its entries, and a file its hard links.
+        has_template: Whether the command becomes a template, and a copy of it runs.
     """
 
     format: Literal[1] = 1
@@ -80,6 +81,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     cpu_features: list[str]
     mounts: dict[str, str]
     entries: list[Entry]
+    has_template: bool = False
 
     def __post_init__(self) -> None:
         kinds = {"/": "directory"}

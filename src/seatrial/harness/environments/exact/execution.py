@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from seatrial.harness.environments.exact.build import built
 from seatrial.harness.environments.exact.coverage import Coverage
@@ -40,6 +40,8 @@ class Settings:
         capture: A file that receives the network's messages, each cut to `capture_bytes` (see `messages`).
         inspector: The descriptor of a socket on which the engine takes requests at `until_ns` (see `inspector`).
         disassembler: The descriptor of a socket on which the engine asks for tables of blocks (see `blocks.cache`).
+        parking: The descriptor of a socket that receives a byte when the command has become a template.
+        template: The process ID of an engine with a template, a copy of which runs in place of the command.
         spin_s: The CPU time after which a thread that makes no system call ends the run.
     """
 
@@ -60,6 +62,8 @@ class Settings:
     capture_bytes: int = 1 << 16
     inspector: int | None = None
     disassembler: int | None = None
+    parking: int | None = None
+    template: int | None = None
     spin_s: int = 60
 
 
@@ -77,7 +81,7 @@ class Execution:
     """The engine's report.
 
     Attributes:
-        ending: "exited", "until", "interrupted" or "failed". In the last case, `failure` says why.
+        ending: "exited", "until", "parked", "interrupted" or "failed". In the last case, `failure` says why.
         status: The command's exit status, if it exited.
         has_begun: Whether the harness has begun the part of the execution that is recorded.
         digest: A hash of all system calls with their arguments, all bytes written, and the final files.
@@ -108,35 +112,49 @@ def execute(
 
     Raises CannotRunHere if the engine cannot be built. On an interrupt, the run's files are still copied out.
     """
-    with tempfile.TemporaryDirectory(prefix="seatrial-exact-") as scratch, tempfile.TemporaryFile() as errors:
-        report = Path(scratch) / "report"
-        report.touch()
-        arguments = [str(engine or built()), f"--report={report}", *_options(settings), "--", *command]
-        process = subprocess.Popen(
-            arguments,
-            env=dict(settings.environment),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=errors,
-            pass_fds=[fd for fd in (settings.inspector, settings.disassembler) if fd],
-            start_new_session=True,  # Ctrl-C in a debugger must not reach the engine.
-        )
+    with tempfile.NamedTemporaryFile(prefix="seatrial-exact-") as report, tempfile.TemporaryFile() as errors:
+        process = start_engine(command, settings, engine, report=report, output=subprocess.PIPE, errors=errors)
         try:
             for line in process.stdout or ():
                 output(line)
             process.wait()
         finally:
-            _stop(process)
-        execution = _parse(os.fsdecode(report.read_bytes()).split("\n")[:-1])
-        if not execution.failure and (execution.ending == "failed" or process.returncode):
-            errors.seek(0)
-            printed = errors.read().decode(errors="replace").strip()[:4000]
-            execution.ending = "failed"
-            execution.failure = f"the engine ended with status {process.returncode}: {printed or 'no message'}"
+            stop_engine(process)
+        return read_report(process, report, errors)
+
+
+def start_engine(
+    command: Sequence[str],
+    settings: Settings,
+    engine: Path | None,
+    *,
+    report: IO[bytes],
+    output: IO[bytes] | int,
+    errors: IO[bytes],
+) -> subprocess.Popen[bytes]:
+    """Start the engine. `report` must be a file with a name."""
+    return subprocess.Popen(
+        [str(engine or built()), f"--report={report.name}", *_options(settings), "--", *command],
+        env=dict(settings.environment),
+        stdin=subprocess.DEVNULL,
+        stdout=output,
+        stderr=errors,
+        pass_fds=[fd for fd in (settings.inspector, settings.disassembler, settings.parking) if fd],
+        start_new_session=True,  # Ctrl-C in a debugger must not reach the engine.
+    )
+
+
+def read_report(process: subprocess.Popen[bytes], report: IO[bytes], errors: IO[bytes]) -> Execution:
+    execution = _parse(os.fsdecode(report.read()).split("\n")[:-1])
+    if not execution.failure and (execution.ending == "failed" or process.returncode):
+        errors.seek(0)
+        printed = errors.read().decode(errors="replace").strip()[:4000]
+        execution.ending = "failed"
+        execution.failure = f"the engine ended with status {process.returncode}: {printed or 'no message'}"
     return execution
 
 
-def _stop(process: subprocess.Popen[bytes]) -> None:
+def stop_engine(process: subprocess.Popen[bytes]) -> None:
     process.terminate()
     try:
         process.communicate(timeout=STOP_TIMEOUT_S)

@@ -7,6 +7,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from seatrial.harness.cluster.driver import Driver
@@ -17,6 +18,7 @@ from seatrial.harness.environments.exact.bundle import ENGINE, OBJECTS, Bundle
 from seatrial.harness.environments.exact.execution import ORDER, PREPARED, Execution, Settings, execute
 from seatrial.harness.environments.exact.recording import Launch, Recording, fingerprint
 from seatrial.harness.environments.exact.sharing import Sharing
+from seatrial.harness.environments.exact.template import templates
 
 
 class Launcher:
@@ -28,6 +30,7 @@ class Launcher:
         texts: The paths and contents of the user's files, which may name variables and entries of /tmp.
         own_paths: The user's files and directory. A bundle may contain the files of their checkouts.
         recorded: The execution to compare with. Its launch is repeated if possible.
+        has_template: Whether the harness makes the request `PARK`. Its arguments then end with the modules.
     """
 
     def __init__(
@@ -39,6 +42,7 @@ class Launcher:
         texts: Sequence[str],
         own_paths: Sequence[Path] = (),
         recorded: Recording | None,
+        has_template: bool = False,
     ) -> None:
         built()
         prepared = preparation.prepare(driver)
@@ -47,7 +51,9 @@ class Launcher:
         if type(driver).__module__.startswith("seatrial.systems."):  # It imports the system's client library.
             modules.append(type(driver).__module__)
         self.recorded = recorded
+        self._modules = modules
         self._own_paths = own_paths
+        self._has_template = has_template
         self._variables = surroundings.mentioned_variables(texts)
         if recorded is not None and recorded.launch.can_repeat(order):
             self._launch = recorded.launch
@@ -55,7 +61,9 @@ class Launcher:
             environment = surroundings.environment(modules)
             shares = surroundings.shares([order, prepared, *texts, *(environment | self._variables).values()])
             self._launch = Launch(sys.executable, environment, shares, order, prepared)
-        surroundings.compile_modules(modules, self._launch.environment)
+        self._compile = partial(surroundings.compile_modules, modules, self._launch.environment)
+        if not has_template:
+            self._compile()
 
     def execute(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
         """Run Python with these arguments. An interrupt of the engine raises KeyboardInterrupt."""
@@ -73,11 +81,12 @@ class Launcher:
 
     def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
         """Run the command under the engine, with a disassembler that finds the basic blocks of its programs."""
+        run = partial(templates.execute, before_start=self._compile) if self._has_template else execute
         with disassembling() as channel:
-            return execute(self._command(arguments), replace(settings, disassembler=channel), output=output)
+            return run(self._command(arguments), replace(settings, disassembler=channel), output=output)
 
     def _command(self, arguments: Sequence[str]) -> list[str]:
-        return [self._launch.python, "-P", *arguments]
+        return [self._launch.python, "-P", *arguments, *(self._modules if self._has_template else ())]
 
     def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
         """Write the bundle of an execution into a run directory. Raises OSError or ValueError."""
@@ -88,6 +97,7 @@ class Launcher:
             shares=self._launch.shares,
             variables=[*self._variables],
             sharing=Sharing(self._own_paths, execution.inputs),
+            has_template=self._has_template,
         )
         trust.mark_as_own(bundle, self._launch)
         return bundle
@@ -101,9 +111,9 @@ class Launcher:
         at_ns = None if self.recorded is None else self.recorded.divergence_ns(execution, before_ns)
         if self.recorded is None or at_ns is None:
             return ""
-        return self.recorded.describe_divergence(at_ns, self._inputs(execution))
+        return self.recorded.describe_divergence(at_ns, self.inputs(execution))
 
-    def record(self, execution: Execution, *, subject: str, origin_ns: int) -> Recording:
+    def record(self, execution: Execution, *, subject: str, origin_ns: int, with_inputs: bool = True) -> Recording:
         return Recording(
             subject=subject,
             launch=self._launch,
@@ -113,10 +123,11 @@ class Launcher:
             digest=execution.digest,
             checkpoints=execution.checkpoints,
             error_exits=execution.error_exits,
-            inputs=self._inputs(execution),
+            inputs=self.inputs(execution) if with_inputs else {},
         )
 
-    def _inputs(self, execution: Execution) -> dict[str, str]:
+    def inputs(self, execution: Execution) -> dict[str, str]:
+        """Return the value of `Recording.inputs`, for which every file that the execution opened is read."""
         launch = self._launch
         inherited = {name: value for name, value in launch.environment.items() if name not in surroundings.FIXED}
         paths = {"the path of Python": launch.python, "the paths of your files": short_digest(launch.order.encode())}
@@ -145,7 +156,8 @@ class BundleLauncher(Launcher):
 
     def _start(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
         settings = replace(settings, mounts=self._mounts)
-        return execute(self._bundle.manifest.command, settings, output=output, engine=self._bundle.file(ENGINE))
+        run = templates.execute if self._bundle.manifest.has_template else execute
+        return run(self._bundle.manifest.command, settings, output=output, engine=self._bundle.file(ENGINE))
 
     def pack(self, arguments: Sequence[str], execution: Execution, run: Path) -> Bundle:
         return Bundle.write(run, self._bundle.manifest, self._bundle.directory / OBJECTS)
@@ -153,7 +165,7 @@ class BundleLauncher(Launcher):
     def file(self, path: str) -> Path | None:
         return self._bundle.file(path)
 
-    def _inputs(self, execution: Execution) -> dict[str, str]:
+    def inputs(self, execution: Execution) -> dict[str, str]:
         """Return the recorded inputs, except for those that come from this host."""
         missing = [f"${name}" for name in self._bundle.manifest.variables]
         withheld = [entry.path for entry in self._bundle.withheld]

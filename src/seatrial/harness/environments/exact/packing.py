@@ -54,6 +54,7 @@ def pack(
     shares: Sequence[str],
     variables: Sequence[str],
     sharing: Sharing,
+    has_template: bool = False,
 ) -> Bundle:
     """Write the bundle of an execution on this host's files into its run directory. Raises OSError or ValueError."""
     mounts = host_mounts(shares)
@@ -71,6 +72,7 @@ def pack(
         cpu_features=cpu_features(),
         mounts={path: str(source) for path, source in mounts.items()},
         entries=entries,
+        has_template=has_template,
     )
     bundle = Bundle.write(run, manifest, packer.store)
     packer.remove_unused()

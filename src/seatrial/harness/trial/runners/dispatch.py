@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+import json
+import sys
+
+from seatrial.exit_status import INTERRUPTED, explain
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.verdict import nearly_full, write_with_report
+from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.run import run_trial
+from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import Json
 
@@ -23,3 +30,26 @@ def run_in_environment(
 
         return run_exact(prepared, run, console)
     return run_trial(prepared, run, console=console, keep_going=keep_going)
+
+
+def complete_run(run: RunDirectory) -> dict[str, Json]:
+    """Write the report and the bundle that a run has postponed, and return its verdict, which is empty if it has none.
+
+    Both cost more than a short trial does.
+    """
+    from seatrial.harness.environments.exact.trial.run import complete_exact, has_postponed
+
+    verdict: dict[str, Json] = json.loads(run.verdict.read_bytes()) if run.verdict.exists() else {}
+    if has_postponed(run):
+        return complete_exact(run, verdict, Console(sys.stderr, quiet=True))
+    return write_with_report(run, verdict) if verdict and not run.report.exists() else verdict
+
+
+def describe_failure(error: BaseException, run: RunDirectory) -> str:
+    """Say why `run_in_environment` gave no verdict. A failure of the harness is no evidence about the cluster."""
+    if isinstance(error, CouldNotRun):
+        full = nearly_full(run) if run.root.exists() else None
+        return f"could not run: {error}" + (f"; {full}" if full else "")
+    if isinstance(error, Exception) and not isinstance(error, BadTrial):
+        return explain(error)
+    return str(error) or INTERRUPTED  # `loop_watchdog.Blocked` carries the reason.

@@ -1,6 +1,6 @@
 """`seatrial run --repeat 500` or `--budget 30m`: runs a trial with consecutive seeds, locally or on a Dask cluster.
 
-Each run is a `seatrial run` in a separate process. Its directory is `seed-N`, and is kept unless the run was VALID. The
+The runs take place in worker processes. The directory of each is `seed-N`, and is kept unless the run was VALID. The
 overall verdict is the worst of all runs. A run that ended without a verdict is UNKNOWN.
 """
 
@@ -8,40 +8,43 @@ from __future__ import annotations
 
 import dataclasses
 import json as json_library
-import math
-import os
+import resource
 import shlex
 import shutil
-import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
 from pathlib import Path
 from typing import Any, Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.runners.dask_runner import NoWorkers, on_workers
+from seatrial.harness.trial.runners.dispatch import complete_run, describe_failure, run_in_environment
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.process_pool import in_batches, init_worker
 from seatrial.harness.trial.runners.repeat_summary import RepeatedRuns, describe_run
+from seatrial.harness.trial.runners.workers import Call, Lost, Workers
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.text.terminal import printable
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
-PROGRESS_EVERY_S: Final = 10.0
+PROGRESS_EVERY_S: Final = 1.0
 PROGRESS_WIDTH: Final = 100
 TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
 
@@ -80,7 +83,8 @@ class Job:
 
     The worker calls `examine` before it deletes any file. The result becomes `Finished.examination`. The
     directory of a VALID run is deleted, unless it has a problem or `keeps` is true of that result. With
-    `shows_progress`, the worker prints the run's progress line to its stderr at intervals.
+    `shows_progress`, the run's progress line is printed to stderr at intervals. Without `completes`, a run that is kept
+    has no report and no bundle until the caller passes it to `dispatch.complete_run`.
     """
 
     trial: Trial
@@ -88,6 +92,7 @@ class Job:
     examine: Callable[[RunDirectory, RunSummary], object] | None = None
     keeps: Callable[[Any], bool] | None = None
     shows_progress: bool = False
+    completes: bool = True
 
 
 def repeat_command(
@@ -155,17 +160,56 @@ def _coverage_of(run: RunDirectory, summary: RunSummary) -> Coverage:
     return Coverage.of_run(run.root)
 
 
+class Runner:
+    """Runs jobs in workers that it keeps until `close`. The directory of each is `seed-N` in `root`."""
+
+    def __init__(self, repeats: Repeats) -> None:
+        self._repeats = repeats
+        self._workers = Workers()
+
+    def close(self) -> None:
+        self._workers.close()
+
+    def run(self, job: Job, root: Path) -> Finished:
+        """Run one job. Raises NoWorkers."""
+        ((_, finished),) = self.run_all([job], root)
+        return finished
+
+    def run_all(self, jobs: Iterable[Job], root: Path) -> Iterator[tuple[Job, Finished]]:
+        """Yield the verdicts as the runs end. A job is taken only when a worker is free. Raises NoWorkers."""
+        repeats = self._repeats
+        if repeats.on is None:
+            calls = (_call_of(job, partial(_run_here, root, repeats.keep_going, job)) for job in jobs)
+            for job, result in self._workers.results(calls, repeats.jobs):
+                yield job, _at_home(job.trial, job.seed, root, _unknown_if_lost(result), {})
+            return
+        run = partial(_run_elsewhere, repeats.keep_going)
+        for (job, _), (finished, files) in on_workers(repeats.on, run, map(_with_files, jobs), ahead=1):
+            yield job, _at_home(job.trial, job.seed, root, finished, files)
+
+
 def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Finished]]:
-    """Yield the verdicts as the runs end. A job is taken only when a worker is free. Raises NoWorkers."""
-    options = ["--keep-going"] if repeats.keep_going else []
-    if repeats.on is None:
-        for job, result in in_batches(jobs, partial(_run_here, root, options), repeats.jobs, batch=1, ahead=1):
-            finished = _unknown(result) if isinstance(result, str) else result
-            yield job, _at_home(job.trial, job.seed, root, finished, {})
-        return
-    parcels = map(_with_files, jobs)
-    for (job, _), (finished, files) in on_workers(repeats.on, partial(_run_elsewhere, options), parcels, ahead=1):
-        yield job, _at_home(job.trial, job.seed, root, finished, files)
+    """Do what `Runner.run_all` does, with workers for only these jobs."""
+    with closing(Runner(repeats)) as runner:
+        yield from runner.run_all(jobs, root)
+
+
+def _call_of(job: Job, function: Callable[[], Finished]) -> Call[Finished]:
+    return Call(
+        key=job,
+        function=function,
+        timeout_s=job.trial.duration_s + OVERTIME_S,
+        may_change_process=not job.trial.runs_in.has_engine,  # Otherwise the clients run in a process of their own.
+        report=partial(_print_progress, job.seed) if job.shows_progress else None,
+    )
+
+
+def _print_progress(seed: int, line: str) -> None:
+    print(f"    seed {seed}: {printable(' '.join(line.split()))}"[:PROGRESS_WIDTH], file=sys.stderr, flush=True)
+
+
+def _unknown_if_lost(result: Finished | Lost) -> Finished:
+    return _unknown(result.reason) if isinstance(result, Lost) else result
 
 
 def _with_files(job: Job) -> tuple[Job, Files]:
@@ -182,71 +226,55 @@ def _unknown(reason: str) -> Finished:
     return Finished(RunSummary.not_run(reason))
 
 
-def _run_here(root: Path, options: list[str], job: Job) -> Finished:
-    with tempfile.NamedTemporaryFile(dir=root, prefix=".trial-", suffix=".toml") as file:
-        job.trial.save(Path(file.name))
-        return _run(Path(file.name), _directory(root, job.seed), options, job)
-
-
-def _run(stored: Path, run: RunDirectory, options: list[str], job: Job) -> Finished:
-    """Run a job whose trial is in the file `stored`, and add its CPU time to the verdict."""
+def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
+    """Run a job, and measure its CPU time."""
+    run = _directory(root, job.seed)
     before_s = _cpu_s()
-    summary = _result_of(stored, run, options, job)
+    summary = _result_of(job, run, keep_going)
     examination = None if job.examine is None else job.examine(run, summary)
     if summary.validity == "VALID" and not (summary.problems or (job.keeps and job.keeps(examination))):
         shutil.rmtree(run.root)
-    return Finished(summary, round(_cpu_s() - before_s, 2), examination)
+    elif job.completes and (verdict := complete_run(run)):
+        summary = RunSummary.of(verdict)
+    return Finished(summary, round(_cpu_s() - before_s, 3), examination)
 
 
 def _cpu_s() -> float:
     """Return the CPU time of this process and of its children that have ended."""
-    times = os.times()
-    return times.user + times.system + times.children_user + times.children_system
+    usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+    return sum(usage.ru_utime + usage.ru_stime for usage in usages)
 
 
-def _result_of(stored: Path, run: RunDirectory, options: list[str], job: Job) -> RunSummary:
-    seconds = job.trial.duration_s + OVERTIME_S
-    argv = [sys.executable, "-m", "seatrial", "run", "--json", "--one-of-many", *options]
-    argv += [f"--seed={job.seed}", f"--out={run.root}"]
-    with subprocess.Popen(
-        [*argv, *(["--verbose"] if job.shows_progress else []), "--", stored],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        preexec_fn=partial(init_worker, os.getpid()),
-    ) as process:
-        try:
-            stdout, stderr = _output_of(process, job, seconds)
-        except TimeoutError:
-            return RunSummary.not_run(f"it did not end within {seconds:g} s")
-        finally:
-            process.kill()
-    try:  # Ignore earlier output, which a user's client may have printed.
-        verdict = json_library.loads(stdout.splitlines()[-1])
-    except (IndexError, ValueError):
-        return RunSummary.not_run(
-            f"it ended with status {process.returncode}: {stderr.decode(errors='replace')[-2000:]}"
-        )
+class _SparseConsole(Console):
+    """Prints the progress at intervals of real time, because a virtual second may take only milliseconds."""
+
+    def __init__(self) -> None:
+        super().__init__(sys.stderr, every_s=0)
+        self._printed_at = time.monotonic()
+
+    def phase(self, name: str) -> None:
+        self._phase = name
+        print(f"{name} …", file=sys.stderr)
+
+    def progress(self, progress: Progress) -> None:
+        if time.monotonic() >= self._printed_at + PROGRESS_EVERY_S:
+            self._printed_at = time.monotonic()
+            super().progress(progress)
+
+
+def _result_of(job: Job, run: RunDirectory, keep_going: bool) -> RunSummary:
+    fields = {name: value for name, value in asdict(job.trial).items() if value is not None and name != "recording"}
+    try:
+        prepared = Prepared.of(resolve({"seed": job.seed}, fields))
+        prepared = dataclasses.replace(prepared, postpones_report=True)
+        with run_output(run.root, run.root):
+            verdict = run_in_environment(prepared, run, _SparseConsole(), quiet=True, keep_going=keep_going)
+    except (Exception, KeyboardInterrupt) as error:
+        return RunSummary.not_run(describe_failure(error, run))
     return RunSummary.of(verdict)
 
 
-def _output_of(process: subprocess.Popen[bytes], job: Job, seconds: float) -> tuple[bytes, bytes]:
-    """Wait for a run to end, and return its stdout and stderr. Raises TimeoutError after about `seconds`.
-
-    If the job shows progress, the run's latest line on stderr is printed at intervals.
-    """
-    for _ in range(math.ceil(seconds / PROGRESS_EVERY_S)):
-        try:
-            return process.communicate(timeout=min(seconds, PROGRESS_EVERY_S))
-        except subprocess.TimeoutExpired as running:
-            lines = (running.stderr or b"").decode(errors="replace").splitlines()
-            if job.shows_progress and lines:
-                line = f"    seed {job.seed}: {printable(' '.join(lines[-1].split()))}"
-                print(line[:PROGRESS_WIDTH], file=sys.stderr, flush=True)
-    raise TimeoutError
-
-
-def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Finished, Files]:
+def _run_elsewhere(keep_going: bool, parcel: tuple[Job, Files]) -> tuple[Finished, Files]:
     """Run a job, which comes with its trial's files, on a Dask worker.
 
     Returns the verdict and the files of the run directory, without the nodes' data directories.
@@ -256,10 +284,14 @@ def _run_elsewhere(options: list[str], parcel: tuple[Job, Files]) -> tuple[Finis
         job, sent = parcel
         _unpack(sent, root)
         run = _directory(root, job.seed)
-        finished = _run(RunDirectory(root).trial, run, options, job)
+        # Only this host has the files for the bundle, so the run is completed here.
+        job = dataclasses.replace(job, trial=Trial.load(RunDirectory(root).trial), completes=True)
+        with closing(Workers(forks=False)) as workers:
+            call = _call_of(job, partial(_run_here, root, keep_going, job))
+            ((_, result),) = workers.results([call], 1)
         for data in run.root.glob("nodes/*/data"):
             shutil.rmtree(data)
-        return finished, _packed(run.root)
+        return _unknown_if_lost(result), _packed(run.root)
 
 
 def _packed(root: Path) -> Files:

@@ -201,7 +201,15 @@ def conclude(
         write(run, verdict)
         verdict = described(verdict, result.verdicts, evidence)
         of_system = partial(with_system, verdict, driver, run, result, evidence)
-        return write_with_report(run, amended(verdict, "the description of the system", of_system))
+        return store_verdict(prepared, run, amended(verdict, "the description of the system", of_system))
+
+
+def store_verdict(prepared: Prepared, run: RunDirectory, verdict: dict[str, Json]) -> dict[str, Json]:
+    """Write verdict.json, and the report unless it is postponed. Return the verdict."""
+    if not prepared.postpones_report:
+        return write_with_report(run, verdict)
+    write(run, verdict)
+    return verdict
 
 
 def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evidence:

@@ -35,6 +35,7 @@ class Prepared:
     workloads: tuple[Workload, ...]
     generated: FaultPlan  # the faults that come from the seed
     plan: FaultPlan  # those and the handwritten ones
+    postpones_report: bool = False  # until `runners.dispatch.complete_run`, and with it the bundle
 
     @classmethod
     def of(cls, trial: Trial, *, with_workloads: bool = True) -> Self:

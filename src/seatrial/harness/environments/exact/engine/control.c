@@ -2,6 +2,7 @@
 #include "blocks.h"
 #include "holds.h"
 #include "network.h"
+#include "template.h"
 
 enum {
     ELAPSED,
@@ -30,6 +31,7 @@ enum {
     WATCH_CUES,
     FORWARD,
     PREEMPT_DENSELY,
+    PARK,
 };
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -79,6 +81,7 @@ long call_control(Thread *t) {
     case PREEMPT_DENSELY: return preempt_densely(node, args[0], args[1]);
     case WATCH_CUES: return watch_cues(t, args[0]);
     case FORWARD: add_forwarding(unpack_address(args[0]), unpack_address(args[1])); return 0;
+    case PARK: return park_template(t);
     case SET_LINK:
     case LINK_COUNT:
     case RESET_CONNECTIONS: return control_link(request, node, args);

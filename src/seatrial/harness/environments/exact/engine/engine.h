@@ -43,6 +43,7 @@ typedef uint64_t u64;
 #define MEMORY_BYTES (8ul << 30)
 #define TICK_NS (10 * MILLISECOND)
 #define PATH_BYTES 4096
+#define SYSCALL_BYTES 2
 #define ENGINE_FAILED 125
 
 #define MIN(a, b) ((a) < (b) ? (a) : (b))
@@ -142,7 +143,8 @@ typedef long Handler(Thread *t);
 /* main.c */
 typedef struct {
     u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, capture_bytes;
-    u64 inspector, disassembler; /* Sockets to the caller, or 0. */
+    u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
+    u64 template;                         /* The engine that keeps the template of the harness, or 0. */
     const char *report, *trace, *capture, *import, *export;
     char **shares, **sources, **command;
     size_t share_count;
@@ -175,6 +177,7 @@ Handler call_getrandom;
 /* report.c */
 void open_report(void);
 void report(const char *format, ...) __attribute__((format(printf, 1, 2)));
+void flush_report(void);
 void report_input(const char *path);
 void digest(const void *data, size_t size);
 void digest_written(const void *data, size_t size);

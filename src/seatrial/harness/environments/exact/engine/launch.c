@@ -1,6 +1,7 @@
 /* Starts the first program, and prepares each new program image. */
 #include "blocks.h"
 #include "portable.h"
+#include "template.h"
 
 #include <asm/prctl.h>
 #include <linux/audit.h>
@@ -95,7 +96,8 @@ static _Noreturn void become_program(int gate) {
     char go;
     struct sock_fprog program = {LENGTH(filter), filter};
     fix_other_limits();
-    if (read(gate, &go, 1) == 1 && reset_process() && hide_cpu_features() && configure_sanitizers() &&
+    bool is_ready = read(gate, &go, 1) == 1 && (!options.parking || keep_capabilities());
+    if (is_ready && reset_process() && hide_cpu_features() && configure_sanitizers() &&
         !prctl(PR_SET_TSC, PR_TSC_SIGSEGV) && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
         syscall(SYS_execve, options.command[0], options.command, environ);
@@ -106,12 +108,11 @@ static _Noreturn void become_program(int gate) {
 void launch(void) {
     int gate[2];
     MUST(!pipe(gate));
+    if (options.parking) skip_to_harness_pid();
     pid_t pid = fork();
     MUST(pid >= 0);
     if (!pid) become_program(gate[0]);
-    long events = PTRACE_O_TRACESECCOMP | PTRACE_O_TRACECLONE | PTRACE_O_TRACEFORK | PTRACE_O_TRACEVFORK |
-                  PTRACE_O_TRACEEXEC | PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL;
-    if (ptrace(PTRACE_SEIZE, pid, 0, events))
+    if (ptrace(PTRACE_SEIZE, pid, 0, TRACED_EVENTS))
         fail("cannot trace a process: %s; set the sysctl kernel.yama.ptrace_scope to 2 or less", strerror(errno));
     Thread *t = add_thread(pid, NULL, 0);
     MUST(write(gate[1], "", 1) == 1 && !close(gate[0]) && !close(gate[1]));
@@ -123,7 +124,7 @@ void launch(void) {
 }
 
 /* Make a call in a thread whose next instruction is `syscall`. */
-static long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
+long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
     struct user_regs_struct regs = t->regs;
     regs.rax = number;
     regs.rdi = a;
@@ -140,7 +141,7 @@ static long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u6
     return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
 }
 
-static void map_vdso(Thread *t) {
+void map_vdso(Thread *t) {
     u64 path = t->regs.rsp - 256, flags = MAP_SHARED | MAP_FIXED_NOREPLACE;
     MUST(poke(t, path, VDSO_FILE, sizeof VDSO_FILE));
     long fd = inject(t, SYS_open, path, O_RDWR, 0, 0, 0, 0);

@@ -1,5 +1,5 @@
 /* The command line. execution.py is its only caller, and describes the options. */
-#include "engine.h"
+#include "template.h"
 
 #include <getopt.h>
 #include <sys/prctl.h>
@@ -55,6 +55,8 @@ static void parse(int argc, char **argv) {
         {"capture_bytes", 1, NULL, 'C'},
         {"inspector", 1, NULL, 'I'},
         {"disassembler", 1, NULL, 'D'},
+        {"parking", 1, NULL, 'p'},
+        {"template", 1, NULL, 'P'},
         {NULL, 0, NULL, 0},
     };
     options.shares = resize(NULL, argc, sizeof *options.shares);
@@ -80,6 +82,8 @@ static void parse(int argc, char **argv) {
         case 'C': options.capture_bytes = number(optarg); break;
         case 'I': options.inspector = number(optarg); break;
         case 'D': options.disassembler = number(optarg); break;
+        case 'p': options.parking = number(optarg); break;
+        case 'P': options.template = number(optarg); break;
         default: usage();
         }
     }
@@ -107,6 +111,7 @@ static void stay_on_one_core(void) {
         CPU_ZERO(&cores);
         CPU_SET(core, &cores);
         sched_setaffinity(0, sizeof cores, &cores);
+        if (options.parking) close(claim); /* A template soon stops, and leaves the core to its copies. */
         return;
     }
 }
@@ -126,7 +131,8 @@ int main(int argc, char **argv) {
     stay_on_one_core();
     enter_sandbox();
     signal(SIGPIPE, SIG_IGN);
-    launch();
+    if (options.template) adopt_copy();
+    else launch();
     allow_own_cpuid(false);
     disable_own_counter();
     start_watchdog();

@@ -34,6 +34,10 @@ void report(const char *format, ...) {
     fputc('\n', report_file);
 }
 
+void flush_report(void) {
+    MUST(!fflush(report_file));
+}
+
 void report_input(const char *path) {
     if (!strchr(path, '\n')) report("input %s", path);
 }
@@ -54,7 +58,7 @@ void digest_written(const void *data, size_t size) {
 /* Forget how the harness has started, which depends on where and how it is installed. */
 void begin_recording(void) {
     NOW = (NOW / BEGINNING_NS + 1) * BEGINNING_NS;
-    hash = calls = 0;
+    hash = calls = shared->phase = 0;
     EACH_THREAD(t) t->cpu_time = t->process->cpu_time = 0;
     seed_streams(~options.seed);
     report("begin");

@@ -2,7 +2,7 @@
  *
  * The root directory is a new tmpfs. The host's directories that were named with --share appear in it read-only.
  */
-#include "engine.h"
+#include "template.h"
 
 #include <linux/mount.h>
 #include <net/if.h>
@@ -13,7 +13,6 @@
 #include <sys/resource.h>
 
 #define NOBODY 65534 /* Files of unmapped users show this owner too, so the caller's identity is invisible. */
-#define NAMESPACES (CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS | CLONE_NEWIPC)
 #define RECURSIVE 0x8000
 
 __asm__(".pushsection .rodata\nvdso_start: .incbin \"vdso.so\"\nvdso_end:\n.popsection");
@@ -45,7 +44,7 @@ static void enter_namespaces(void) {
     char users[64], groups[64];
     snprintf(users, sizeof users, "%d %u 1", NOBODY, geteuid());
     snprintf(groups, sizeof groups, "%d %u 1", NOBODY, getegid());
-    require(!unshare(NAMESPACES), "create namespaces");
+    require(!unshare(CLONE_NEWUSER | CLONE_NEWPID | OWN_NAMESPACES), "create namespaces");
     require(write_file("/proc/self/setgroups", "deny") && write_file("/proc/self/uid_map", users) &&
                 write_file("/proc/self/gid_map", groups),
             "map the user into a namespace");
@@ -56,31 +55,61 @@ static void request_stop(int number) {
     stop_requested = true;
 }
 
-/* Stay outside the PID namespace, and pass a request to stop on to the child. It is unreaped, so its pid is valid. */
-static _Noreturn void wait_outside(pid_t child, const sigset_t *signals) {
-    for (;;) {
-        int status, number = sigwaitinfo(signals, NULL);
-        if (waitpid(child, &status, WNOHANG) == child) _exit(WIFEXITED(status) ? WEXITSTATUS(status) : ENGINE_FAILED);
-        if (number == SIGINT || number == SIGTERM) kill(child, SIGTERM);
-    }
-}
-
-static void become_first_process(void) {
+static sigset_t awaited_signals(void) {
     sigset_t signals;
     sigemptyset(&signals);
     sigaddset(&signals, SIGINT);
     sigaddset(&signals, SIGTERM);
     sigaddset(&signals, SIGCHLD);
-    signal(SIGCHLD, SIG_DFL);
-    sigprocmask(SIG_SETMASK, &signals, NULL);
+    return signals;
+}
+
+/* Stay outside the PID namespace, and pass a request to stop on to the child. It is unreaped, so its pid is valid. */
+static _Noreturn void wait_outside(pid_t child) {
+    sigset_t signals = awaited_signals();
+    for (;;) {
+        int status, number = sigwaitinfo(&signals, NULL);
+        if (waitpid(child, &status, WNOHANG) == child) _exit(WIFEXITED(status) ? WEXITSTATUS(status) : ENGINE_FAILED);
+        if (number == SIGINT || number == SIGTERM) kill(child, SIGTERM);
+    }
+}
+
+/* Fork a child that dies with this process. Return its ID, or 0 in the child. */
+static pid_t fork_below(void) {
     int parent = syscall(SYS_pidfd_open, getpid(), 0);
     require(parent >= 0, "open a process descriptor");
     pid_t child = fork();
     require(child >= 0, "start a process in a namespace");
-    if (child) wait_outside(child, &signals);
-    MUST(getpid() == 1 && setsid() == 1 && !prctl(PR_SET_PDEATHSIG, SIGKILL));
+    if (child) return child;
+    MUST(!prctl(PR_SET_PDEATHSIG, SIGKILL));
     if (poll(&(struct pollfd){parent, POLLIN, 0}, 1, 0)) _exit(ENGINE_FAILED); /* The parent has died already. */
     close(parent);
+    return 0;
+}
+
+/* Continue in a new PID namespace below that of the template, once a copy of the template is in it. */
+static void descend_with_copy(void) {
+    int copied[2];
+    char done;
+    require(!unshare(CLONE_NEWPID | OWN_NAMESPACES), "create namespaces");
+    MUST(!pipe(copied));
+    pid_t engine = fork_below();
+    if (engine) {
+        copy_template(engine);
+        MUST(write(copied[1], "", 1) == 1);
+        wait_outside(engine);
+    }
+    MUST(read(copied[0], &done, 1) == 1 && !close(copied[0]) && !close(copied[1]));
+}
+
+static void become_first_process(void) {
+    sigset_t signals = awaited_signals();
+    signal(SIGCHLD, SIG_DFL);
+    sigprocmask(SIG_SETMASK, &signals, NULL);
+    pid_t child = fork_below();
+    if (child) wait_outside(child);
+    if (options.template) descend_with_copy();
+    MUST(getpid() == 1 && setsid() == 1);
     sigaction(SIGTERM, &(struct sigaction){.sa_handler = request_stop}, NULL);
     sigprocmask(SIG_UNBLOCK, &signals, NULL);
 }
@@ -134,7 +163,7 @@ static void build_root(void) {
     require(!syscall(SYS_mount, NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL), "make mounts private");
     int *trees = resize(NULL, options.share_count, sizeof *trees);
     for (size_t i = 0; i < options.share_count; i++) trees[i] = detach(options.sources[i]);
-    require(!syscall(SYS_mount, "tmpfs", "/tmp", "tmpfs", 0, "mode=755") && !chdir("/tmp"), "mount a tmpfs");
+    require(!syscall(SYS_mount, "tmpfs", NEW_ROOT, "tmpfs", 0, "mode=755") && !chdir(NEW_ROOT), "mount a tmpfs");
     populate_root();
     for (size_t i = 0; i < options.share_count; i++) attach(trees[i], options.shares[i]);
     free(trees);
@@ -184,7 +213,8 @@ void enter_sandbox(void) {
     int import_directory = open_directory(options.import);
     export_directory = open_directory(options.export);
     umask(022);
-    enter_namespaces();
+    if (options.template) join_template();
+    else enter_namespaces();
     MUST(!prctl(PR_SET_PDEATHSIG, SIGKILL) && getppid() == caller);
     become_first_process();
     build_root();

@@ -7,7 +7,6 @@
 #include "inspection.h"
 #include "portable.h"
 
-#define SYSCALL_BYTES 2
 #define SPIN_SLEEP_NS (5 * MILLISECOND)
 
 static pid_t early_child; /* A new thread whose first stop was reported before its parent's. */

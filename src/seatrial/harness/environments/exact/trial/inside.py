@@ -6,7 +6,10 @@ starts with `MARK`.
 
 from __future__ import annotations
 
+import gc
+import importlib
 import os
+import random
 import sys
 from dataclasses import replace
 from typing import Final, Literal, TypeAlias
@@ -95,6 +98,12 @@ def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
 
 
 def main() -> None:
+    """Become a template with the modules in the arguments. Each copy of it then carries out one order."""
+    for module in sys.argv[1:]:
+        importlib.import_module(module)
+    gc.freeze()  # A collection would copy all pages.
+    control(Request.PARK)
+    random.seed()
     try:
         order = msgspec.json.decode((WORK_DIRECTORY / ORDER).read_bytes(), type=Order)
         (WORK_DIRECTORY / ORDER).unlink()

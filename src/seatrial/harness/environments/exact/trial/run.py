@@ -6,7 +6,9 @@ verdict says so and is never VALID.
 
 from __future__ import annotations
 
+import json
 import os
+import shutil
 import tempfile
 from contextlib import suppress
 from dataclasses import replace
@@ -18,11 +20,13 @@ import msgspec
 
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact import cluster as exact_cluster
 from seatrial.harness.environments.exact import messages
 from seatrial.harness.environments.exact.bundle import Bundle, can_trap_cpuid
+from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
 from seatrial.harness.environments.exact.recording import Recording
@@ -38,7 +42,7 @@ from seatrial.harness.trial.judge.run_record import EnvironmentRecord
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
 from seatrial.harness.trial.live.crash_watch import load_crashes
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun
-from seatrial.harness.trial.runners.run import begin, conclude
+from seatrial.harness.trial.runners.run import begin, conclude, store_verdict
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.recorder import Recorder
@@ -49,6 +53,9 @@ from seatrial.inputs.plugins import file_of, local_imports
 SPARE_S: Final = 1800
 SPARE_DURATIONS: Final = 5
 OUTPUT_LINES_KEPT: Final = 10
+POSTPONED: Final = "postponed"  # This directory of a run holds the next two files until the run is completed.
+USED_FILES: Final = "used-files.json"
+CAPTURE: Final = "capture"
 RARE_COLLECTIONS: Final = "import gc; gc.set_threshold(200_000, 20, 50)"  # as in the `seatrial` command
 ARGUMENTS: Final = ("-c", f"{RARE_COLLECTIONS}; import {exact_inside.__name__} as inside; inside.main()")
 
@@ -64,7 +71,8 @@ class ExactRun:
         self.recorded: Recording | None = None
         self.bundle: Bundle | None = None
         self._console = console
-        self._prepared = replace(prepared, trial=self.trial)
+        self.postpones = prepared.postpones_report and source is None
+        self._prepared = replace(prepared, trial=self.trial, postpones_report=self.postpones)
         self._driver = prepared.driver
         self._output: list[str] = []
         try:
@@ -93,15 +101,7 @@ class ExactRun:
     def _create_launcher(self) -> Launcher:
         if self.recorded and self.bundle:
             return BundleLauncher(self._driver, self.recorded, self.bundle)
-        order = self._choose_order()
-        return Launcher(
-            self._driver,
-            msgspec.json.encode(order).decode(),
-            modules=[exact_inside.__name__, exact_cluster.__name__],
-            texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
-            own_paths=[Path(order.directory), *_users_files(order.trial)],
-            recorded=self.recorded,
-        )
+        return _launcher_of(self._driver, self._choose_order(), self.recorded)
 
     def _choose_order(self) -> Order:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
@@ -149,9 +149,8 @@ class ExactRun:
     def conclude(self, execution: Execution) -> dict[str, Json]:
         """Store the recording, check the run, and return the JSON object of verdict.json."""
         outcome = self._outcome(execution)
-        recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=outcome.origin_ns)
         with writing(self.run.root / RECORDING):
-            recording.save(self.run.root / RECORDING)
+            self._recording(execution, outcome.origin_ns).save(self.run.root / RECORDING)
             execution.coverage.since(outcome.origin_ns).save(self.run.root)
         more = []
         if self.recorded is not None:
@@ -180,44 +179,37 @@ class ExactRun:
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
     def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
-        """Add to a verdict, and to its report, where the engine had suspended a thread during an anomaly or a hang.
-
-        Return the verdict unchanged if there is nothing to add.
-        """
-        if verdict["validity"] == "VALID":
-            return verdict
+        """Add to a verdict, and to its report, where the engine had suspended a thread during an anomaly or a hang."""
         crash = first_crash(self.run)
         explained = amended(verdict, "the held threads", lambda: explanations_of(self.run, crash, self.launcher.file))
         if explained == verdict:
             return verdict
         with writing(self.run.root):
-            return write_with_report(self.run, explained)
+            return store_verdict(self._prepared, self.run, explained)
 
-    def store_early_end(self, execution: Execution) -> None:
-        """Store the recording and the bundle of a run that has no verdict, so that it can be debugged."""
-        if not execution.has_begun or (self.run.root / RECORDING).exists():
-            return
+    def _recording(self, execution: Execution, origin_ns: int) -> Recording:
+        subject = identity_of(self.run.trial)
+        return self.launcher.record(execution, subject=subject, origin_ns=origin_ns, with_inputs=not self.postpones)
+
+    def record_early_end(self, execution: Execution) -> None:
+        """Store the recording of a run that has begun but has no verdict, so that it can be debugged."""
         # A checkpoint is a time and a digest. They are kept only once the run has begun, so the first marks its start.
         origin_ns, _ = execution.checkpoints[0]
-        recording = self.launcher.record(execution, subject=identity_of(self.run.trial), origin_ns=origin_ns)
+        recording = msgspec.structs.replace(self._recording(execution, origin_ns), ended_early=True)
         with writing(self.run.root / RECORDING):
-            msgspec.structs.replace(recording, ended_early=True).save(self.run.root / RECORDING)
-        self.pack(execution)
+            recording.save(self.run.root / RECORDING)
 
-    def pack(self, execution: Execution) -> None:
-        """Store the bundle. If that fails, the verdict stands."""
-        if self.trial.bundle is False:
-            return
-        try:
-            bundle = self.launcher.pack(ARGUMENTS, execution, self.run.root)
-        except (OSError, ValueError) as error:
-            self._console.notice(f"no bundle was stored, so this run replays only on this host: {error}")
-            return
-        if self.bundle is None:
-            self._console.notice(bundle.summary())
-        if execution.coverage.interpreters and not can_trap_cpuid():
-            languages = " and ".join(execution.coverage.interpreters)
-            self._console.notice(f"if native code under {languages} uses rdrand, this run will not replay exactly")
+
+def _launcher_of(driver: Driver, order: Order, recorded: Recording | None) -> Launcher:
+    return Launcher(
+        driver,
+        msgspec.json.encode(order).decode(),
+        modules=[exact_inside.__name__, exact_cluster.__name__],
+        texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
+        own_paths=[Path(order.directory), *_users_files(order.trial)],
+        recorded=recorded,
+        has_template=True,
+    )
 
 
 def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[str, Json]:
@@ -225,18 +217,90 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
     exact = ExactRun(prepared, run, console)
     if exact.bundle is not None:
         console.notice("replaying the programs in the bundle; --no-bundle runs this host's instead")
-    with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as capture:
-        execution = exact.execute(capture=Path(capture.name), capture_bytes=messages.EXCERPT_BYTES)
+    with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as file:
+        capture = Path(file.name)
+        execution = exact.execute(capture=capture, capture_bytes=messages.EXCERPT_BYTES)
+
+        def finish(verdict: dict[str, Json]) -> dict[str, Json]:
+            if not exact.postpones:
+                return _add_evidence(run, exact.launcher, execution, capture, verdict, console)
+            _postpone(run, execution, None if _has_passed(verdict) else capture)
+            return verdict
+
         try:
             verdict = exact.conclude(execution)
         except CouldNotRun:
-            exact.store_early_end(execution)
+            if execution.has_begun and not (run.root / RECORDING).exists():
+                exact.record_early_end(execution)
+                finish({})
             raise
-        verdict = exact.explain_holds(verdict)
-        verdict = amended(verdict, "the network excerpt", lambda: _report_messages(run, Path(capture.name)))
-    if verdict["validity"] != "VALID":
-        exact.pack(execution)
+        return finish(verdict if _has_passed(verdict) else exact.explain_holds(verdict))
+
+
+def _has_passed(verdict: dict[str, Json]) -> bool:
+    return verdict.get("validity") == "VALID" and not verdict.get("problems")
+
+
+def _postpone(run: RunDirectory, execution: Execution, capture: Path | None) -> None:
+    """Store what `complete_exact` needs."""
+    with writing(run.root / POSTPONED):
+        (run.root / POSTPONED).mkdir()
+        # Unlike msgspec, json allows any file name.
+        (run.root / POSTPONED / USED_FILES).write_text(json.dumps([execution.inputs, execution.paths]))
+        if capture is not None:
+            shutil.copyfile(capture, run.root / POSTPONED / CAPTURE)
+
+
+def has_postponed(run: RunDirectory) -> bool:
+    return (run.root / POSTPONED).is_dir()
+
+
+def complete_exact(run: RunDirectory, verdict: dict[str, Json], console: Console) -> dict[str, Json]:
+    """Do what a run has postponed: the digests of its inputs, its report, and the bundle unless it has passed."""
+    postponed = run.root / POSTPONED
+    inputs, paths = json.loads((postponed / USED_FILES).read_bytes())
+    execution = Execution(inputs=inputs, paths=list(map(tuple, paths)), coverage=Coverage.of_run(run.root))
+    recorded = Recording.load(run.root / RECORDING)
+    order = msgspec.json.decode(recorded.launch.order, type=Order)
+    launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, order, recorded)
+    with writing(run.root):
+        msgspec.structs.replace(recorded, inputs=launcher.inputs(execution)).save(run.root / RECORDING)
+        verdict = verdict and write_with_report(run, verdict)
+    verdict = _add_evidence(run, launcher, execution, postponed / CAPTURE, verdict, console)
+    shutil.rmtree(postponed)
     return verdict
+
+
+def _add_evidence(
+    run: RunDirectory,
+    launcher: Launcher,
+    execution: Execution,
+    capture: Path,
+    verdict: dict[str, Json],
+    console: Console,
+) -> dict[str, Json]:
+    """Add the network's messages to the report of a run that has not passed, and store its bundle."""
+    if _has_passed(verdict):
+        return verdict
+    if verdict:
+        verdict = amended(verdict, "the network excerpt", lambda: _report_messages(run, capture))
+    if Trial.load(run.trial).bundle is not False:
+        _pack(run, launcher, execution, console)
+    return verdict
+
+
+def _pack(run: RunDirectory, launcher: Launcher, execution: Execution, console: Console) -> None:
+    """Store the bundle. If that fails, the verdict stands."""
+    try:
+        bundle = launcher.pack(ARGUMENTS, execution, run.root)
+    except (OSError, ValueError) as error:
+        console.notice(f"no bundle was stored, so this run replays only on this host: {error}")
+        return
+    if not isinstance(launcher, BundleLauncher):
+        console.notice(bundle.summary())
+    if execution.coverage.interpreters and not can_trap_cpuid():
+        languages = " and ".join(execution.coverage.interpreters)
+        console.notice(f"if native code under {languages} uses rdrand, this run will not replay exactly")
 
 
 def first_crash(run: RunDirectory) -> ErrorExit | None:

@@ -1,0 +1,218 @@
+"""Worker processes that stay between calls, so that a trial starts no interpreter and imports no module.
+
+Invariant: no worker outlives its `Workers`, even if the caller is interrupted or killed.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import pickle
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from multiprocessing.connection import Connection, Pipe, wait
+from typing import IO, Any, Final, Generic, NoReturn, TypeVar
+
+from seatrial.harness.environments.exact.template import templates
+from seatrial.harness.trial.runners.process_pool import init_worker
+
+Result = TypeVar("Result")
+REPORT_EVERY_S: Final = 10.0
+EXIT_TIMEOUT_S: Final = 10.0
+OUTPUT_BYTES_KEPT: Final = 2000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Call(Generic[Result]):
+    """A function for a worker to call. It and its result must be picklable.
+
+    Attributes:
+        key: Identifies the call to the caller. It is not sent.
+        may_change_process: Whether the worker must be replaced afterwards.
+        report: Receives the last line that the worker has printed, at intervals.
+    """
+
+    key: Any
+    function: Callable[[], Result]
+    timeout_s: float
+    may_change_process: bool
+    report: Callable[[str], None] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Lost:
+    """Stands for the result of a call whose worker died or did not answer in time."""
+
+    reason: str
+
+
+class _Worker:
+    """One process. Its standard output and error go to a file, because a user's code may print anything."""
+
+    def __init__(self, *, forks: bool) -> None:
+        self._output = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115
+        self.connection, theirs = Pipe()
+        self._popen: subprocess.Popen[bytes] | None = None
+        with theirs:
+            if forks:
+                self._pid = _fork_worker(theirs, self._output)
+            else:
+                command = [sys.executable, "-m", __name__, str(theirs.fileno()), str(os.getpid())]
+                self._popen = subprocess.Popen(
+                    command,
+                    stdin=subprocess.DEVNULL,
+                    stdout=self._output,
+                    stderr=self._output,
+                    pass_fds=[theirs.fileno()],
+                )
+                self._pid = self._popen.pid
+
+    def begin(self, call: Call[Any]) -> None:
+        self.call = call
+        self.deadline = time.monotonic() + call.timeout_s
+        self.next_report = time.monotonic() + REPORT_EVERY_S
+        self._output.truncate(0)
+        self.connection.send(call.function)
+
+    def printed(self) -> str:
+        size = os.fstat(self._output.fileno()).st_size
+        end = os.pread(self._output.fileno(), OUTPUT_BYTES_KEPT, max(0, size - OUTPUT_BYTES_KEPT))
+        return end.decode(errors="replace")
+
+    def report_if_due(self) -> None:
+        if time.monotonic() < self.next_report:
+            return
+        self.next_report += REPORT_EVERY_S
+        lines = self.printed().splitlines()
+        if self.call.report is not None and lines:
+            self.call.report(lines[-1])
+
+    def stop(self) -> None:
+        """Let an idle worker stop its own children, so that their CPU time is counted."""
+        try:
+            self.connection.send(None)
+            self.connection.poll(EXIT_TIMEOUT_S)
+        except OSError:  # It has died.
+            pass
+        finally:
+            self.kill()
+
+    def kill(self) -> int:
+        """Kill the process unless it has exited, and return its exit status."""
+        os.kill(self._pid, signal.SIGKILL)
+        status = self._popen.wait() if self._popen else os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
+        self.connection.close()
+        self._output.close()
+        return status
+
+
+class Workers:
+    """Starts workers as they are needed, and keeps the idle ones until `close`.
+
+    They are forks of this process. Without `forks`, which suits a process with threads, each starts an interpreter.
+    """
+
+    def __init__(self, *, forks: bool = True) -> None:
+        self._forks = forks
+        self._idle: list[_Worker] = []
+
+    def close(self) -> None:
+        while self._idle:
+            self._idle.pop().stop()
+
+    def results(self, calls: Iterable[Call[Result]], at_once: int) -> Iterator[tuple[Any, Result | Lost]]:
+        """Yield the key and the result of each call as it ends. A call is taken only when a worker is free.
+
+        An exception of a function is raised here.
+        """
+        waiting = iter(calls)
+        busy: list[_Worker] = []
+        try:
+            while True:
+                while len(busy) < at_once and (call := next(waiting, None)) is not None:
+                    busy.append(self._idle_worker())
+                    busy[-1].begin(call)
+                if not busy:
+                    return
+                worker = _first_to_end(busy)
+                busy.remove(worker)
+                yield worker.call.key, self._result_of(worker)
+        finally:
+            for worker in busy:
+                worker.kill()
+
+    def _idle_worker(self) -> _Worker:
+        while self._idle:
+            worker = self._idle.pop()
+            if not worker.connection.poll():
+                return worker
+            worker.kill()  # Only its death makes the connection readable.
+        return _Worker(forks=self._forks)
+
+    def _result_of(self, worker: _Worker) -> Any:
+        if not worker.connection.poll():
+            worker.kill()
+            return Lost(f"it did not end within {worker.call.timeout_s:g} s")
+        try:
+            result, error = worker.connection.recv()
+        except (EOFError, ConnectionError):
+            printed = worker.printed()
+            return Lost(f"it ended with status {worker.kill()}: {printed}")
+        if worker.call.may_change_process:
+            worker.stop()
+        else:
+            self._idle.append(worker)
+        if error is not None:
+            raise error
+        return result
+
+
+def _first_to_end(busy: list[_Worker]) -> _Worker:
+    """Wait until a worker has answered, has died or has passed its deadline."""
+    while True:
+        next_event = min(min(worker.deadline, worker.next_report) for worker in busy)
+        readable = wait([worker.connection for worker in busy], next_event - time.monotonic())
+        for worker in busy:
+            if worker.connection in readable or worker.deadline <= time.monotonic():
+                return worker
+            worker.report_if_due()
+
+
+def _fork_worker(connection: Connection, output: IO[bytes]) -> int:
+    parent = os.getpid()
+    if pid := os.fork():
+        return pid
+    try:
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        os.dup2(output.fileno(), 1)
+        os.dup2(output.fileno(), 2)
+        sys.stdout = sys.stderr = open(2, "w", buffering=1, errors="backslashreplace", closefd=False)  # noqa: SIM115
+        _serve(connection, parent)
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        os._exit(1)
+
+
+def _serve(connection: Connection, parent: int) -> NoReturn:
+    init_worker(parent)
+    gc.freeze()  # A collection would copy all pages of the parent.
+    with templates.kept():
+        while (function := connection.recv()) is not None:
+            try:
+                answer = pickle.dumps((function(), None))
+            except Exception as error:
+                error.add_note(f"In the worker:\n{traceback.format_exc()}")
+                answer = pickle.dumps((None, error))
+            connection.send_bytes(answer)
+    os._exit(0)  # A client's threads must not keep the worker alive.
+
+
+if __name__ == "__main__":
+    _serve(Connection(int(sys.argv[1])), int(sys.argv[2]))
