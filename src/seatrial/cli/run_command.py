@@ -28,6 +28,7 @@ from seatrial.harness.trial.runners.coverage_command import (
 )
 from seatrial.harness.trial.runners.dispatch import describe_failure, run_in_environment
 from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.obstacles import require_workable_plan
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import describe_plan
@@ -55,6 +56,7 @@ def run_command(
     require_place_for_junit(junit_file)
     require_coverage(lcov, trial.environment)
     prepared = Prepared.of(trial)
+    require_workable_plan(prepared)
     run = RunDirectory(out or fresh_directory(trial))
     console = Console(sys.stderr, quiet=not verbose, every_s=1) if json else Console(sys.stderr)
     try:

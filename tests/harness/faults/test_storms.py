@@ -135,6 +135,14 @@ def run_storm(reactions, script, *, majority_assumed_by="", system=DUMMY, **sett
     return asyncio.run(main())
 
 
+@pytest.fixture
+def durable(tmp_path):
+    """The dummy system, declared to survive a crash of all nodes, so that a storm may crash any of them."""
+    described = Path(DUMMY).read_text().replace("{here}", str(Path(DUMMY).parent))
+    (tmp_path / "durable.toml").write_text(f'survives_on_all_nodes = ["kill", "power-failure"]\n{described}')
+    return str(tmp_path / "durable.toml")
+
+
 def summary(events):
     return [(event.type, event.fault, *event.targets) for event in events]
 
@@ -187,6 +195,33 @@ def test_an_outage_ends_if_a_connected_majority_makes_no_progress(standstill, li
 
 
 @pytest.mark.slow
+def test_a_storm_without_writes_ends_its_slowdown_and_then_itself():
+    async def script(cluster, until):
+        await until("heal", 1)
+        await asyncio.sleep(2)  # Its timers are on this loop, and come first.
+
+    slowdown = Reaction(on=CueKind.START, kind="latency", aim=Aim.ALL, duration_ms=(90_000, 90_000))
+    events = run_storm([slowdown], script, failover_ms=200, patience=1, standstill=0.2)
+    assert summary(events)[2:] == [("heal", "latency", 1, 2, 3), ("heal", "storm")]
+    assert "no write was acknowledged" in events[-1].evidence["ended_by"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("restart_share", "kills"), [(1e-9, 1), (None, 2)])
+def test_no_process_is_stopped_once_restarts_have_used_their_share(restart_share, kills, durable):
+    async def script(cluster, until):
+        elect(cluster, 1)
+        await until("heal", 1)
+        elect(cluster, 2)
+        await until("inject", 3 if kills == 2 else 2)
+
+    kill = Reaction(on=CueKind.ELECTION, kind="kill", duration_ms=(1, 1))
+    later = Reaction(on=CueKind.RECOVERY, kind="isolate", aim=Aim.ALL, delay_ms=(500, 500), duration_ms=LONG)
+    events = run_storm([kill, later], script, system=durable, restart_share=restart_share)
+    assert sum((event.type, event.fault) == ("inject", "kill") for event in events) == kills
+
+
+@pytest.mark.slow
 def test_a_rule_for_followers_spares_the_leader():
     async def script(cluster, until):
         elect(cluster, 1)
@@ -211,7 +246,7 @@ def test_a_rare_log_line_is_a_cue_and_a_fault_can_hit_one_link():
 
 
 @pytest.mark.slow
-def test_a_crash_that_is_slow_to_begin_keeps_other_crashes_from_its_nodes(tmp_path):
+def test_a_crash_that_is_slow_to_begin_keeps_other_crashes_from_its_nodes(durable):
     async def script(cluster, until):
         elect(cluster, 1)
         await asyncio.sleep(0.05)
@@ -223,10 +258,7 @@ def test_a_crash_that_is_slow_to_begin_keeps_other_crashes_from_its_nodes(tmp_pa
         Reaction(on=CueKind.ELECTION, kind="power-failure", aim=Aim.ALL, settings=slow, duration_ms=(1, 1)),
         Reaction(on=CueKind.RECOVERY, kind="kill", duration_ms=LONG),
     ]
-    durable = tmp_path / "durable.toml"
-    described = Path(DUMMY).read_text().replace("{here}", str(Path(DUMMY).parent))
-    durable.write_text(f'survives_on_all_nodes = ["kill", "power-failure"]\n{described}')
-    events = run_storm(reactions, script, system=str(durable))
+    events = run_storm(reactions, script, system=durable)
     assert (events[1].fault, events[1].targets) == ("power-failure", (1, 2, 3))
 
 

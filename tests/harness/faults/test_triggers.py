@@ -180,6 +180,7 @@ def test_triggers_survive_a_trial_file(tmp_path):
         ({"when": {}}, "when: a trigger needs exactly one of"),
         ({"when": "rename"}, "when: Expected"),
         ({"when": {"log": "a", "syscall": "write"}}, "exactly one of"),
+        ({"when": {"writes": 3, "nth": 2}}, "do not apply to writes"),
         ({"when": {"log": "("}}, "not a valid regular expression"),
         ({"when": {"syscall": "renamed"}}, "rename"),
         ({"when": {"syscal": "rename"}}, "syscall"),

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ import tomli_w
 
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.environments.exact.execution import Settings, execute
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.history import OpType
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RAFT = Path(__file__).parents[3] / "examples" / "raft"
@@ -71,6 +74,33 @@ def test_requests_reach_a_successor_while_the_clients_wait_for_the_old_leader(ra
     options = ("--env", "exact", "--no-bundle", "--plan", "cuts.toml", "--duration", "10s", "--rate", 50)
     assert "nonlinearizable" in anomalies_of(result_of("run", *raft("long-lease"), *options))
     assert result_of("run", *raft("none"), *options, "--unavailability-max", "1400ms")["validity"] == "VALID"
+
+
+@pytest.mark.full
+def test_an_absence_a_tail_and_a_stall_end_when_they_have_been_observed(raft, result_of, tmp_path):
+    """The fixed plan has an absence, a flood, and an absence of a majority, in which no write can succeed."""
+    backlog = {"kind": "kill", "load": "backlog-then-quiet", "until": {"writes": 200, "delay_us": 500_000}}
+    cut = {"kind": "isolate", "target": "leader", "settings": {"mode": "reset"}, "until": {"leader_change": True}}
+    faults = [backlog | {"target": [1]}, cut | {"load": "steady", "flood": 150}]
+    faults.append(backlog | {"target": [1, 2], "over_budget": True})
+    planned = {"duration_us": 10**8, "ordered": True, "purpose": "test"}
+    plan = [fault | planned | {"episode": n, "at_us": 1 + n * (10**8 + 1)} for n, fault in enumerate(faults)]
+    (tmp_path / "plan.toml").write_text(tomli_w.dumps({"plan": plan}))
+    options = ("--env", "exact", "--no-bundle", "--plan", "plan.toml", "--duration", "1s", "--load-shape", "bursts")
+    verdict = result_of("run", *raft("none"), *options, "--workload", "set", "--out", "out")
+    assert not anomalies_of(verdict)
+    run = RunDirectory(tmp_path / "out")
+    absent, back, cut_off, rejoined, stalled, relieved = run.load_faults()[:6]
+
+    def outcomes(begin_ns, end_ns):
+        return Counter(op.type for op in run.load_history() if op.f == "write" and begin_ns < op.time_ns <= end_ns)
+
+    assert 200 <= outcomes(absent.time_ns, back.time_ns)[OpType.OK] < 250
+    assert not outcomes(back.time_ns - 200_000_000, back.time_ns + 1)[OpType.INVOKE]
+    assert outcomes(cut_off.time_ns, rejoined.time_ns)[OpType.INFO] >= 150
+    assert ["not_tested" in event.evidence for event in (back, rejoined, relieved)] == [False, False, True]
+    assert relieved.time_ns - stalled.time_ns < 5e9
+    assert "the whole backlog" in json.dumps(verdict)
 
 
 @pytest.mark.full

@@ -38,6 +38,7 @@ from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat_summary import RepeatedRuns, describe_run
 from seatrial.harness.trial.runners.workers import Call, Lost, Workers
 from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.obstacles import require_workable_plan
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -110,7 +111,7 @@ def repeat_command(
     `then` is called at the end with the directory and the verdict of the first INVALID run, if there is one. Raises
     BadTrial.
     """
-    Prepared.of(trial)
+    require_workable_plan(Prepared.of(trial))
     require_place_for_junit(junit_file)
     require_coverage(lcov, trial.environment)
     with run_output(out, fresh_directory(trial)) as directory:

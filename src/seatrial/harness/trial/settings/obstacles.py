@@ -4,44 +4,104 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from typing import Final
 
-from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.cues import CueKind
+from seatrial.harness.cluster.driver import Driver, driver_lacks
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.own_server import OwnDriver
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.targets import Target
-from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.faults.storm import Storm
+from seatrial.harness.faults.targets import NEED_LEADER, Target
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.program_client import ProgramClient
 from seatrial.harness.workloads.registry import Settings, protocol_of
+from seatrial.inputs import plugins
+
+ENGINE_CUES: Final = (CueKind.MESSAGE, CueKind.SYNC)
+CUE_NEEDS: Final = {CueKind.LOG: "logs", CueKind.RARE_LOG: "logs", CueKind.ELECTION: "leaders"}
 
 
 def obstacles(prepared: Prepared) -> Iterator[str]:
     """Yield the reasons why a run of the trial could not be VALID."""
-    yield from _impossible_faults(prepared)
+    yield from _obstacles_to_written_plan(prepared)
+    for fault in prepared.plan.faults:
+        yield from _impossible_fault(fault, prepared)
     yield from _missing_clients(prepared.trial, prepared.driver)
     if isinstance(prepared.driver, OwnDriver):
         yield from _invalid_server_options(prepared.trial)
 
 
-def _impossible_faults(prepared: Prepared) -> Iterator[str]:
-    """Yield a reason for each planned fault that cannot be injected into this system."""
-    trial, driver = prepared.trial, prepared.driver
-    has_followers = max(trial.nodes, len(driver.named_nodes)) > 1
-    is_database = bool(driver.service and driver.service.protocol)
-    for fault in prepared.plan.faults:
-        kind = by_name(fault.kind)
-        if fault.target in (Target.FOLLOWER, Target.FOLLOWERS) and not has_followers:
-            yield f"{fault.kind}:{fault.target}: a cluster of one node has no follower"
-        # A fault that acts on single messages requires test hooks, which only the built-in server has.
-        lacks_test_hooks = kind.needs == "messages" and not driver.test_hooks
-        if not lacks_test_hooks:
+def require_workable_plan(prepared: Prepared) -> None:
+    """Raise BadTrial if a part of the handwritten plan could never happen on this system, in this environment."""
+    if reason := next(_obstacles_to_written_plan(prepared), None):
+        raise BadTrial(reason)
+
+
+def _obstacles_to_written_plan(prepared: Prepared) -> Iterator[str]:
+    """Generated episodes are exempt, because their random rules need not all fire. So is the replay of a recording."""
+    if prepared.trial.recording is not None:
+        return
+    for fault in FaultPlan.from_data(prepared.trial.plan).faults:
+        if fault.episode_name or fault.purpose:
             continue
-        also_works_on_databases = getattr(kind, "on_sql", False)
-        if not also_works_on_databases:
-            yield f"{fault.kind} requires the built-in server (--system builtin)"
-        elif not is_database:
-            yield f"{fault.kind} requires the built-in server (--system builtin) or a database"
+        yield from _impossible_fault(fault, prepared)
+        yield from _unknown_leader(fault, prepared)
+        yield from _missing_nodes(fault, prepared)
+        if isinstance(storm := fault.build(), Storm):
+            yield from _silent_cues(storm, prepared)
+
+
+def _impossible_fault(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
+    """Yield the reasons why a planned fault cannot be injected into this system."""
+    driver, kind = prepared.driver, by_name(fault.kind)
+    if fault.target in (Target.FOLLOWER, Target.FOLLOWERS) and _nodes_of(prepared) == 1:
+        yield f"{fault.kind}:{fault.target}: a cluster of one node has no follower"
+    # A fault that acts on single messages requires test hooks, which only the built-in server has.
+    if kind.needs != "messages" or driver.test_hooks or prepared.trial.runs_in.is_simulated:
+        return
+    also_works_on_databases = getattr(kind, "on_sql", False)
+    if not also_works_on_databases:
+        yield f"{fault.kind} requires the built-in server (--system builtin)"
+    elif not (driver.service and driver.service.protocol):
+        yield f"{fault.kind} requires the built-in server (--system builtin) or a database"
+
+
+def _nodes_of(prepared: Prepared) -> int:
+    return max(prepared.trial.nodes, len(prepared.driver.named_nodes))
+
+
+def _unknown_leader(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
+    """Yield a reason if the fault or one of its triggers selects nodes by a role that the system does not report."""
+    for target in (fault.target, *(trigger.on for trigger in fault.triggers)):
+        if target in NEED_LEADER and (reason := driver_lacks(prepared.driver, "leaders")):
+            yield f"{fault.kind}: the target {target} cannot be found: {reason}"
+
+
+def _missing_nodes(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
+    """Yield a reason if the fault, or one of a storm's, needs more nodes than the cluster has."""
+    if any(plugins.is_reference(other.kind) for other in prepared.plan.faults):  # A user's fault may add nodes.
+        return
+    nodes = _nodes_of(prepared)
+    for part in fault.parts():
+        if nodes < part.nodes_min:
+            yield f"{part.name} needs at least {part.nodes_min} nodes; the cluster has {nodes}"
+        for peer in getattr(part, "peers", ()):
+            if not 1 <= peer <= nodes:
+                yield f"{part.name}: there is no node {peer}; the cluster has 1 to {nodes}"
+
+
+def _silent_cues(storm: Storm, prepared: Prepared) -> Iterator[str]:
+    """Yield a reason for each reaction of a storm whose cue can never occur."""
+    environment = prepared.trial.runs_in
+    for reaction in storm.reactions:
+        where = f"storm: the cue {reaction.on} can never start a {reaction.kind}"
+        if reaction.on in ENGINE_CUES and not environment.has_engine:
+            yield f"{where}: it requires --env exact"
+        if reaction.on in CUE_NEEDS and (reason := environment.lacks(prepared.driver, CUE_NEEDS[reaction.on])):
+            yield f"{where}: {reason}"
 
 
 def _missing_clients(trial: Trial, driver: Driver) -> Iterator[str]:
