@@ -7,7 +7,7 @@ SKIPPED := $(VENV)/skipped-tests
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint test test-rest test-all plain client-versions scenarios scenarios-sim flakes fuzz bench bench-kafka compiled docs lock clean nightly mutation
+.PHONY: help install demo check lint test test-rest test-all plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-kafka compiled docs lock clean nightly mutation
 
 help:            ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
@@ -45,8 +45,8 @@ test-all: lint   ## every test but the nightly ones; those that need a missing o
 plain: $(STAMP)  ## tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
 	PYTHON=$(abspath $(BIN)/python) scripts/test-plain-install.sh
 
-client-versions: $(STAMP) ## the pytest plugin beside the oldest and the newest supported Kafka clients
-	scripts/test-client-versions.sh
+lowest-versions: $(STAMP) ## trials and the pytest plugin with the lowest declared version of each dependency
+	scripts/test-lowest-versions.sh
 
 scenarios: scenarios-sim ## the scenario suites: in the simulator with 20 seeds, then the real ones on processes
 	$(BIN)/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local

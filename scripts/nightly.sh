@@ -26,7 +26,7 @@ step tests -n 2 -m nightly
 step make scenarios-sim
 step .venv/bin/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local
 step make docs
-step make client-versions
+step make lowest-versions
 step .venv/bin/seatrial sim --level core --seeds 20000 --coverage
 step .venv/bin/seatrial sim --seeds 2000 --coverage
 step .venv/bin/seatrial sim --mutant all

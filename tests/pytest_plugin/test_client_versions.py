@@ -1,6 +1,6 @@
 """The plugin beside an application's own Kafka clients.
 
-scripts/test-client-versions.sh runs this file alone with the oldest and the newest supported versions.
+scripts/test-lowest-versions.sh runs this file alone with the oldest and the newest supported versions.
 """
 
 from __future__ import annotations

@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import uvicorn
 from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 from uvicorn.server import ServerState
@@ -116,7 +117,7 @@ class AdminApi:
         ]
         if status.hooks is not None:
             routes += self._hook_routes(status.hooks)
-        app = bounded_bodies(Starlette(routes=routes))
+        app = bounded_bodies(Starlette(routes=routes, exception_handlers={HTTPException: _routing_error}))
         if known_callers is None and token:
             from seatrial.server.http.auth import KnownCallers  # only if authentication is enabled
 
@@ -367,3 +368,9 @@ class AdminServer:
             self._server.close()
         for connection in list(self.connections.open):
             connection.shutdown()
+
+
+async def _routing_error(request: Request, error: Exception) -> Response:
+    """Answer like Starlette, whose own handler runs in a thread in version 0.46. The simulator has no threads."""
+    assert isinstance(error, HTTPException)
+    return PlainTextResponse(error.detail, error.status_code, error.headers)
