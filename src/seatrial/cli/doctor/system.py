@@ -162,9 +162,23 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     if summary.validity == "VALID":
         report.add("trial", f"{name} is VALID ({summary.acknowledged:,} acknowledged operations)")
         return []
+    is_stale = any(anomaly.name == "nonlinearizable" for checker in summary.checkers for anomaly in checker.anomalies)
+    if is_stale and not trial.consistency and _is_eventually_consistent(trial, run):
+        report.add("trial", f"{name} is not linearizable, but is VALID with --consistency eventual")
+        report.add("note", "if the system allows stale reads, pass --consistency to each run; if not, this is a bug")
+        return []
     report.add("report", str(run.report))
     deciding = [checker for checker in summary.checkers if checker.validity == summary.validity]
     return [f"{name} is {summary.validity}: {_describe_cause(checker)}" for checker in deciding]
+
+
+def _is_eventually_consistent(trial: Trial, failed: RunDirectory) -> bool:
+    """Return whether the trial passes at the weakest level, which is all that an undeclared system promises."""
+    run = RunDirectory(failed.root.with_name("eventual"))
+    try:
+        return not _try_a_trial(replace(trial, consistency="eventual"), run, Report(quiet=True))
+    except BadTrial:  # The workload has no such level.
+        return False
 
 
 def _describe_cause(checker: CheckerSummary) -> str:
