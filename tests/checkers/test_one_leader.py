@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.history import History, Op, OpType, StatusSample
@@ -16,7 +17,8 @@ def leading(node, term, begin, *applied, **fields):
 
 def check(statuses, ops=(), **declared):
     evidence = Evidence(history=History(ops), statuses=sorted(statuses, key=lambda one: one.time_ns))
-    return RaftInvariants(atomic=False, **declared).check(evidence)
+    verdict, _ = check_if_assumed(RaftInvariants(atomic=False, **declared), evidence)
+    return verdict
 
 
 EARLIER = leading(3, 1, 0, 1, 2, 2)

@@ -23,6 +23,7 @@ from itertools import accumulate, chain, pairwise
 from operator import sub
 from typing import Final, NamedTuple
 
+from seatrial.assumptions import Check, given_by
 from seatrial.checkers.access import Access, access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
@@ -102,6 +103,9 @@ class Availability:
 
     gap_max_s: float | None = None
     name = "availability"
+
+    def checks(self, evidence: Evidence) -> list[Check]:
+        return [Check("the length of outages", given_by("no outage may exceed --unavailability-max, if that is given"))]
 
     def check(self, evidence: Evidence) -> Verdict:
         end_ns = evidence.duration_ns or max((op.time_ns for op in evidence.history), default=0)

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from typing import Final
 
+from seatrial.assumptions import Check, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.history import StatusSample
@@ -35,6 +36,9 @@ class CatchUp:
 
     rolls_back: bool = False
     name = "catch-up"
+
+    def checks(self, evidence: Evidence) -> list[Check]:
+        return [Check("the progress of replicas", given_by("every replica that reports its state follows the others"))]
 
     def check(self, evidence: Evidence) -> Verdict:
         healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults)])

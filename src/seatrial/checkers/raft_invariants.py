@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
+from seatrial.assumptions import Assumption, Check, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.one_leader import Tenure, have_committed_concurrently, tenures_of, two_leaders
@@ -38,8 +39,30 @@ class RaftInvariants:
     leaders_share_terms: bool | None = False
     name = "raft-invariants"
 
+    def checks(self, evidence: Evidence) -> list[Check]:
+        checks = [Check("Raft's invariants", given_by("the terms and indexes of a status mean what they do in Raft"))]
+        samples = _answered(evidence)
+        if any(sample.term is not None for sample in samples) and len({sample.node for sample in samples}) > 1:
+            checks.append(Check("one leader per term", self._one_leader(evidence), ["two-leaders-in-one-term"]))
+        return checks
+
+    def _one_leader(self, evidence: Evidence) -> Assumption:
+        def is_observed() -> bool:
+            return have_committed_concurrently(tenures_of(_answered(evidence)), evidence.history)
+
+        statement = "a term with two leaders is a violation"
+        if self.leaders_share_terms:
+            return Assumption(statement=statement, otherwise="leaders_share_terms is set", declared=False)
+        return Assumption(
+            statement=statement,
+            otherwise="a protocol such as Paxos allows several",
+            advice="if yours does not, set leaders_share_terms = false",
+            declared=True if self.atomic or self.leaders_share_terms is not None else None,
+            observed=is_observed,
+        )
+
     def check(self, evidence: Evidence) -> Verdict:
-        samples = sorted((one for one in evidence.statuses if one.role is not None), key=lambda one: one.time_ns)
+        samples = _answered(evidence)
         if not samples:
             return Findings(self.name).verdict({}, doubt="nothing to check: no node reported its status")
         if all(one.term is one.commit_index is one.last_applied is one.last_index is None for one in samples):
@@ -48,10 +71,7 @@ class RaftInvariants:
         found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
         claimed = [] if self.leaders_share_terms else tenures_of(samples)
         tenures = claimed if self.atomic else self._confirmed_tenures(claimed, evidence)
-        shared_terms = list(two_leaders(tenures, atomic=self.atomic))
-        is_declared = self.atomic or self.leaders_share_terms is not None
-        is_excused = shared_terms and not is_declared and not have_committed_concurrently(tenures, evidence.history)
-        found.extend(() if is_excused else shared_terms)
+        found.extend(two_leaders(tenures, atomic=self.atomic))
         if self.atomic:
             found.extend(anomaly for sample in samples for anomaly in _wrong_order_within(sample))
             found.extend(_leader_lacks_committed(samples))
@@ -61,9 +81,6 @@ class RaftInvariants:
         if not tenures and len({one.node for one in samples}) > 1:
             reason = self._why_leaders_are_unchecked(samples)
             stats["notes"] = [f"one leader per term was not checked: {reason}"]
-        if is_excused:
-            advice = "if your protocol does not, set leaders_share_terms = false"
-            stats["notes"] = [f"{shared_terms[0].message}, which Paxos allows; {advice}"]
         return found.verdict(stats)
 
     def _confirmed_tenures(self, tenures: Sequence[Tenure], evidence: Evidence) -> list[Tenure]:
@@ -85,6 +102,10 @@ class RaftInvariants:
         # made progress, in a system whose indexes never fall.
         reason = "the system rolls back" if self.rolls_back else "no leader was seen to make progress"
         return f"{reason}, and the driver does not set status_is_atomic"
+
+
+def _answered(evidence: Evidence) -> list[StatusSample]:
+    return sorted((one for one in evidence.statuses if one.role is not None), key=lambda one: one.time_ns)
 
 
 def _anomaly(name: str, message: str, sample: StatusSample) -> Anomaly:

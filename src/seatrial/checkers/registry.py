@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import Final
 
+from seatrial.checkers.assumed import ClusterChecker, require_assumption
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Checker, Verdict
 from seatrial.checkers.catch_up import CatchUp
@@ -258,12 +259,19 @@ OPERATIONS: Final[Mapping[str, str]] = {
     '`{"start": {partition: offset}, "records": {partition: [[offset, value]]}}`',
 }
 
-_OVER_THE_RUN: Final[Mapping[str, str]] = {
-    RaftInvariants().name: "Raft's safety properties in the nodes' status: leaders, terms, commit and applied indexes",
-    ReplicaEquality().name: "equal states at equal applied indexes, and all replicas caught up at the end",
-    CatchUp().name: "after the faults, no replica stays behind the others, or its own past, without progress",
-    Availability().name: "longest time without an acknowledgement under a connected majority; recovery after faults",
-}
+
+def _register(*summaries: tuple[ClusterChecker, str]) -> Mapping[str, str]:
+    for checker, _ in summaries:
+        require_assumption(checker)
+    return {checker.name: summary for checker, summary in summaries}
+
+
+_OVER_THE_RUN: Final = _register(
+    (RaftInvariants(), "Raft's safety properties in the nodes' status: leaders, terms, commit and applied indexes"),
+    (ReplicaEquality(), "equal states at equal applied indexes, and all replicas caught up at the end"),
+    (CatchUp(), "after the faults, no replica stays behind the others, or its own past, without progress"),
+    (Availability(), "longest time without an acknowledgement under a connected majority; recovery after faults"),
+)
 
 
 class UnknownModel(ValueError):

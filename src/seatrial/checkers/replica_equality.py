@@ -16,6 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
 
+from seatrial.assumptions import Check, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import LISTED_MAX, Findings
 from seatrial.history import StatusSample
@@ -27,6 +28,9 @@ class ReplicaEquality:
     """A checker for equal digests at equal applied indexes, and for equal indexes at the end."""
 
     name = "replica-equality"
+
+    def checks(self, evidence: Evidence) -> list[Check]:
+        return [Check("the equality of replicas", given_by("replicas at the same applied index have the same digest"))]
 
     def check(self, evidence: Evidence) -> Verdict:
         if not evidence.statuses:

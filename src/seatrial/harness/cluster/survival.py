@@ -5,10 +5,11 @@ Invariant: a test that needs an assumption is made only if the assumption is dec
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
+from seatrial.assumptions import Assumption, Check
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 
@@ -61,21 +62,35 @@ class Survival:
 
     def objection(self, traits: Collection[Trait]) -> str:
         """Return why a fault with these traits may not leave the cluster without a majority now, or "" if it may."""
-        if self.majority_assumed_by:
-            return (
-                f"the loss of a majority, because {self.majority_assumed_by} may assume that one survives "
-                "(if not, add a fault such as kill:all, or set survives_on_all_nodes)"
-            )
+        objections = (check.objection() for check in self._checks(traits))
+        return next(filter(None, objections), "")
+
+    def _checks(self, traits: Collection[Trait]) -> Iterator[Check]:
+        """Yield the things that such a fault would test."""
+        needs_no_majority = Assumption(
+            statement="no check relies on a surviving majority",
+            otherwise=f"{self.majority_assumed_by} may assume that one survives",
+            advice="if not, add a fault such as kill:all, or set survives_on_all_nodes",
+            declared=not self.majority_assumed_by,
+        )
+        yield Check("the loss of a majority", needs_no_majority)
         if Trait.STOPS_PROCESS not in traits:
-            return ""
-        if (crash := total_crash_of(traits)) not in self._cluster.driver.survives_on_all_nodes:
-            return f"a crash of a majority or all nodes, because survives_on_all_nodes lacks {crash}"
-        if self._infers_storage_from_files() and not self._has_stored_data():
-            return (
-                "a crash of a majority or all nodes, because they wrote nothing to their data directories "
-                "(set survives_on_all_nodes to test it)"
-            )
-        return ""
+            return
+        crash = total_crash_of(traits)
+        survives = Assumption(
+            statement=f"the system survives a {crash} of all nodes",
+            otherwise=f"survives_on_all_nodes lacks {crash}",
+            declared=crash in self._cluster.driver.survives_on_all_nodes,
+        )
+        stores_data = Assumption(
+            statement="the nodes store data",
+            otherwise="they wrote nothing to their data directories",
+            advice="set survives_on_all_nodes to test it",
+            declared=None if self._infers_storage_from_files() else True,
+            observed=self._has_stored_data,
+        )
+        for assumption in (survives, stores_data):
+            yield Check("a crash of a majority or all nodes", assumption)
 
     def _infers_storage_from_files(self) -> bool:
         """Return whether the nodes' files are examined to find out if the system stores data."""

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from seatrial.checkers.assertions import Assertions
+from seatrial.checkers.assumed import ClusterChecker, check_if_assumed, require_assumption
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
 from seatrial.checkers.catch_up import CatchUp
@@ -50,7 +51,11 @@ class Checks:
     """The checkers of the clients' history, and those of the cluster as a whole."""
 
     history: Sequence[Checker] = ()
-    cluster: Sequence[Checker] = ()
+    cluster: Sequence[ClusterChecker] = ()
+
+    def __post_init__(self) -> None:
+        for checker in self.cluster:
+            require_assumption(checker)
 
     @classmethod
     def of(
@@ -83,8 +88,11 @@ class Checks:
 def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
-    history_verdicts = run_checkers(checks.history, evidence)
-    cluster_verdicts = map(record.expected.review, run_checkers(checks.cluster, evidence))
+    of_history = [check_if_assumed(checker, evidence) for checker in checks.history]
+    of_cluster = [check_if_assumed(checker, evidence) for checker in checks.cluster]
+    history_verdicts = [verdict for verdict, _ in of_history]
+    cluster_verdicts = [record.expected.review(verdict) for verdict, _ in of_cluster]
+    skipped = [omission for _, omissions in (*of_history, *of_cluster) for omission in omissions]
     verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record)]
     verdicts = discount_harness_outages(verdicts, evidence)
     if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
@@ -95,7 +103,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
-    return _result_of(observed.environment.departures.review(verdicts), assessment, record)
+    result = _result_of(observed.environment.departures.review(verdicts), assessment, record)
+    return replace(result, not_tested=[*result.not_tested, *skipped])
 
 
 def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, record: RunRecord) -> Result:
@@ -175,7 +184,7 @@ def _assess(record: RunRecord, unproven_stores: Mapping[str, str]) -> Assessment
     return assess(replace(claims or Claims(), stores=unproven_stores), evidence, unfinished)
 
 
-def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> list[Checker]:
+def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> list[ClusterChecker]:
     """Return the checkers of the nodes' terms, applied indexes and state digests that these statuses allow.
 
     `traits` are the driver's declarations about its statuses. A field is available if it is declared or was sampled.
@@ -183,7 +192,7 @@ def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> lis
     # An atomic status is one consistent snapshot of a node, and is expected to include the applied index.
     has_indexes = traits.is_atomic or any(sample.last_applied is not None for sample in statuses)
     has_digests = traits.gives_digests or any(sample.digest is not None for sample in statuses)
-    checkers: list[Checker] = [raft_invariants(traits)] if traits.tells_leader else []
+    checkers: list[ClusterChecker] = [raft_invariants(traits)] if traits.tells_leader else []
     if has_indexes and has_digests:
         checkers.append(ReplicaEquality())
     # CatchUp finds a replica that stays behind. Given atomic statuses with digests, ReplicaEquality already does that.
@@ -194,7 +203,7 @@ def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> lis
     return checkers
 
 
-def status_checkers(driver: Driver) -> list[Checker]:
+def status_checkers(driver: Driver) -> list[ClusterChecker]:
     """Return the checkers of node statuses that can also run while a trial is in progress."""
     return [raft_invariants(StatusTraits.of(driver))] if driver.tells_leader else []
 
