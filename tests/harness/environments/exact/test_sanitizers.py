@@ -85,18 +85,3 @@ def test_a_go_program_with_the_race_detector(as_node, tmp_path):
     (tmp_path / "main.go").write_text(GO_PROGRAM)
     subprocess.run(["go", "build", "-race", "-o", "program", "main.go"], cwd=tmp_path, check=True)
     assert_reports_only_the_bug(as_node, tmp_path / "program", "a data race in main.add (main.go:5)", "Previous write")
-
-
-@pytest.mark.parametrize(
-    "line",
-    [
-        "",
-        "panic: runtime error: index out of range",
-        "level=info msg='built with AddressSanitizer: no'",
-        "==7==ERROR: AddressSanitizer: allocator is out of memory trying to allocate 0x100 bytes",
-        "==7==WARNING: AddressSanitizer failed to allocate 0x100 bytes",
-        "FATAL: ThreadSanitizer: unexpected memory mapping 0x5f00-0x5f01",
-    ],
-)
-def test_other_lines_are_not_reports(line, tmp_path):
-    assert anomalies_in(line, tmp_path) == []

@@ -59,6 +59,7 @@ ONE_TRY_TIMEOUTS = 5  # One call of a driver method may wait internally, for up 
 # Variables with these prefixes are not passed on. All settings must come from the spec, so that a trial can be replayed
 # elsewhere.
 ENVIRONMENT_DROPPED = ("SEATRIAL_", "ETCD_")
+SANITIZER_VARIABLES = (*(f"{tool}SAN_OPTIONS" for tool in ("A", "HWA", "L", "M", "T", "UB")), "GORACE")
 
 
 @cache
@@ -510,9 +511,16 @@ def _describe_members(process: NodeTree) -> str:
 
 
 def clean_environment(added: Mapping[str, str]) -> dict[str, str]:
-    """Return this process's environment plus `added`, without variables that could configure a system by accident."""
+    """Return this process's environment plus `added`, without variables that could configure a system by accident.
+
+    A sanitizer with `log_path` reports to standard error instead, where no fault can erase the report.
+    """
     kept = {name: value for name, value in os.environ.items() if not name.startswith(ENVIRONMENT_DROPPED)}
-    return {**kept, **added}
+    environment = {**kept, **added}
+    for name in SANITIZER_VARIABLES:
+        if "log_path" in environment.get(name, ""):
+            environment[name] += " log_path=stderr"  # The last value counts.
+    return environment
 
 
 async def one_try(answer: Awaitable[None], method: str, start_timeout: float) -> None:
