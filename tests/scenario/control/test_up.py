@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import socket
 import subprocess
 import sys
@@ -229,3 +230,23 @@ def test_with_tls_clients_trust_the_authority_that_is_told_and_records_are_sent_
         asked = {"input": "orders", "output": "shipped", "settle_s": 1}
         verdict = control.post("/verdict", json=asked).json()
         assert verdict["reason"].startswith("5 records have no output yet"), verdict
+
+
+GO_TEST = """package scenario
+import ("os/exec"; "testing")
+func TestTheSystem(t *testing.T) {
+    if exec.Command("test", "-e", "broken").Run() == nil { t.Fatal("broken") }
+}
+"""
+
+
+@pytest.mark.nightly
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("go"), reason="go is not installed")
+def test_go_test_does_not_pass_from_its_cache(tmp_path: Path) -> None:
+    (tmp_path / "go.mod").write_text("module scenario\n")
+    (tmp_path / "system_test.go").write_text(GO_TEST)
+    command = [*LAUNCH, "up", "--nodes", "1", "--control", "127.0.0.1:0", "--", "go", "test", "-vet=off", "./..."]
+    assert subprocess.run(command, cwd=tmp_path).returncode == 0
+    (tmp_path / "broken").touch()
+    assert subprocess.run(command, cwd=tmp_path).returncode == 1

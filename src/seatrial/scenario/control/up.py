@@ -221,6 +221,9 @@ async def _start_command(options: UpOptions, cluster: ScenarioCluster, listening
     lines = [] if options.json else [f"{name}={value}" for name, value in cluster.variables.items()][:1]
     print(*lines, f"control={control}  (open it in a browser)", sep="\n", file=sys.stderr, flush=True)
     values = {**cluster.variables, "SEATRIAL_CONTROL": control, "SEATRIAL_CONTROL_TOKEN": options.token}
+    # `go test` caches a result by the variables that the test has read, and by GODEBUG, whose unknown keys Go ignores.
+    # The addresses may be the same as in an earlier run, although the system has changed.
+    values["GODEBUG"] = ",".join(filter(None, [os.environ.get("GODEBUG"), f"seatrialrun={secrets.token_hex(8)}"]))
     servers = _servers([describe(cluster, node) for node in cluster.nodes])
     login = cluster.bootstrap_servers.login
     values |= {f"SEATRIAL_KAFKA_{name.upper()}": value for name, value in _login(login).items()}
