@@ -120,6 +120,21 @@ def test_a_fault_that_cannot_be_left_out_is_rejected(faults, error):
         resolve({"faults": faults})
 
 
+def test_the_only_node_is_all_nodes(tmp_path):
+    def faults(survives, *names, nodes=1):
+        path = tmp_path / f"{len(survives)}.toml"
+        path.write_text(f"survives_on_all_nodes = {survives}\n{SYSTEM}")
+        return set(resolve({"system": str(path), "nodes": nodes, "faults": names}).faults)
+
+    everything = faults(["kill", "power-failure"], "all")
+    assert everything - faults(["kill"], "all") <= {"power-failure"}
+    assert {"kill", "kill-all", "terminate", "restart", "memory"} <= everything - faults([], "all")
+    assert "pause" in faults([], "all")
+    with pytest.raises(BadTrial, match="the only node is all nodes, and survives_on_all_nodes of slow lacks kill"):
+        faults([], "pause", "terminate:one")
+    assert faults([], "kill:all") and faults([], "kill", nodes=3) and faults(["kill"], "kill")
+
+
 def test_a_later_format_is_rejected(tmp_path):
     with pytest.raises(BadTrial, match="format = 3: this release reads format 2"):
         handwritten({"format": 3, "key_of_a_later_release": 1}, tmp_path / "trial.toml")

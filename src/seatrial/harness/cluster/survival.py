@@ -27,6 +27,15 @@ def total_crash_of(traits: Collection[Trait]) -> str:
     return power_failure if Trait.LOSES_UNSYNCED_DATA in traits else kill
 
 
+def objection_on_only_node(driver: Driver, nodes: int, traits: Collection[Trait]) -> str:
+    """Return why a fault with these traits may not hit the only node, which is all nodes, or "" if it may."""
+    is_alone = nodes == 1 and len(driver.named_nodes) <= 1
+    crash = total_crash_of(traits)
+    if not is_alone or Trait.STOPS_PROCESS not in traits or crash in driver.survives_on_all_nodes:
+        return ""
+    return f"the only node is all nodes, and survives_on_all_nodes of {driver.name} lacks {crash}"
+
+
 def declares_survival(driver: Driver) -> bool:
     """Return whether the driver sets `survives_on_all_nodes`, even if only to its default."""
     # The default is this very object, so an equal value that a driver has set is not identical to it.
