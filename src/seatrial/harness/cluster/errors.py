@@ -41,7 +41,7 @@ class StartTimedOut(DeadlineExceeded):
 
 
 class NodeExited(ClusterError):
-    """A process exited although the harness did not stop it.
+    """A process exited although the harness did not stop it, or crashed while it was stopping.
 
     Attributes:
         node: The node's id, or None if the process is a companion or a part of the harness.
@@ -51,6 +51,7 @@ class NodeExited(ClusterError):
         cause: An explanation, if the harness itself caused the exit.
         incarnation: How many times the node had been started, including this time.
         starting: Whether the node had not become ready yet.
+        stopping: Whether the node had been asked to stop.
         fault: The fault that the exit is attributed to, if the process exited shortly after that fault had ended.
     """
 
@@ -59,6 +60,7 @@ class NodeExited(ClusterError):
     fault: str | None = None
     incarnation = 0
     starting = False
+    stopping = False
 
     def __init__(self, who: str, exit_status: int, log_tail: str, *, how: str | None = None) -> None:
         self.who = who

@@ -15,6 +15,13 @@ LINES_BEFORE_FRAMES_MAX: Final = 6  # between an error and its first frame
 _WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
 _ABSOLUTE_PATH: Final = re.compile(r"(?<![\w.])/[^\s:'\"]*/")  # without its last part
 
+# The errors that no failure of the network or a disk should cause, whatever their messages contain.
+PROGRAMMING_ERROR: Final = re.compile(
+    r"\b(?:(?:NullPointer|(?:Array|String)?IndexOutOfBounds|ConcurrentModification|ClassCast|NoSuchElement)Exception"
+    r"|(?:Assertion|Attribute|Index|Key|Type|UnboundLocal)Error)\b(?=:|$)|\bruntime error(?=: )"
+    r"|^(?:index out of bounds|called `Option::unwrap\(\)` on a `None` value|attempt to \w+ with overflow)"
+)
+
 _PYTHON_FRAME: Final = re.compile(r'\s+File "(?P<file>.*)", line (?P<line>\d+), in (?P<function>.+)')
 _JAVA_FRAME: Final = re.compile(r"\s+at (?:\S*/)?(?P<function>[\w.$<>]+)\((?P<file>[^:()]*):?(?P<line>\d*)\)")
 _NODE_FRAME: Final = re.compile(r"\s+at (?:async |new )?(?P<function>\S+) \((?P<file>.+):(?P<line>\d+):\d+\)")

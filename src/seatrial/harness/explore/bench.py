@@ -186,7 +186,8 @@ class Bench(ABC):
 
     def unexpected_exit(self) -> NodeExited | None:
         """Return the first unexpected exit in the current run. Raises ClusterError if the harness caused it."""
-        exited = next(iter(self.cluster.unexpected_exits), None)
+        # A crash in the shutdown is one more way to stop, after which the data is checked.
+        exited = next((one for one in self.cluster.unexpected_exits if not one.stopping), None)
         if exited is None or not exited.cause:
             return exited
         # Programs such as sed report an I/O error with the status 4. A real interruption would not be confirmed.

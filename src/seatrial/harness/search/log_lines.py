@@ -11,9 +11,9 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
+from seatrial.harness.cluster.stack_traces import PROGRAMMING_ERROR
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.dead_threads import PROGRAMMING_ERROR
 from seatrial.text.terminal import without_colors
 
 LINES_MAX: Final = 50_000  # of one file

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
@@ -28,12 +29,16 @@ from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.environments.local.bypass import has_foreign_listener
 from seatrial.harness.environments.local.linux import disk_faults
 from seatrial.harness.environments.local.netns.client import Network
+from seatrial.harness.environments.local.node_tree import NodeTree
 from seatrial.harness.environments.local.nodes import ANSWER_S, SIGNAL_TIMEOUT_S, Nodes, http_client
+from seatrial.harness.environments.local.process import STACK_TRACES_BYTES, last_words_of
 from seatrial.harness.environments.local.process_tree import family
+from seatrial.harness.environments.local.shutdown import status_of_crash
 from seatrial.harness.output import assertion_files
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import Assertion
 from seatrial.lifetimes import cancellation
+from seatrial.text.terminal import without_colors
 
 LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
 
@@ -148,9 +153,25 @@ class ProcessCluster(Nodes, Cluster):
         if self.node_state(node).state == "running":
             for filters in list(self._filters):
                 await filters.ending(node)
+        process = self._process(node)
+        log_sizes = None if number == signal.SIGKILL else process.log_sizes()
         report = await super()._end(node, number, timeout)
+        if log_sizes is not None and node in self.nodes:
+            self._note_crash_while_stopping(report, process, _output_since(log_sizes), number)
         await self._proxies_updated(node)
         return report
+
+    def _note_crash_while_stopping(self, report: ExitReport, process: NodeTree, log: str, sent: signal.Signals) -> None:
+        """Add to `unexpected_exits` if the node died of a fatal signal, a panic or a programming error."""
+        status = status_of_crash(process.statuses_after_end, log, sent)
+        excused_until, _ = self._grace.get((report.node, report.incarnation), (0.0, ""))
+        if status is None or asyncio.get_running_loop().time() < excused_until:
+            return
+        how = f"{NodeExited.describe_status(status)} while it was stopping"
+        exited = NodeExited(process.name, status, last_words_of(log.encode()).decode(errors="replace").strip(), how=how)
+        exited.incarnation, exited.stopping = report.incarnation, True
+        exited.cause = self._harness_cause(report.node, exited, process)
+        self.unexpected_exits.append(exited)
 
     def _went_down(self, node: int) -> None:
         if not self._closing:
@@ -244,3 +265,13 @@ class ProcessCluster(Nodes, Cluster):
                 await self._start(node, None)
         except ClusterError as error:
             self._node(node).overdue = f"node {node} could not be restarted: {error}"
+
+
+def _output_since(log_sizes: Mapping[Path, int]) -> str:
+    """Return what has been added to the logs since they had these sizes. Standard error comes last."""
+    parts = []
+    for path, size in reversed(list(log_sizes.items())):
+        with path.open("rb") as log:
+            log.seek(max(size, log.seek(0, os.SEEK_END) - STACK_TRACES_BYTES))
+            parts.append(log.read().decode(errors="replace"))
+    return without_colors("\n".join(filter(None, parts)))

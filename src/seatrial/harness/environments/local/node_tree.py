@@ -85,6 +85,7 @@ class NodeTree(NodeProcess):
         self._unread = b""
         self._main_status: int | None = None
         self._crashed = False
+        self.statuses_after_end: list[int] = []  # of the processes that were seen to exit after `end`
         self._held: dict[int, None] = {}
         self._critical: list[ProcessInfo] = []
         main = int(os.read(reports, 10))
@@ -217,6 +218,7 @@ class NodeTree(NodeProcess):
         if self._crashed:
             return
         if self.end_requested:
+            self.statuses_after_end.append(status)
             if pid == self.pid:
                 self._main_status = status
         elif pid == self.pid or self.main_exited:

@@ -115,6 +115,9 @@ class NodeProcess:
                     return tail
         return ""
 
+    def log_sizes(self) -> dict[Path, int]:
+        return {path: path.stat().st_size for path in self._log_starts}
+
     def quiet_s(self) -> float:
         """Return the time since this incarnation last wrote to its standard error or output."""
         logs = [(path.stat(), start) for path, start in self._log_starts.items()]

@@ -15,7 +15,7 @@ import msgspec
 
 from seatrial.checkers.problems import THREAD_DIED, Problem, Signature
 from seatrial.harness.cluster.logs import LINE_MAX
-from seatrial.harness.cluster.stack_traces import error_template, frame_of_error
+from seatrial.harness.cluster.stack_traces import PROGRAMMING_ERROR, error_template, frame_of_error
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
@@ -35,12 +35,6 @@ _TRACEBACK: Final = "Traceback (most recent call last):"
 _CAUSED: Final = "The above exception was the direct cause of the following exception:"
 _WHILE_HANDLING: Final = "During handling of the above exception, another exception occurred:"
 
-# The errors that no failure of the network or a disk should cause, whatever their messages contain.
-PROGRAMMING_ERROR: Final = re.compile(
-    r"\b(?:(?:NullPointer|(?:Array|String)?IndexOutOfBounds|ConcurrentModification|ClassCast|NoSuchElement)Exception"
-    r"|(?:Assertion|Attribute|Index|Key|Type|UnboundLocal)Error)\b(?=:|$)|\bruntime error(?=: )"
-    r"|^(?:index out of bounds|called `Option::unwrap\(\)` on a `None` value|attempt to \w+ with overflow)"
-)
 _IO_ERROR: Final = re.compile(
     # The types of I/O errors, and the forms in which Python and Rust print the operating system's errors.
     r"(?:OS|IO|EOF|SSL|URL|Socket|Channel|Connect(?:ion)?|Timeout|Bind|UnknownHost|NoRouteToHost|FileSystem)\w*"

@@ -41,6 +41,8 @@ class Expectations:
         """Return whether the test accounts for this exit."""
         if exited.node in self.exiting_nodes or exited in self.examined:
             return True
+        if exited.stopping:  # The test has asked for an orderly exit, and takes this for one.
+            return False
         incarnation = (exited.node, exited.incarnation)
         if exited.starting:
             return incarnation in self.failed_starts

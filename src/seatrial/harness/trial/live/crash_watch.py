@@ -112,10 +112,11 @@ class CrashWatch:
         return None
 
     def _last_exits(self) -> Sequence[NodeExited]:
-        """Return the crashes after which the node has not been started again."""
+        """Return the crashes after which the node has not been started again, and will not be."""
+        unplanned = [crash for crash in self.crashes if not crash.stopping]  # A fault restarts the node that it stops.
         return [
             crash
-            for crash in self.crashes
+            for crash in unplanned
             if (node := self._node_of(crash)) and self._cluster.node_state(node).incarnation == crash.incarnation
         ]
 
