@@ -13,9 +13,11 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.trial.live import final_phase
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.quiet_check import QuietCheck, _narrowed, convergence_timeout
+from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Completion, Request
@@ -47,6 +49,7 @@ class Bench:
     """A store of three nodes under load, and its quiet check. A test replaces the store's functions."""
 
     nodes = (1, 2, 3)
+    answers_at_once = False
 
     def __init__(self, *, stops_load=True, **workload):
         self.values, self.requests, self.phases, self.overdue, self.tracked = {}, [], [], {}, []
@@ -415,3 +418,37 @@ async def test_a_follower_that_is_ahead_is_compared_again_after_the_writes(conte
         bench.heal(status=status)
         await bench.live.check()
         assert bench.collected.diverged is diverged
+
+
+@pytest.mark.parametrize(
+    ("behavior", "outage"),
+    [
+        ({}, ""),
+        ({"accepts": lambda node, key: node == 3}, ""),
+        ({"accepts": lambda node, key: False}, "after the fault 'last', no node accepted a write"),
+        ({"answers": lambda node, key: False}, "no read of kv was answered after the fault 'last'"),
+    ],
+    ids=["serves", "one node serves", "no writes", "no reads"],
+)
+@in_virtual_time
+async def test_a_cluster_that_never_serves_again_is_an_outage_although_the_clients_were_idle(behavior, outage):
+    async with Bench() as bench:
+        bench.shape.hold()
+        await asyncio.sleep(1)
+        bench.heal(state=lambda node: (node, "same"), **behavior)
+        await bench.live.after_episode()
+        assert bench.collected.diverged and not bench.outage()
+        await bench.live.stop_load()
+        await bench.live.finish()
+        await final_phase.look_for_outage(bench.quiet)
+        assert bench.outage().startswith(outage) and bool(bench.outage()) is bool(outage)
+
+
+@in_virtual_time
+async def test_a_retry_that_was_applied_twice_counts_without_the_final_audit():
+    async with Bench() as bench:
+        bench.quiet.retries = RetryCheck(bench.workload, NODES, Rng(1))  # This store has no sessions.
+        await bench.live.before_episode(KILL)
+        bench.heal()
+        await bench.live.after_episode()
+        assert [anomaly.name for anomaly in bench.collected.observed.audit.anomalies] == ["retry-applied-twice"]

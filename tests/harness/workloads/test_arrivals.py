@@ -117,3 +117,43 @@ def test_a_storm_sends_fewer_spare_requests_while_nothing_commits():
     usual = spare_requests(rate=20).total()
     assert spare_requests(rate=20, in_storm=True, cue=Cue(CueKind.COMMIT, 2)).total() == usual
     assert 0 < spare_requests(rate=20, in_storm=True).total() < usual / 2
+
+
+def test_clients_keep_no_connection_that_a_long_check_may_need():
+    connected = set()
+
+    class Connection:
+        def __init__(self, store):
+            self.store = store
+
+        async def perform(self, request):
+            connected.add(self)
+            return await self.store.perform(request)
+
+        async def reconnect(self):
+            connected.discard(self)
+
+        close = reconnect
+
+    class Pooled(Store):
+        def client(self, endpoints, number, rng):
+            return Connection(self)
+
+    async def main(network):
+        store, stop, shape = Pooled(has_spares=True), asyncio.Event(), LoadShape()
+        shape.disconnect_after_s = 1
+        run = run_workload(store, NODES, record=Recorder(LoopClock()), rng=Rng(1), stop=stop, shape=shape)
+        load = asyncio.ensure_future(run)
+        await asyncio.sleep(2.5)
+        counts = [len(connected)]
+        store.stall_s = 0
+        for step, seconds in ((shape.resume, 3), (shape.hold, 0.5), (shape.hold, 1), (shape.resume, 1)):
+            step()
+            await asyncio.sleep(seconds)
+            counts.append(len(connected))
+        stop.set()
+        await load
+        return counts
+
+    during_stall, *later = simulate(main, seed=1).value
+    assert during_stall > 12 and later == [12, 12, 0, 12]

@@ -4,6 +4,7 @@ A client sends one request at a time, so all of them soon wait for the one node 
 then send the requests that the others miss, to each node in turn.
 
 Invariant: a node gets at most `RATE_PER_NODE` such requests per second, and has at most `PENDING_MAX` in flight.
+A spare client that is not needed has no connection, because each may occupy one of the node's few workers.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from seatrial.lifetimes.cancellation import cancel_and_wait
 RATE_PER_NODE: Final = 10.0
 STALLED_S: Final = 0.1  # A client that has waited this long for a response is missing its next requests.
 PENDING_MAX: Final = 32  # enough for `RATE_PER_NODE` until the built-in clients time out
+CONNECTED_IDLE_S: Final = 0.3
 USERS_PENDING_MAX: Final = 4  # A user's client may need a thread or a process.
 
 
@@ -33,6 +35,7 @@ class _Lane:
     node: int | None
     idle: list[Client] = field(default_factory=list)
     pending: int = 0
+    idle_since: dict[Client, float] = field(default_factory=dict)  # of the idle clients that may be connected
 
 
 class Arrivals:
@@ -71,6 +74,7 @@ class Arrivals:
                     requests_due -= 1
                     self._send_to(next(lanes))
                 self._reap_finished()
+                await self._disconnect_idle()
                 await asyncio.sleep(tick_s if rate else STALLED_S)
             await asyncio.gather(*self._sending)
         finally:
@@ -83,12 +87,20 @@ class Arrivals:
             self._sending.remove(task)
             task.result()
 
+    async def _disconnect_idle(self) -> None:
+        cutoff = asyncio.get_running_loop().time() - CONNECTED_IDLE_S
+        for lane in self._lanes:
+            for client in [client for client, since in lane.idle_since.items() if since < cutoff]:
+                del lane.idle_since[client]
+                await client.reconnect()  # It connects again only for its next request.
+
     def _send_to(self, lane: _Lane) -> None:
         """Start a request to one node from a spare client, unless too many are already waiting for that node."""
         if lane.pending >= self._pending_max:
             return
         lane.pending += 1
         client = lane.idle.pop() if lane.idle else self._new_spare_client()
+        lane.idle_since.pop(client, None)
         self._sending.add(asyncio.ensure_future(self._send(lane, client)))
 
     def _new_spare_client(self) -> Client:
@@ -105,5 +117,7 @@ class Arrivals:
         self._workload.registers.completed(request, completion)
         if completion.type is OpType.INFO:  # The outcome is unknown, so the connection may be broken.
             await client.reconnect()
+        else:
+            lane.idle_since[client] = asyncio.get_running_loop().time()
         lane.pending -= 1
         lane.idle.append(client)

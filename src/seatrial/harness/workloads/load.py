@@ -65,6 +65,10 @@ class LoadShape:
         backlogged: Collection[int] = (),
     ) -> None:
         self.is_held = False  # whether the clients are stopped for a check
+        # Clients that have been held for this long close their connections, for which the check may be waiting.
+        self.disconnect_after_s: float | None = None
+        self.must_disconnect = False
+        self._disconnection: asyncio.TimerHandle | None = None
         self._loaded = set(loaded)
         self._backlogged = backlogged
         self._woken = asyncio.Event()
@@ -175,10 +179,19 @@ class LoadShape:
     def hold(self) -> None:
         """Keep the clients from starting requests until `resume`."""
         self.is_held = True
+        if self.disconnect_after_s is not None and self._disconnection is None:
+            self._disconnection = asyncio.get_running_loop().call_later(self.disconnect_after_s, self._disconnect)
+
+    def _disconnect(self) -> None:
+        self.must_disconnect = True
+        self.wake()
 
     def resume(self) -> None:
         """End the quiet period, if there is one."""
-        self.is_held = False
+        self.is_held = self.must_disconnect = False
+        if self._disconnection is not None:
+            self._disconnection.cancel()
+            self._disconnection = None
         self._quiet_until = -math.inf
         self.wake()
 

@@ -131,12 +131,18 @@ class _Load:
         offset_s = self._interval_s * number / self._clients  # Stagger the clients over one interval.
         due = self._now() + offset_s
         errors = 0
+        is_connected = False
         while True:
             is_urgent = isinstance(generator, ReadingBack) and generator.is_urgent(number)
             await asyncio.sleep(0 if is_urgent else max(due - self._now(), _pause_s(errors)))
             if self.stop.is_set():
                 return
             now = self._now()
+            # The clients of other workloads may hold locks or partitions by their connections.
+            if shape.must_disconnect and is_connected and isinstance(self.workload, KvWorkload):
+                logical, is_connected = self.record.new_client(), False
+                await client.reconnect()  # It connects again only for its next request.
+                continue
             if self._is_silent(number, now):
                 await shape.wait_while_quiet()
                 due = self._now() + shape.interval(offset_s, self._now())
@@ -147,6 +153,7 @@ class _Load:
                 await asyncio.sleep(IDLE_S)
                 continue
             self._waiting_since[number] = now
+            is_connected = True
             completion = await self.perform(client, shape.direct(request, number), logical)
             del self._waiting_since[number]
             generator.completed(request, completion)

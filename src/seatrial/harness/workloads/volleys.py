@@ -72,9 +72,19 @@ class Volleys:
         self._clients = [workload.client(endpoints, number, rng.child(f"client {number}")) for number in numbers]
         # The id under which each client appears in the history.
         self._history_ids = {client: record.new_client() for client in self._clients}
+        self._idle: dict[Client, None] = {}  # the clients that have ended their series, and may be connected
+        self._disconnecting = asyncio.Lock()
 
     async def close(self) -> None:
         await asyncio.gather(*(client.close() for client in self._clients))
+
+    async def disconnect_idle(self) -> None:
+        """Close the idle clients' connections. They may occupy the workers for which the other clients are waiting."""
+        async with self._disconnecting:
+            while self._idle:
+                client, _ = self._idle.popitem()
+                self._history_ids[client] = self._record.new_client()
+                await client.reconnect()
 
     async def send(self) -> None:
         """Send one volley, and wait for its responses.
@@ -153,6 +163,8 @@ class Volleys:
         A RESENT write is sent twice at once, by two clients of one session. The series continues after the first
         acknowledgement, but this method also waits for the other copy.
         """
+        async with self._disconnecting:
+            self._idle.pop(client, None)
         await asyncio.sleep(delay_s)
         async with asyncio.TaskGroup() as copies:
             for operation in series:
@@ -160,6 +172,7 @@ class Volleys:
                 key = request.key or ""
                 sender = _Resending(self._two_clients_of_one_session(), copies) if operation == RESENT else client
                 await self._perform(sender, request)
+        self._idle[client] = None
 
     def _request(self, name: str, key: str, node: int | None) -> Request:
         """Build the request for an operation of a series. A compare-and-set that is not possible becomes a write."""

@@ -133,6 +133,13 @@ class Audit:
         finally:
             await self._close()
 
+    async def check_any_write(self) -> None:
+        """Write one spare key, through any node that accepts it."""
+        try:
+            await self._write_once(self._spare_keys(1))
+        finally:
+            await self._close()
+
     async def find_writers(self) -> None:
         """Send one write to each node that has not accepted any yet. This is done before the faults."""
         unknown = [node for node in self._nodes if node not in self._registers.writers]

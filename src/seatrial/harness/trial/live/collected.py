@@ -41,6 +41,11 @@ class Collected:
     active: dict[int, str] = field(default_factory=dict)  # the currently active faults
     enough: asyncio.Event = field(default_factory=asyncio.Event)  # Setting it ends the fault phase.
 
+    @property
+    def outage(self) -> str:
+        """The sentence on what the healed cluster never served again, or ""."""
+        return self.observed.outage if self.observed else ""
+
     def observe(self, **facts: Any) -> None:
         """Set these fields of `observed`, and keep the others."""
         self.observed = replace(self.observed or Claims(), **facts)

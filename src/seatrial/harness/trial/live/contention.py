@@ -107,6 +107,7 @@ class Contention:
             while not (await asyncio.wait([sending], timeout=USUAL_WAIT_S))[0]:
                 if self._is_disturbed or self._collected.enough.is_set():
                     return False
+                await volleys.disconnect_idle()
                 if self._collected.recorder.events > events:
                     events, since = self._collected.recorder.events, now()
                 elif now() - since >= self._timeout:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.errors import DeadlineExceeded
-from seatrial.harness.trial.live.audit import audit_recovery, auditable
+from seatrial.harness.trial.live.audit import Audit, audit_recovery, auditable
 from seatrial.harness.trial.live.convergence import converged
 from seatrial.harness.trial.live.quiet_check import QuietCheck
+from seatrial.harness.trial.live.recovery import Part
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.runner import FinalOutcome, run_final
 from seatrial.inputs.plugins import BadExtension
@@ -94,7 +96,42 @@ async def _read_finally(workload: Workload, quiet: QuietCheck) -> FinalOutcome:
             f"{request.key} on node {request.node}: {why}"
         )
         unfinished.append(quiet.collected.unanswered)
+        if not outcome.complete and _has_served_reads(quiet, workload) and _seconds_since_heal(quiet) >= quiet.timeout:
+            quiet.note_outage(f"no read of {workload.name} was answered after {quiet.last_fault()} (last error: {why})")
     return outcome
+
+
+def _has_served_reads(quiet: QuietCheck, workload: Workload) -> bool:
+    reads = quiet.collected.recovery.parts.get(Part(workload.name, "read"))
+    return reads is not None and reads.acknowledged_ns >= 0
+
+
+def _seconds_since_heal(quiet: QuietCheck) -> float:
+    """Return for how long the cluster has been healed and all nodes have run, or 0 if it is not or had no fault."""
+    collected = quiet.collected
+    is_left_faulty = any((event.evidence or {}).get("undo_failed") for event in collected.faults)
+    if is_left_faulty or not (collected.recovery.since_ns and quiet.is_healed()):
+        return 0
+    return (collected.recorder.now_ns() - collected.recovery.since_ns) / 1e9
+
+
+async def look_for_outage(quiet: QuietCheck) -> None:
+    """If the run is incomplete, find out whether the healed cluster still accepts any write, and record it if not.
+
+    The clients may have been idle since the last fault, or the run may have been waiting for a leader or for a node.
+    """
+    collected = quiet.collected
+    healed_s = _seconds_since_heal(quiet)
+    if collected.outage or collected.violated or not (collected.unfinished and healed_s):
+        return
+    quiet.poll.is_recording = False  # The checkers must see the replicas as the faults left them.
+    timeout = round(max(min(AFTER_FAILURE_S, quiet.timeout), quiet.timeout - healed_s), 1)
+    with quiet.ended_by_a_bad_client():
+        for workload in auditable(quiet.workloads)[:1]:
+            audit = Audit(workload, quiet.endpoints, quiet.rng.child("outage"), timeout, quiet.advice)
+            await audit.check_any_write()
+            for refusal in audit.refusals:
+                quiet.note_outage(f"after {quiet.last_fault()}, {refusal}")
 
 
 async def _audit(quiet: QuietCheck) -> None:
@@ -115,3 +152,5 @@ async def _audit(quiet: QuietCheck) -> None:
         collected.unfinished.append(str(error))
         return
     collected.observe(audit=verdict, audited=tuple(collected.recovery.audited))
+    if verdict is not None and verdict.validity is Validity.UNKNOWN and _seconds_since_heal(quiet):
+        quiet.note_outage(f"after {quiet.last_fault()}, {verdict.reason}")  # The audit has met refusals.

@@ -30,6 +30,7 @@ from seatrial.history import FaultEvent, Op, OpType
 LAST_WRITE_ATTEMPTS: Final = 5
 SLOW_WRITES: Final = 500
 ANNOUNCE_AFTER_S: Final = 5.0
+DISCONNECT_AFTER_S: Final = 1.0  # A longer check may be waiting for a worker that an idle connection occupies.
 
 
 class LiveRun(Observer):
@@ -58,6 +59,8 @@ class LiveRun(Observer):
     def start_load(self, value_size: int | None = None) -> None:
         """Start the clients of the workloads, which must have been set up."""
         quiet, collected = self.quiet, self.collected
+        if not self.cluster.answers_at_once:  # A seed of the simulator must keep its history.
+            collected.shape.disconnect_after_s = DISCONNECT_AFTER_S
         run = partial(run_workload, record=collected.recorder, stop=self._stop, shape=collected.shape)
         for workload in quiet.workloads:
             rng = quiet.rng.child(f"workload {workload.name}")

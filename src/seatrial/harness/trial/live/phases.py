@@ -25,6 +25,7 @@ from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.trial.live import final_phase
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.collected import Collected as Collected
 from seatrial.harness.trial.live.live_run import LiveRun
@@ -182,6 +183,8 @@ async def carry_out(
         await live.stop_load()
         collected.unfinished.extend(_broken(live.load))
         await _unless_node_lost(live.finish(), collected)
+        if not _is_blocked(collected):
+            await final_phase.look_for_outage(quiet)
         collected.crashes.extend(cluster.crashes())
         collected.unfinished.extend([*_broken(background), *_missed_traffic(cluster, collected.faults)])
         return collected

@@ -113,11 +113,11 @@ class QuietCheck:
             keys = ", ".join(self.collected.activity.refused_keys(f"{part.service}."))
             outage = (
                 f"no write of {keys or part.service} was acknowledged within {self.timeout:g} s after "
-                f"{self._last_fault()} (last error: {error})"
+                f"{self.last_fault()} (last error: {error})"
             )
             self.collected.give_up(f"{outage}: see the system's logs, and {self.advice}")
             if self._has_acknowledged_write(part):
-                self._note_outage(outage)
+                self.note_outage(outage)
 
     def _has_acknowledged_write(self, part: Part) -> bool:
         """Return whether a write of this part of the load (a workload or a topic partition) was ever acknowledged."""
@@ -127,8 +127,10 @@ class QuietCheck:
             return True
         return self.collected.recovery.parts[part].acknowledged_ns >= 0  # It is -1 until the first acknowledgement.
 
-    def _note_outage(self, outage: str) -> None:
-        """Record that the healed cluster refuses writes, unless it has never accepted any."""
+    def note_outage(self, outage: str) -> None:
+        """Record that the healed cluster refuses writes, unless it has never accepted any. The first outage is kept."""
+        if self.collected.outage:
+            return
         has_written = any(workload.registers.writers for workload in auditable(self.workloads))
         if has_written or self.collected.activity.has_written:
             self.collected.observe(outage=outage)
@@ -137,7 +139,7 @@ class QuietCheck:
         """End the run early, because the healed cluster does not serve requests. `outage` describes that."""
         self.collected.unfinished.append(outage)
         self.collected.enough.set()  # This ends the phase in which faults are injected.
-        self._note_outage(outage)
+        self.note_outage(outage)
 
     async def await_final_recovery(self) -> None:
         """Wait for requests to succeed again after the last fault, and record an outage if writes no longer do.
@@ -148,8 +150,8 @@ class QuietCheck:
         for part, error in still_failing.items():
             writes_fail_everywhere = part.access == "write" and part.node is None  # not just at one node
             if writes_fail_everywhere and self._has_acknowledged_write(part):
-                within = f"within {self.timeout:g} s after {self._last_fault()}"
-                self._note_outage(f"no write of {part.service} was acknowledged {within} (last error: {error})")
+                within = f"within {self.timeout:g} s after {self.last_fault()}"
+                self.note_outage(f"no write of {part.service} was acknowledged {within} (last error: {error})")
 
     async def await_recovery(self, *, between_episodes: bool = False) -> dict[Part, str]:
         """Keep the load going until it succeeds again. Return the parts that still fail at the timeout, with errors.
@@ -199,7 +201,7 @@ class QuietCheck:
         """Send a session's prepared write again, and record at once if it was applied a second time."""
         if self.retries is None:
             return
-        await self.retries.retry(self._last_fault())
+        await self.retries.retry(self.last_fault())
         if self.retries.anomalies:
             self.collected.observe(audit=verdict_of_retries(self.retries))
 
@@ -226,7 +228,7 @@ class QuietCheck:
         if difference is None:
             return True
         self.collected.unfinished.append(
-            f"the replicas did not converge while the clients were idle after {self._last_fault()} "
+            f"the replicas did not converge while the clients were idle after {self.last_fault()} "
             f"({difference.text}): the limit is {self.timeout:g} s, so {self.advice}"
         )
         self.collected.diverged = True
@@ -293,7 +295,7 @@ class QuietCheck:
             audit = self._audit(workload)
             await audit.check_spare_keys()
             for refusal in audit.refusals:
-                self.stop_at_outage(f"after {self._last_fault()}, {refusal}")
+                self.stop_at_outage(f"after {self.last_fault()}, {refusal}")
 
     async def _write_keys_in_use(self, doubtful: Sequence[str]) -> None:
         """Write to the last `doubtful` keys and to a sample of the used keys, to show that none stays locked.
@@ -314,7 +316,7 @@ class QuietCheck:
             if done.missing:
                 read, error = done.missing[0]
                 self.stop_at_outage(
-                    f"after {self._last_fault()}, a read of {read.key} got no response for {self.timeout:g} s while no "
+                    f"after {self.last_fault()}, a read of {read.key} got no response for {self.timeout:g} s while no "
                     f"fault was active (last error: {error}): see the system's logs, and {self.advice}"
                 )
             for key in keys:
@@ -339,7 +341,7 @@ class QuietCheck:
                     return
             if is_last_attempt:  # Stopping makes `_can_check` false, which ends the loop.
                 self.stop_at_outage(
-                    f"after {self._last_fault()}, no node accepted a write of {key} for {self.timeout:g} s while no "
+                    f"after {self.last_fault()}, no node accepted a write of {key} for {self.timeout:g} s while no "
                     f"fault was active (last error: {completion.error}): see the system's logs, and {self.advice}"
                 )
             await asyncio.sleep(REWRITE_PAUSE_S)
@@ -352,7 +354,7 @@ class QuietCheck:
         reads = [request for request in workload.final(self.endpoints) if request.f == "read"]
         return [_narrowed(request, keys) for request in reads]
 
-    def _last_fault(self) -> str:
+    def last_fault(self) -> str:
         healed = [event.description for event in self.collected.faults if event.type == "heal"]
         return f"the fault '{healed[-1]}'" if healed else "the faults"
 
