@@ -22,6 +22,10 @@ class Store:
         self.log = os.open(self.path("log"), os.O_RDWR | os.O_CREAT | os.O_APPEND)
         self.sync_directory()
         self.replay()
+        if "first-snapshot-not-synced" in self.bugs and "snapshot" not in os.listdir(directory):
+            with open(self.path("snapshot.new"), "w") as file:
+                file.write("{}")
+            os.rename(self.path("snapshot.new"), self.path("snapshot"))
 
     def path(self, name):
         return os.path.join(self.directory, name)

@@ -4,11 +4,12 @@ import random
 import shlex
 import sys
 from contextlib import chdir, suppress
+from itertools import chain
 from pathlib import Path
 from tempfile import mkdtemp
 
 import pytest
-from tests.harness.explore import generated_program
+from tests.harness.explore import generated_program, generated_store
 from tests.harness.explore.test_plan import run, started
 
 from seatrial.harness.environments.local.persistence import Operation, Tree
@@ -86,6 +87,41 @@ def test_a_result_is_incomplete_until_each_write_has_failed():
     assert "at 1 place where" in gaps_in(coverage_of(plan, (), ()))[-1]
     plan.complete(plan.pop_required(), ExperimentResult())
     assert gaps_in(coverage_of(plan, (), ())) == []
+
+
+def loses_data_by_brute_force(code, run, modes, crashes=2):
+    """Crash a store after each call in each mode, and again after each call of each recovery."""
+    for state in (run.crash(index + 1, mode) for index in run.points() for mode in modes):
+        store = generated_store.Store(code, state)
+        if store.lost or (crashes > 1 and loses_data_by_brute_force(code, store.run, modes, crashes - 1)):
+            return True
+    return False
+
+
+def loses_data_in_the_plan(code, run, modes):
+    plan = NodePlan(run, modes, {})
+    for entry in chain([plan.baseline], iter(plan.pop, None)):
+        store = generated_store.Store(code, entry.experiment.state)
+        if store.lost:
+            return True
+        plan.complete(entry, ExperimentResult(state=entry.experiment.state, recovery=store.run))
+    return False
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "modes", [["power"], pytest.param(["kill", "power", "rollback"], marks=pytest.mark.full)], ids=",".join
+)
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 100), marks=pytest.mark.nightly)])
+def test_the_plan_finds_a_loss_in_a_store_with_phases_exactly_if_brute_force_does(seeds, modes):
+    verdicts = set()
+    for seed in seeds:
+        code = generated_store.generate(seed)
+        run = generated_store.Store(code).run
+        is_broken = loses_data_by_brute_force(code, run, modes)
+        assert loses_data_in_the_plan(code, run, modes) == is_broken, seed
+        verdicts.add(is_broken)
+    assert verdicts == {True, False}
 
 
 def breaks_invariant(seed, directory, **fault):

@@ -65,6 +65,14 @@ def test_a_planted_bug_is_reported_once_at_its_site(explore, bug):
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("mode", ["power", "EIO+power"])
+def test_a_file_that_is_unsynced_until_the_first_snapshot_is_blamed_and_a_failed_sync_is_not(explore, mode):
+    verdict = explore("--system", f"{PLANTED}:Store", "--option", "bug=first-snapshot-not-synced", "--faults", mode)
+    (finding,) = verdict["findings"]
+    assert (finding["mode"], finding["title"]) == ("power", "`snapshot.new` is not synced before it becomes `snapshot`")
+
+
+@pytest.mark.full
 @pytest.mark.parametrize(("bug", "validity"), [("", "VALID"), ("joins-a-running-sync", "INVALID")])
 def test_concurrent_writers_show_an_acknowledgement_that_overtakes_its_sync(explore, bug, validity):
     options = ("--option", f"bug={bug}", "--workload", "concurrent", "--operations", 3, "--faults", "power")

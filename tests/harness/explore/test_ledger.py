@@ -75,6 +75,45 @@ def test_a_log_elsewhere_is_named_and_does_not_prevent_valid(shell, tmp_path):
     assert not (tmp_path / "log").exists()
 
 
+@pytest.mark.parametrize(
+    ("script", "validity"),
+    [
+        ("flock guard true && echo started > new.log && echo started > old.log", "VALID"),
+        ("mkdir held && echo $$ > held/owner && grep -q . held/owner && mv held done && rm -r done", "VALID"),
+        ("echo $$ > owner && rm owner", "VALID"),
+        ("mkdir out && echo data > out/result && mv out done", "UNKNOWN"),
+        ("echo data > result", "UNKNOWN"),
+    ],
+)
+def test_only_new_data_elsewhere_prevents_valid_and_nothing_is_left_there(shell, tmp_path, script, validity):
+    (other := tmp_path / "other").mkdir()
+    (other / "old.log").write_text("mine\n")
+    verdict = shell("kill", f"(cd {other} && {script}) && {SAFE}")
+    assert verdict["validity"] == validity and str(other) in verdict["summary"]
+    assert {path.name: path.read_text() for path in other.iterdir()} == {"old.log": "mine\n"}
+
+
+def test_a_file_from_a_scratch_directory_elsewhere_needs_a_sync_before_it_is_moved_in(shell, tmp_path):
+    script = f'd=$(mktemp -d -p {tmp_path}) && echo new > "$d/a" && mv "$d/a" conf && sync . && rmdir "$d"'
+    assert [one["mode"] for one in shell("power", script)["findings"]] == ["power"]
+    assert not list(tmp_path.glob("tmp.*"))
+
+
+@pytest.mark.parametrize(
+    ("real", "edit"), [(".rc", "mv $f.new $f"), ("dotfiles/rc", "mv $f.new $f"), (".rc", "cp $f.new $f")]
+)
+def test_a_command_that_resolves_a_path_in_the_home_directory_changes_the_copy(explore, home, real, edit):
+    (home / "dotfiles").mkdir()
+    (home / real).write_text("colour = red\n")
+    if real != ".rc":
+        (home / ".rc").symlink_to(real)
+    before = snapshot(home)
+    script = f"f=$(realpath ~/.rc) && echo colour = blue > $f.new && chmod 600 $f.new && {edit}"
+    check = 'grep -q blue ~/.rc || { [ "$SEATRIAL_COMMAND_STATUS" != 0 ] && grep -q red ~/.rc; }'
+    verdict = explore("--faults", "kill", "--check", check, "--", "sh", "-c", script)
+    assert (verdict["validity"], snapshot(home)) == ("VALID" if edit.startswith("mv") else "INVALID", before)
+
+
 @pytest.mark.parametrize(("sync", "validity"), [("sync", "VALID"), ("true", "INVALID")])
 @pytest.mark.parametrize("place", ["TMPDIR", "shared"])
 def test_a_temporary_file_needs_a_sync_before_it_is_moved_in(shell, tmp_path, place, sync, validity):

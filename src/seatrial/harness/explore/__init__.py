@@ -2,6 +2,7 @@
 
 The modules of this package use these terms:
     site: A distinct file operation at which a fault is injected.
+    crash state: A site together with the kinds of file that exist and are unsynced there.
     mode: A kind of crash, such as a kill or a power failure, or a kind of I/O error.
     experiment: One injection of a fault at a site, followed by a restart and a check.
     bench: A reusable local cluster on which experiments run one after another.

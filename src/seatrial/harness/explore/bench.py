@@ -22,7 +22,7 @@ from seatrial.harness.environments.local.linux.disk_faults import CallFault, Ope
 from seatrial.harness.environments.local.linux.seccomp_confinement import Observation
 from seatrial.harness.environments.local.persistence import TEMPORARY, Operation, Tree
 from seatrial.harness.environments.local.projects import ProjectCluster
-from seatrial.harness.explore import private_home, random_names
+from seatrial.harness.explore import ledger, private_home, random_names
 from seatrial.harness.explore.embedded import disconnect, without_redirection
 from seatrial.harness.explore.forking import ForkServer
 from seatrial.harness.explore.records import (
@@ -91,13 +91,21 @@ class Bench(ABC):
         observed, self.observed = frozenset(self.observed), set()
         return observed
 
-    def copy_more_of_home(self) -> bool:
-        """From now on, copy the files in the user's home that the node tried to change. Return whether any is new."""
-        copies = {*self.subject.home_copies, *private_home.entries_to_copy(self.observed)}
-        if len(copies) == len(self.subject.home_copies):
+    def provide_more(self, *, has_failed: bool) -> bool:
+        """From now on, provide what the last recording lacked outside its directory. Return whether anything is new.
+
+        That is a copy of each file in the user's home that the node tried to change. Failing that, a command may create
+        its new names elsewhere for real. `has_failed` is whether the recording failed.
+        """
+        copies = private_home.entries_to_copy(self.observed).difference(self.subject.home_copies)
+        scratch = ledger.directories_needed(self.observed, has_failed=has_failed).difference(self.subject.scratch)
+        if copies:
+            self.learn(home_copies=tuple(sorted({*self.subject.home_copies, *copies})))
+        elif scratch and self.subject.program:
+            self.learn(scratch=tuple(sorted({*self.subject.scratch, *scratch})))
+        else:
             return False
-        self.learn(home_copies=tuple(sorted(copies)))
-        self.observed.clear()  # The next recording, which has the copies, makes its own observations.
+        self.observed.clear()  # The next recording makes its own observations.
         return True
 
     async def start(self, node: int, timeout: float) -> None:
@@ -117,6 +125,7 @@ class Bench(ABC):
                 exploration_directory=self.cluster.run.root,
                 user_home=private_home.user_home(),
                 only_home=only_home,
+                scratch=self.subject.scratch,
             )
 
     async def release(self, node: int) -> None:

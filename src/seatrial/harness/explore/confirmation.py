@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -20,7 +20,7 @@ from seatrial.harness.explore.causes import Cause, cause_of
 from seatrial.harness.explore.experiments import run_experiment
 from seatrial.harness.explore.findings import Failure
 from seatrial.harness.explore.omissions import Omissions
-from seatrial.harness.explore.plan import Plan
+from seatrial.harness.explore.plan import Plan, power_failures_without_error
 from seatrial.harness.explore.records import (
     MODE_GROUPS,
     NOT_SITES,
@@ -92,27 +92,34 @@ class Confirmer:
         self.last = await run_experiment(self._bench, experiment, timeout or self._patience)
         return self._failure.symptom.kind in self.last.kinds
 
-    async def fails_without_damage(self) -> tuple[Experiment, ExperimentResult] | None:
-        """Check whether the failure after a power failure also follows a mere kill at the same point.
+    async def fails_with_less(self) -> tuple[Experiment, ExperimentResult] | None:
+        """Check whether the failure also follows only a part of its last fault, at the same point.
 
         If so, return that control experiment and its result.
         """
-        failure, experiment = self._failure, self._failure.entry.experiment
-        is_cluster = self._bench.subject.nodes > 1
-        if failure.fault.mode not in MODE_GROUPS["power-failure"] or is_cluster:
-            return None
-        kill = msgspec.structs.replace(failure.fault, mode="kill", lost=())
-        # A kill loses nothing, so all operations before the crash survive.
-        state_after_kill = replace(failure.state, operations=failure.state.before, unsynced_remain=True)
-        earlier_faults = experiment.trail[:-1]
-        # With no pending faults, the node only has to recover from that state.
-        control = replace(experiment, trail=(*earlier_faults, kill), state=state_after_kill, pending=())
-        if not await self._recurs(control):
-            return None
-        result = self.last  # `_recurs` has stored it.
-        # A symptom's facts are the client operations that it affects. The kill must explain all of the original ones.
-        affected_by_kill = result.symptom(failure.symptom.kind).facts
-        return (control, result) if failure.symptom.facts <= affected_by_kill else None
+        symptom = self._failure.symptom
+        for control in self._controls():
+            # A symptom's facts are the client operations that it affects. The control must explain all of them.
+            if await self._recurs(control) and symptom.facts <= self.last.symptom(symptom.kind).facts:
+                return control, self.last
+        return None
+
+    def _controls(self) -> Iterator[Experiment]:
+        """Yield a power failure without the failed sync before it, or a mere kill in place of a power failure."""
+        if self._bench.subject.nodes > 1:
+            return
+        state, experiment = self._failure.state, self._failure.entry.experiment
+        *earlier_faults, fault = experiment.trail
+        if fault.mode == "EIO+power":
+            for crash in power_failures_without_error(state.before):
+                alone = msgspec.structs.replace(crash, omitted=fault.omitted)
+                yield replace(experiment, trail=(*earlier_faults, alone)).from_scratch()
+        elif fault.mode in MODE_GROUPS["power-failure"]:
+            kill = msgspec.structs.replace(fault, mode="kill", lost=())
+            # A kill loses nothing, so all operations before the crash survive.
+            state_after_kill = replace(state, operations=state.before, unsynced_remain=True)
+            # With no pending faults, the node only has to recover from that state.
+            yield replace(experiment, trail=(*earlier_faults, kill), state=state_after_kill, pending=())
 
     async def confirm(self, plan: Plan) -> Confirmation | None:
         """Return how the failure was reproduced, or None if it was not. Raises Contradicted."""

@@ -30,7 +30,8 @@ def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[F
     for entry in entries:
         status = judged.get(entry) or _status(entry.outcome)
         for site, mode in entry.cells:
-            rows[site][mode] = max(status, rows[site].get(mode, PASSED), key=STATUSES.index)
+            row = rows[site.in_any_state()]
+            row[mode] = max(status, row.get(mode, PASSED), key=STATUSES.index)
     outcomes = plan.outcomes()
     crashes = [one.seconds for entry, one in outcomes if not (entry.experiment.pending or one.symptoms or one.error)]
     phases = list(dict.fromkeys(site.phase for site in rows))
@@ -38,10 +39,15 @@ def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[F
     tried = {mode for entry in injected for _, mode in entry.cells}
     planned = {mode for entry in entries for _, mode in entry.cells}
     rows = {site: cells for site, cells in rows.items() if cells}
+    reached = {site for entry in injected for site, _ in entry.cells}
+    states = {site for entry in entries for site, _ in entry.cells if site.state}
+    uncrashed = plan.uncrashed()
     return {
         "sites": len(rows),
-        "sites_reached": len({site for entry in injected for site, _ in entry.cells}),
-        "uncrashed": len(plan.uncrashed()),
+        "sites_reached": len({site.in_any_state() for site in reached}),
+        "states": len(states),
+        "states_reached": len((states & reached) - uncrashed.keys()),
+        "uncrashed": len(uncrashed),
         "unfailed": len(plan.unfailed()),
         "repetitions": plan.repetitions,
         "tried": [mode for mode in plan.modes if mode in tried],
@@ -60,7 +66,8 @@ def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[F
 
 def _row(plan: Plan, site: Site, cells: Mapping[str, str]) -> dict[str, Any]:
     label, previous = (plan.names.get(one) or one for one in (site.label, site.previous))
-    return site._asdict() | {"shown": label, "shown_previous": previous, "cells": cells}
+    place = {"phase": site.phase, "previous": site.previous, "label": site.label}
+    return place | {"shown": label, "shown_previous": previous, "cells": cells}
 
 
 def gaps_in(coverage: Mapping[str, Any]) -> list[str]:
@@ -70,8 +77,9 @@ def gaps_in(coverage: Mapping[str, Any]) -> list[str]:
     gaps = [f"no fault of these modes was injected: {', '.join(coverage['untried'])}"] if coverage["untried"] else []
     if not coverage["untried"] and not coverage["tried"]:
         gaps.append("none of the fault modes applies to a file operation of this workload")
-    if coverage["uncrashed"]:
-        gaps.append(f"the program was not yet crashed at {plural(coverage['uncrashed'], 'site')}")
+    if count := coverage["uncrashed"]:
+        where = f"in {plural(count, 'state')}" if coverage["states"] else f"at {plural(count, 'site')}"
+        gaps.append(f"the program was not yet crashed {where}")
     if coverage["unfailed"]:
         gaps.append(f"no error was injected yet at {plural(coverage['unfailed'], 'place')} where files are changed")
     if 2 * coverage["not_triggered"] > coverage["live_experiments"]:

@@ -24,11 +24,12 @@ from seatrial.harness.explore import ledger
 from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.budget import CANCEL_AT, REQUIRED_FROM, SHRINKING, Budget
 from seatrial.harness.explore.cluster_bench import LAGGING
+from seatrial.harness.explore.cluster_plan import ClusterPlan
 from seatrial.harness.explore.confirmation import LIVE, SHRINK_TIMEOUTS, Confirmation, Confirmer, Contradicted
 from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment, take_verdict
 from seatrial.harness.explore.findings import Failure, Finding, group
 from seatrial.harness.explore.omissions import Omissions
-from seatrial.harness.explore.plan import ClusterPlan, NodePlan, Plan, PlannedExperiment, unsynced_acknowledgement
+from seatrial.harness.explore.plan import NodePlan, Plan, PlannedExperiment, unsynced_acknowledgement
 from seatrial.harness.explore.records import (
     MODE_GROUPS,
     OUTAGES,
@@ -52,7 +53,7 @@ DEADLINE_POLL_S = 0.1
 CHECKPOINT_EVERY_S = 30.0
 WORKLOAD_SHARE = 0.05
 OPERATIONS_MIN = 12
-HOME_ROUNDS = 8  # Each recording can reveal further files that the program changes in the home directory.
+RECORDINGS_MAX = 8  # Each recording can reveal further files that the program changes outside its directory.
 LARGE_FILES_BYTES = 32 << 20
 BATCH = 8  # Experiments per Dask task.
 
@@ -201,26 +202,25 @@ async def explore(
 async def _record(bench: Bench, limits: Limits, *, probes: bool) -> Sequence[Incarnation]:
     """Record the workload without faults. Raises WorkloadFailed.
 
-    If the program tried to change files in the user's home, it gets private copies of them and is recorded again, at
-    most `HOME_ROUNDS` times in all. With `probes`, a probe first decides how many operations to record.
+    If the program lacked something outside its directory, such as a private copy of a file in the user's home, it gets
+    that and is recorded again. With `probes`, a probe first decides how many operations to record.
     """
     wanted_operations = bench.subject.operations
     attempts = itertools.count(1)
     while True:
-        may_repeat = next(attempts) < HOME_ROUNDS
+        may_repeat = next(attempts) < RECORDINGS_MAX
         try:
             if probes:
                 await bench.probe()
                 bench.learn(operations=limits.operations(wanted_operations, bench.write_s))
             recorded = await bench.record()
         except (WorkloadFailed, ClusterError, MemoryError) as error:
-            if may_repeat and bench.copy_more_of_home():
+            if may_repeat and bench.provide_more(has_failed=True):
                 continue
             if hint := _likely_cause(bench):
                 raise WorkloadFailed(f"{str(error) or 'out of memory'}; {hint}") from error
             raise
-        has_new_copies = may_repeat and bench.copy_more_of_home()
-        if not has_new_copies:
+        if not (may_repeat and bench.provide_more(has_failed=False)):
             return recorded
 
 
@@ -482,7 +482,7 @@ class _Explorer:
     async def _confirm(self, bench: Bench, failure: Failure) -> None:
         entry, kind = failure.entry, failure.symptom.kind
         confirmer = Confirmer(bench, failure, self._result.timeout, self._long_timeout)
-        if control := await confirmer.fails_without_damage():
+        if control := await confirmer.fails_with_less():
             entry.experiment, entry.outcome = control
             return
         try:

@@ -7,11 +7,12 @@ interfaces, damage to the user's files that the check does not cover, and hangs.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
-from seatrial.harness.environments.local.linux.seccomp_confinement import OUTSIDE, Observation, Seen
+from seatrial.harness.environments.local.linux.seccomp_confinement import AUXILIARY, OUTSIDE, Observation, Seen
 from seatrial.harness.environments.local.persistence import HOME, Operation, Tree
 from seatrial.harness.explore import private_home
 from seatrial.harness.explore.random_names import shown_path
@@ -23,8 +24,9 @@ TEXTS: Final = {
     Seen.REFUSED: "The program asked for {}, which cannot be recorded and was refused. Only its fallback was tested.",
     Seen.STALLED: "The node neither responded nor exited after {}. Only its next start was tested.",
     Seen.APPENDED: "The program appends to {}, outside the directory. That went to a private copy, and was not tested.",
-    Seen.CREATED: "The program creates {}, outside the directory. That was diverted or refused, and was not tested.",
+    Seen.CREATED: "The program creates {}, outside the directory. That was not kept, and was not tested.",
     Seen.CHANGED: "The program changes {}, outside the directory. That was diverted or refused, and was not tested.",
+    Seen.AUXILIARY: "The program uses {}, outside the directory. That was taken for a lock, a log or scratch space.",
 }
 
 
@@ -45,7 +47,7 @@ def of_observations(
     """
     # A change to a file outside the exploration could lose data.
     at_risk = [action for action in observed if action.kind is Seen.CHANGED]
-    # A new file there matters only for a command, whose check may ignore it. A store that passes has recovered without
+    # New data there matters only for a command, whose check may ignore it. A store that passes has recovered without
     # the file. One that appears only after a fault is probably a crash report.
     is_command = bool(subject.program)
     if is_command:
@@ -54,6 +56,20 @@ def of_observations(
     for kind, text in TEXTS.items():
         if names := [action.name for action in observed if action.kind == kind]:
             yield Untested(kind=kind, text=text.format(_listed(names)), prevents_valid=kind in kinds_preventing_valid)
+
+
+def directories_needed(observed: Collection[Observation], *, has_failed: bool) -> set[str]:
+    """Return the directories elsewhere in which a command should be allowed to create names.
+
+    A diverted file has no name, so the command cannot read, rename or remove it. That may be why it `has_failed`, or
+    why it left data in a new file. Nothing is gained if it also changes a file of the user's.
+    """
+    actions = [action for action in observed if has_failed or not private_home.is_cache(action.name)]
+    if any(action.kind is Seen.CHANGED for action in actions):
+        return set()
+    kinds = OUTSIDE if has_failed else (Seen.CREATED,)
+    paths = [Path(action.name) for action in actions if action.kind in kinds]
+    return {str(path.parent) for path in paths if path.parent.is_dir() and not path.exists()}
 
 
 def outside_paths(observed: Iterable[Observation]) -> str:
@@ -82,7 +98,7 @@ class UserFiles:
 
     def __init__(self, recorded: Incarnation, copied: Collection[str]) -> None:
         """Remember the content of the files `copied` from the user's home, before and after the recorded run."""
-        paths = [f"{HOME}/{name}" for name in copied if not private_home.is_cache(str(private_home.user_home() / name))]
+        paths = [f"{HOME}/{name}" for name in copied if not _is_dispensable(str(private_home.user_home() / name))]
         # The external operations are not the node's own. They build the files with which it started.
         self._before = _contents([operation for operation in recorded.operations if operation.external], paths)
         self._after = _contents(recorded.operations, paths)
@@ -102,6 +118,10 @@ class UserFiles:
                 name = "~" + path.removeprefix(HOME)
                 text = f"A copy of `{name}` lost its content after {fault.describe()}, and the check does not cover it."
                 yield Untested(kind=f"unchecked {name}", text=text, prevents_valid=True)
+
+
+def _is_dispensable(path: str) -> bool:
+    return private_home.is_cache(path) or AUXILIARY.search(path) is not None
 
 
 def _contents(operations: Sequence[Operation], paths: Collection[str]) -> dict[str, bytes]:

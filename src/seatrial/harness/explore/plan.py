@@ -1,4 +1,4 @@
-"""Derives fault sites from recorded file operations, and queues an experiment for each distinct site and mode."""
+"""Derives fault sites from recorded file operations, and queues an experiment for each crash state and mode."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import partial
-from itertools import count, pairwise, product
+from itertools import count, islice, pairwise, product
 from typing import NamedTuple
 
 import msgspec
 
 from seatrial.env import Rng
-from seatrial.harness.environments.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of, unsynced_pieces
+from seatrial.harness.environments.local.persistence import SYNCS, Operation, pages_of, unsynced_pieces
 from seatrial.harness.explore import damage, orderings
+from seatrial.harness.explore.crash_states import states_after
 from seatrial.harness.explore.occurrences import ENDS_OF_COMMAND, first_to_fail, other_places, request_at, shapes_of
 from seatrial.harness.explore.random_names import shown, shown_path
 from seatrial.harness.explore.records import (
@@ -27,7 +28,6 @@ from seatrial.harness.explore.records import (
     NOT_SITES,
     OUTAGES,
     RANK,
-    SINGLE_NODE_MODES,
     Experiment,
     ExperimentResult,
     Incarnation,
@@ -41,6 +41,7 @@ from seatrial.harness.explore.records import (
 DEPTH = 2  # The maximum number of faults in one experiment: one in the workload, and one in the recovery from it.
 OCCURRENCES_MAX = 30  # How many of a site's last occurrences are searched for one at which a crash mode applies.
 REPEATS_MAX = 16  # How many occurrences of a site within one request or recovery get their own crashes.
+STATES_ALONE = 4  # In how many states the second of two crashes is tried without the first.
 PIECES_ENOUGH = 6  # `reorder` prefers the occurrence with the most unsynced pieces, up to this number.
 LOSSES_REPEATED = 6  # The subsets that `reorder` tries again after a later operation, or after a recovery.
 LARGE_OPERATIONS = 3000
@@ -72,7 +73,7 @@ SHARES = {Lane.RECOVERY_ERRORS: 4, Lane.POWER: 2, Lane.NAME_KILLS: 2, Lane.ORDER
 
 
 class SiteInContext(NamedTuple):
-    """A site in one context. The plan crashes the node at one occurrence of each place."""
+    """A crash state in one context. The plan crashes the node at one occurrence of each place."""
 
     site: Site
     request: str  # The name of the last request before the operation.
@@ -158,15 +159,17 @@ class Plan:
         return not entry.skipped
 
     def uncrashed(self) -> dict[Site, PlannedExperiment]:
-        """Return each site that still awaits its first crash, with an experiment that would crash the node there.
+        """Return each site or crash state that still awaits its first crash, with an experiment for it.
 
-        If no mode of the plan is a crash, any fault counts.
+        If no mode of the plan is a crash, any fault counts. A kill loses no unsynced data, so it does not stand for a
+        power failure in a crash state.
         """
         modes = set(CRASHES).intersection(self.modes) or set(self.modes)
+        modes_in_state = modes & {"power"} or modes
         crashed: set[Site] = set()
         waiting: dict[Site, PlannedExperiment] = {}
         for entry in sorted(self.entries, key=lambda one: one.experiment.mode != "power"):
-            for site in (site for site, mode in entry.cells if mode in modes):
+            for site in (site for site, mode in entry.cells if mode in (modes_in_state if site.state else modes)):
                 if entry.outcome is None and not entry.skipped:
                     waiting.setdefault(site, entry)
                 elif entry.outcome is not None and entry.outcome.reached:
@@ -223,14 +226,15 @@ class Plan:
 
     def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
         """Yield simpler sequences of faults that may have the same effect as `trail`."""
-        yield from ()
+        if trail[-1].mode == "EIO+power":
+            yield (*trail[:-1], msgspec.structs.replace(trail[-1], mode="EIO"))
 
     def _includes(self, phase: str) -> bool:
         return not self._phases or phase in self._phases
 
     def _push(self, entry: PlannedExperiment, lane: Lane, priority: int) -> None:
         self.entries.append(entry)
-        self.sites.update((site, None) for site, _ in entry.cells)
+        self.sites.update((site.in_any_state(), None) for site, _ in entry.cells)
         fault = entry.experiment.trail[-1]
         self.names.setdefault(fault.file or fault.at.label, fault.shown)
         if self.earlier.get(entry.key):
@@ -291,20 +295,32 @@ class NodePlan(Plan):
         entry.followers = self.entries[planned:]
 
     def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
-        """Yield a failed sync without its power failure, and the last fault alone or after a graceful shutdown."""
-        last, points = trail[-1], _crash_points(self._recorded)
-        if last.mode == "EIO+power":
-            yield (*trail[:-1], msgspec.structs.replace(last, mode="EIO"))
+        """Yield each fault of a combination alone, and then the second fault after a graceful shutdown.
+
+        The first of two faults has already been tested alone, because the second is planned from that recovery.
+        """
+        yield from super().shorter(trail)
+        last = trail[-1]
+        if last.is_error and last.graceful:
+            yield (self._shutdown,)
         if len(trail) == 1:
             return
-        same = [
-            index for index, point in points.items() if point.label == last.at.label and point.phase != Phase.SHUTDOWN
-        ]
-        for index in reversed(same[-OCCURRENCES_MAX:] if last.at.phase == Phase.RECOVERED else ()):
-            if self._recorded.crash(index + 1, last.mode) is not None:
-                yield (_crash(self._recorded, last.mode, index, points, last.lost),)
-                break
+        if last.at.phase == Phase.RECOVERED:
+            yield from ((crash,) for crash in islice(self._crashes_like(last), STATES_ALONE))
         yield self._shutdown, last
+
+    def _crashes_like(self, crash: Injection) -> Iterator[Injection]:
+        """Yield the same crash in the recorded workload, once for each state in which its operation occurs."""
+        points = _crash_points(self._recorded)
+        states = states_after(self._recorded.operations)
+        by_state: dict[str, list[int]] = {}
+        for index, point in reversed(points.items()):
+            if point.label == crash.at.label and point.phase != Phase.SHUTDOWN:
+                by_state.setdefault(states[index], []).append(index)
+        for indexes in by_state.values():
+            possible = (index for index in indexes[:OCCURRENCES_MAX] if self._recorded.crash(index + 1, crash.mode))
+            for index in islice(possible, 1):
+                yield _crash(self._recorded, crash.mode, index, points, crash.lost)
 
     def _baseline(self, recorded: Incarnation) -> PlannedExperiment:
         """Kill the node at the end of the workload, where its recovery has the most data to read."""
@@ -372,11 +388,11 @@ class NodePlan(Plan):
                 priority = -1
             self._push(PlannedExperiment(experiment, index, [(place.site, mode)], expand=expand), lane, priority + rank)
 
-        large = _is_large(run)
+        large = is_large(run)
         # A crash before a further write leaves no subset that a crash after that write cannot leave.
         before_write = {index for index, following in pairwise(points) if run.operations[following].kind == "write"}
         for mode, place in product((one for one in self.modes if one in (*CRASHES, "posix")), new):
-            candidates = [index for index in places[place] if _may_apply(mode, run.operations[index])]
+            candidates = [index for index in places[place] if may_apply(mode, run.operations[index])]
             if mode == "reorder":
                 candidates = [index for index in candidates if index not in before_write or place.acknowledged]
             if not (candidates := candidates[-OCCURRENCES_MAX:]):
@@ -473,13 +489,15 @@ class NodePlan(Plan):
 def _places(run: Incarnation, site_of: Mapping[int, Site]) -> dict[SiteInContext, list[int]]:
     """Return the indexes of the operations at each place, in order."""
     requests = sorted(step.sent for step in run.steps)
+    states = states_after(run.operations)
     repeats: Counter[tuple[object, ...]] = Counter()
     places: dict[SiteInContext, list[int]] = {}
     for index, site in reversed(list(site_of.items())):
         context = request_at(run, index)
         scope = (site, context, bisect_right(requests, index))
         limit = 2 * ENDS_OF_COMMAND if site.phase == Phase.COMMAND else REPEATS_MAX
-        places.setdefault(SiteInContext(site, *context, min(repeats[scope], limit)), []).append(index)
+        place = SiteInContext(site._replace(state=states[index]), *context, min(repeats[scope], limit))
+        places.setdefault(place, []).append(index)
         repeats[scope] += 1
     return {place: indexes[::-1] for place, indexes in places.items()}
 
@@ -532,90 +550,6 @@ def unsynced_acknowledgement(run: Incarnation) -> str | None:
     return None
 
 
-class ClusterPlan(Plan):
-    """The queue of experiments for a cluster. A site is a file operation of a node in one role, during one phase.
-
-    The preceding operation is not part of the site, because the order of operations varies between runs. A site is
-    still tested at its first occurrence after each different operation.
-    """
-
-    def __init__(
-        self,
-        recordings: Sequence[Incarnation],
-        modes: Collection[str],
-        earlier: Mapping[str, bool],
-        phases: Collection[str] = (),
-    ) -> None:
-        super().__init__([mode for mode in modes if mode not in SINGLE_NODE_MODES], earlier, phases)
-        found = [(run, index, point) for run in recordings for index, point in _first_occurrences(run).items()]
-        large = any(map(_is_large, recordings))
-        found.sort(key=lambda one: (one[2].stage, one[2].phase, one[1]))
-        # The time budget may end the run early, so queue first the operations that are not yet covered for a role.
-        repeats: Counter[tuple[str, str, bool]] = Counter()
-        for position, (run, index, point) in enumerate(found):
-            (phase, role), kind = point.phase.split(", "), run.operations[index].kind
-            for mode in self._modes_at(run, index, point, large=large):
-                site, is_error = Site(point.phase, "", point.label), bool(MODES[mode].fails)
-                priority = repeats[role, point.label, is_error] + 2 * (is_error + 2 * (phase == Phase.FIRST_BOOT))
-                self._plan(
-                    Injection(mode, point, shown=shown(run.operations[index])),
-                    site,
-                    position,
-                    priority + (kind not in NAMES) + (phase not in (Phase.LAG, Phase.CATCH_UP)),
-                )
-                repeats[role, point.label, is_error] += 1
-        self._add_corruptions([one for one in found if one[2].phase.startswith(Phase.LAG)])
-        steady = next(point for _, _, point in found if not point.phase.startswith(Phase.FIRST_BOOT))
-        self.baseline = PlannedExperiment(Experiment(trail=(Injection("kill", steady),)), 0)
-        self.entries.append(self.baseline)
-
-    def _add_corruptions(self, found: Sequence[tuple[Incarnation, int, Point]]) -> None:
-        """Queue the corruption of each kind of file of a node, for each role, at the end of a phase."""
-        for run, index, point in {one[2].phase: one for one in found}.values():
-            files = damage.kinds_of_file(run.operations[: index + 1])
-            for (priority, (mode, percent)), file in product(enumerate(CORRUPTED_AT), files):
-                if mode in self.modes:
-                    fault, site = Injection(mode, point, file=file, percent=percent), Site(point.phase, "", file)
-                    self._plan(fault, site, index, priority)
-
-    def _plan(self, fault: Injection, site: Site, position: int, priority: int) -> None:
-        if not self._includes(site.phase):
-            return
-        key = repr(fault).partition(", lost=")[0] + ")"  # Stored checkpoints name only the fields before that one.
-        entry = PlannedExperiment(Experiment(trail=(fault,), pending=(fault,)), position, [(site, fault.mode)], key)
-        self._push(entry, Lane.OTHER, priority)
-
-    def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:
-        """Yield the modes for an operation. Unless the recording is large, omit crashes that equal a milder one."""
-        kind, seen = run.operations[index].kind, set()
-        for mode in self.modes:
-            if MODES[mode].fails:
-                if kind in MODES[mode].fails and (point.nth == 1 or kind == "write"):
-                    yield mode
-            elif kind in NOT_SITES or mode in CORRUPTIONS or not _may_apply(mode, run.operations[index]):
-                continue
-            elif large:
-                yield mode
-            elif (state := run.crash(index + 1, mode)) is not None:
-                fingerprint = Tree(state.operations).fingerprint()
-                if fingerprint not in seen:
-                    yield mode
-                seen.add(fingerprint)
-
-
-def _first_occurrences(run: Incarnation) -> dict[int, Point]:
-    first: dict[Site, tuple[int, Point]] = {}
-    previous = ""
-    for index, point in run.points().items():
-        # A store to mapped memory makes no syscall, so no trigger can stop the node there.
-        if run.operations[index].mapped:
-            continue
-        changes = run.operations[index].kind not in NOT_SITES
-        first.setdefault(Site(point.phase, previous if changes else "", point.label), (index, point))
-        previous = point.label if changes else previous
-    return dict(first.values())
-
-
 def _crash_points(run: Incarnation) -> dict[int, Point]:
     """Return the recorded file operations after which to simulate a crash, by index.
 
@@ -649,6 +583,15 @@ def _crash(
     )
 
 
+def power_failures_without_error(operations: Sequence[Operation]) -> list[Injection]:
+    """Return plain power failures for a run with a failed sync: one before that sync, and one at the end of the run."""
+    run = Incarnation(configuration={}, operations=operations)
+    points = _crash_points(run)
+    failed = max((index for index in points if operations[index].error), default=0)
+    before_sync = [index for index in points if index < failed]
+    return [_crash(run, "power", index, points) for index in (*before_sync[-1:], *list(points)[-1:])]
+
+
 def _drops_request(run: Incarnation, index: int, state: State) -> bool:
     """Return whether the crash after an operation drops a change that was made for the last request."""
     sent = max(step.sent for step in run.steps if step.sent <= index)
@@ -660,13 +603,13 @@ def _changes_names(site: Site) -> bool:
     return any(label.split()[0] in CHANGES - {"write"} for label in (site.previous, site.label))
 
 
-def _may_apply(mode: str, operation: Operation) -> bool:
+def may_apply(mode: str, operation: Operation) -> bool:
     """Return False if this kind of crash is impossible after the operation, without computing the files."""
     if mode == "torn":
         return operation.kind == "write" and len(pages_of(operation.offset, len(operation.data))) > 1
     return mode != "hole" or operation.kind == "write"
 
 
-def _is_large(run: Incarnation) -> bool:
+def is_large(run: Incarnation) -> bool:
     """Return whether building every crash state in advance would delay the first experiment noticeably."""
     return len(run.operations) > LARGE_OPERATIONS or sum(len(one.data) for one in run.operations) > LARGE_BYTES

@@ -2,6 +2,7 @@
 
 The private home directory holds a link to each entry of the user's, so that programs still find their configuration.
 The supervisor lets no change pass through such a link. It reports the path, and the next run has a copy there instead.
+The same holds for a link that the node has resolved itself, in order to change something at its target.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from seatrial.harness.environments.local.linux.seccomp_confinement import COPY_BYTES_MAX, OUTSIDE, Observation
+from seatrial.harness.environments.local.linux.seccomp_confinement import COPY_BYTES_MAX, OUTSIDE, Observation, Seen
 from seatrial.harness.environments.local.persistence import HOME, TEMPORARY
 
 BASE_DIRECTORIES: Final = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME")
@@ -51,7 +52,7 @@ def entries_to_copy(observed: Iterable[Observation]) -> set[str]:
     names: set[str] = set()
     for action in observed:
         path = Path(action.name)
-        if action.kind not in OUTSIDE or home not in path.parents:
+        if action.kind not in (*OUTSIDE, Seen.RESOLVED) or home not in path.parents:
             continue
         name = path.relative_to(home)
         # The directories above the entry must be copies too, because a link would lead back into the user's home.

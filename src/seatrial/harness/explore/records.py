@@ -96,11 +96,16 @@ RANK: Final = {mode: rank for rank, mode in enumerate(MODES)}
 
 
 class Site(NamedTuple):
-    """A place in the workload at which faults are injected. Each is one row of the coverage report."""
+    """A place in the workload at which faults are injected. One with a `state` is a crash state."""
 
     phase: str
     previous: str  # The label of the operation before it.
     label: str  # The kind and the masked path of the file operation.
+    state: str = ""  # See `crash_states.states_after`.
+
+    def in_any_state(self) -> Site:
+        """Return the site's row in the coverage report."""
+        return self._replace(state="")
 
 
 class Point(NamedTuple):

@@ -30,7 +30,7 @@ EXEC = "exec:"
 class Subject(msgspec.Struct, frozen=True, kw_only=True):
     """The system to explore, with its options and workload.
 
-    The fields `abilities`, `failover`, `random_names` and `home_copies` are filled in by observing the first runs.
+    The fields `abilities`, `failover`, `random_names`, `home_copies` and `scratch` are learned from the first runs.
     """
 
     system: str = "own"
@@ -46,6 +46,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     failover: bool = True  # Whether a cluster serves while its leader is down.
     random_names: tuple[str, ...] = ()  # The patterns of temporary files (see `random_names`).
     home_copies: tuple[str, ...] = ()  # The entries of the user's home that the system changes (see `private_home`).
+    scratch: tuple[str, ...] = ()  # The directories elsewhere in which a command needs to create names.
 
     def driver(self) -> Driver:
         """Return a shared driver for looking up its properties. Raises ValueError."""

@@ -4,6 +4,7 @@ import errno
 import fcntl
 import itertools
 import os
+import shutil
 
 import pytest
 
@@ -79,3 +80,16 @@ def test_a_file_that_is_too_large_to_copy_can_be_appended_to_but_is_never_read_a
     assert [one.kind for one in confinement.observed] == [Seen.APPENDED, Seen.CHANGED]
     assert use(confined_open, log, os.O_WRONLY | os.O_TRUNC) == (0, None)
     assert use(confined_open, log, os.O_RDWR) == (1, b"+")
+
+
+def test_the_clean_up_does_not_follow_a_link_that_has_replaced_a_scratch_directory(tmp_path):
+    (mine := tmp_path / "mine").mkdir()
+    (mine / "file").write_text("mine")
+    confinement = Confinement(f"{tmp_path}/run", f"{tmp_path}/run/data", "/", only_home=False, scratch=[str(tmp_path)])
+    for path in (tmp_path / "new", tmp_path / "new/file"):
+        assert not confinement.rule([Change(Intent.CREATE, str(path), str(path))]).error
+        path.mkdir()
+    shutil.rmtree(tmp_path / "new")
+    (tmp_path / "new").symlink_to(mine)
+    confinement.release()
+    assert sorted(tmp_path.rglob("*")) == [mine, mine / "file"]

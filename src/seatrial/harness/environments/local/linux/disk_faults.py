@@ -348,17 +348,23 @@ class DiskCalls:
             found.update(await self.ask(node, "remove", rule=number))
 
     async def confine(
-        self, node: int, directory: Path, *, exploration_directory: Path, user_home: Path, only_home: bool
+        self,
+        node: int,
+        directory: Path,
+        *,
+        exploration_directory: Path,
+        user_home: Path,
+        only_home: bool,
+        scratch: Sequence[str] = (),
     ) -> None:
         """Until `release`, keep a node from changing files outside `exploration_directory`.
 
         Call it while the node is stopped, and before `record`. `directory` holds the node's data. With `only_home`,
-        only the configuration in `user_home` is protected.
+        only the configuration in `user_home` is protected. The node may create names in the `scratch` directories.
         """
         paths = {"directory": directory, "own": exploration_directory, "user_home": user_home}
-        await self.ask(
-            node, "confine", only_home=only_home, **{key: str(path.resolve()) for key, path in paths.items()}
-        )
+        resolved = {key: str(path.resolve()) for key, path in paths.items()}
+        await self.ask(node, "confine", only_home=only_home, scratch=scratch, **resolved)
         self._scopes[node] = "confinement"
 
     async def release(self, node: int) -> list[Observation]:

@@ -121,6 +121,7 @@ class Intent(Enum):
     REPLACE = auto()  # The name is the target of a rename.
     ALTER = auto()  # The call fails unless the name exists.
     LINK = auto()  # The file gets another name.
+    RESOLVE = auto()  # The call only reads a symbolic link, whose target the program may change next.
 
 
 class Change(NamedTuple):
@@ -168,6 +169,9 @@ class Call:
             return [self._change(Intent.OPEN, directory, address, follow=follow)._replace(flags=flags)]
         if name in seccomp_exec.NAMES:
             return self._changed_names()
+        if name in seccomp_exec.LINK_READS:
+            directory, address, *_ = self.arguments if name.endswith("at") else [CURRENT_DIRECTORY, *self.arguments]
+            return [self._change(Intent.RESOLVE, directory, address)]
         return [self._change_to_one_file()]
 
     def _change_to_one_file(self) -> Change:
@@ -228,7 +232,7 @@ class Call:
         """
         self._directory, self._known, self._reads_data = directory + "/", known, reads_data
         self._outside = outside
-        if self.name in seccomp_exec.UNRECORDED:
+        if self.name in seccomp_exec.UNRECORDED or self.name in seccomp_exec.LINK_READS:
             return None
         try:
             if self.name.endswith(("truncate", "fallocate")):

@@ -1,7 +1,8 @@
 """Keeps a node of an exploration from changing files outside the exploration, and reports each attempt.
 
     A file that is opened for writing   The node gets a private copy instead.
-    A new name in /tmp or /dev/shm      It is allowed, and removed when the node's run ends.
+    A new name in /tmp or /dev/shm      It is allowed, and removed when the node's run ends. So is one in a directory
+                                        in which a command has been found to need new names.
     Any other change                    It fails with EROFS.
 
 An open without any of WRITING_FLAGS is not intercepted, so it reaches the original, not the copy.
@@ -20,7 +21,7 @@ import os
 import re
 import shutil
 import stat
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -31,6 +32,10 @@ SHARED_MEMORY: Final = "/dev/shm/"
 KERNEL_DIRECTORIES: Final = ("/dev/", "/proc/", "/sys/")
 # Runtimes keep these for themselves, and work without them.
 RUNTIME_CACHE: Final = re.compile(r"/(__pycache__|hsperfdata_[^/]*)(/|$)")
+# The end of a path that names a log, a lock or a scratch file by convention, or a file in a directory of those.
+AUXILIARY: Final = re.compile(
+    r"[/._-](log|lock|lck|pid|tmp|temp|scratch)(file)?(\.\d+|\.txt)?$|/(logs?|locks?|scratch)/[^/]+$", re.IGNORECASE
+)
 COPY_BYTES_MAX: Final = 64 << 20
 OBSERVATIONS_PER_KIND_MAX: Final = 12  # All observations must fit into one message to the harness.
 NAME_LENGTH_MAX: Final = 250
@@ -47,9 +52,11 @@ class Seen(StrEnum):
     APPENDED = "appended-outside"
     CREATED = "created-outside"
     CHANGED = "changed-outside"
+    AUXILIARY = "auxiliary-outside"  # A new name that holds no data in the end, or a file with an AUXILIARY name.
+    RESOLVED = "resolved-link"  # A link in the private home, by which the node found a place that it tried to change.
 
 
-OUTSIDE: Final = (Seen.APPENDED, Seen.CREATED, Seen.CHANGED)  # The changes that are diverted or refused.
+OUTSIDE: Final = (Seen.APPENDED, Seen.CREATED, Seen.CHANGED, Seen.AUXILIARY)  # The changes that are not tested.
 
 
 class Observation(NamedTuple):
@@ -84,10 +91,18 @@ class Confinement:
     """The limits of one run of a node. `directory` holds the node's data, and is inside `exploration_directory`.
 
     If `only_home` is true, the process is a command of the user's, and only the configuration in `user_home` is
-    protected from it.
+    protected from it. In each of the `scratch` directories, the node may create names as it may in /tmp.
     """
 
-    def __init__(self, exploration_directory: str, directory: str, user_home: str, *, only_home: bool) -> None:
+    def __init__(
+        self,
+        exploration_directory: str,
+        directory: str,
+        user_home: str,
+        *,
+        only_home: bool,
+        scratch: Collection[str] = (),
+    ) -> None:
         self.user_home = user_home
         self._only_home = only_home  # If true, only the user's home is protected. Otherwise all outside files are.
         self.ruling_if_path_unreadable = ALLOW if only_home else Ruling(errno.EROFS)
@@ -99,6 +114,12 @@ class Confinement:
 
         # It may also create files in shared directories such as /tmp. The dict serves as an ordered set.
         self._created_in_shared: dict[str, None] = {}
+        self._scratch = scratch
+
+        # Whether a new name elsewhere holds data is known only at the end. This maps the user's path to the real one.
+        self._new_elsewhere: dict[str, str] = {}
+        # The targets of the links in the private home that the node has read, by their paths in the user's home.
+        self._resolved: dict[str, str] = {}
 
         # If it opens a protected file for writing, it gets a copy instead. Both collections use the original's path.
         self._copies_directory = os.path.join(os.path.dirname(directory), "copies")
@@ -118,9 +139,14 @@ class Confinement:
         return path in self._created_in_shared and not path.startswith(SHARED_MEMORY)
 
     def release(self) -> None:
-        """Remove the copies, and the names that the node created in shared directories."""
+        """Record what the node left in new files elsewhere. Remove the copies, and the names that it created."""
+        for name, path in self._new_elsewhere.items():
+            is_data = _holds_data(path) and not AUXILIARY.search(name)
+            self.observe(Seen.CREATED if is_data else Seen.AUXILIARY, name)
         shutil.rmtree(self._copies_directory, ignore_errors=True)
         for path in reversed(self._created_in_shared):  # A directory's entries are removed before the directory.
+            if os.path.realpath(os.path.dirname(path)) != os.path.dirname(path):
+                continue  # The node has replaced a directory by a link, so the name may now be one of the user's.
             with contextlib.suppress(OSError):  # The node has removed it, or another program uses the directory.
                 is_directory = stat.S_ISDIR(os.lstat(path).st_mode)
                 remove = os.rmdir if is_directory else os.unlink
@@ -128,8 +154,41 @@ class Confinement:
 
     def rule(self, changes: Sequence[Change]) -> Ruling:
         """Decide whether a call that makes these changes is executed, diverted to a copy or refused. Raises OSError."""
-        rulings = [self._rule(change) for change in changes if self._is_protected(change)]
-        return next((ruling for ruling in rulings if ruling != ALLOW), ALLOW)
+        for change in filter(self._is_protected, changes):
+            if (ruling := self._rule(change)) != ALLOW:
+                self._observe_links_to(change.path)
+                return ruling
+        if changes and changes[-1].intent is Intent.REPLACE:
+            self._follow_rename(source=changes[0].path, target=changes[-1].path)
+        return ALLOW
+
+    def _observe_links_to(self, path: str) -> None:
+        """Record each link that may have led the node to a path: one to that path, above it or beside it."""
+        for name, target in self._resolved.items():
+            is_beside = os.path.dirname(path) == os.path.dirname(target)
+            if is_beside or path.startswith(target + "/"):
+                self.observe(Seen.RESOLVED, name)
+
+    def _follow_rename(self, source: str, target: str) -> None:
+        """If a directory gets a new name outside the exploration, treat its content as created there."""
+        if target not in self._created_in_shared or os.path.islink(source):
+            return
+        for parent, directories, files in os.walk(source):
+            for name in (*directories, *files):
+                self._allow_new(os.path.join(target + parent.removeprefix(source), name))
+
+    def _allow_new(self, path: str, *, only_appends: bool = False) -> None:
+        """Remember a name that the node creates outside the exploration, so that it is removed again."""
+        self._created_in_shared[path] = None
+        if self.is_temporary(path):
+            self.observe(Seen.TEMPORARY, path)
+        parent = os.path.dirname(path)
+        if parent not in self._scratch and parent not in self._new_elsewhere:
+            return
+        if only_appends:
+            self.observe(Seen.APPENDED, path)
+        else:
+            self._new_elsewhere[path] = path
 
     def _is_protected(self, change: Change) -> bool:
         """Return whether a change would reach a file that is protected from the node, and so needs a ruling."""
@@ -147,6 +206,10 @@ class Confinement:
 
     def _rule(self, change: Change) -> Ruling:
         """Decide about one change to a protected path. A call that can do no harm is allowed."""
+        if change.intent is Intent.RESOLVE:
+            if change.path.startswith(self._private_home_prefix):
+                self._resolved[self._users_path(change)] = os.path.realpath(change.path)
+            return ALLOW
         if change.flags & os.O_PATH:  # The kernel ignores the flags that would change the file.
             return ALLOW
         try:
@@ -189,10 +252,8 @@ class Confinement:
             return ALLOW  # The kernel will fail the call, because the path or its parent is missing.
         if RUNTIME_CACHE.search(change.path):  # Runtimes work without a cache such as __pycache__, even in /tmp.
             return Ruling(errno.EROFS)
-        if parent in self._created_in_shared or _is_shared(parent):
-            self._created_in_shared[change.path] = None
-            if self.is_temporary(change.path):
-                self.observe(Seen.TEMPORARY, change.path)
+        if parent in self._created_in_shared or parent in self._scratch or _is_shared(parent):
+            self._allow_new(change.path, only_appends=_only_appends(change.flags))
             return ALLOW
         if not os.access(parent, os.W_OK):
             return Ruling(errno.EACCES)
@@ -227,8 +288,13 @@ class Confinement:
             raise
         if truncates:  # The zeros are gone, so the copy may be read from now on.
             self._copied_as_zeros.discard(change.path)
-        only_appends = is_write_only and bool(change.flags & os.O_APPEND) and not truncates
-        self.observe(Seen.APPENDED if only_appends else kind, self._users_path(change))
+        name = self._users_path(change)
+        if _only_appends(change.flags):
+            self.observe(Seen.APPENDED, name)
+        elif kind is Seen.CREATED:
+            self._new_elsewhere[name] = self._copies[change.path]
+        else:
+            self.observe(Seen.AUXILIARY if AUXILIARY.search(name) else kind, name)
         return Ruling(copy=copy)
 
     def _make_copy(self, path: str, size: int | None, *, with_content: bool) -> None:
@@ -253,6 +319,18 @@ class Confinement:
             if path.startswith(self._private_home_prefix):
                 return os.path.join(self.user_home, path.removeprefix(self._private_home_prefix))
         return change.path
+
+
+def _only_appends(flags: int) -> bool:
+    return flags & (os.O_ACCMODE | os.O_APPEND | os.O_TRUNC) == os.O_WRONLY | os.O_APPEND
+
+
+def _holds_data(path: str) -> bool:
+    try:
+        status = os.lstat(path)
+    except OSError as error:
+        return error.errno not in (errno.ENOENT, errno.ENOTDIR)
+    return stat.S_ISREG(status.st_mode) and status.st_size > 0
 
 
 def _is_shared(directory: str) -> bool:

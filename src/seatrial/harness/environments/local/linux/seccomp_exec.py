@@ -27,7 +27,7 @@ ARM64 = {
     "setxattr": 5, "lsetxattr": 6, "fsetxattr": 7, "removexattr": 14, "lremovexattr": 15, "fremovexattr": 16,
     "mmap": 222, "close": 57, "io_setup": 0, "read": 63, "pread64": 67, "readv": 65, "preadv": 69, "preadv2": 286,
     "getdents64": 61, "fstat": 80, "newfstatat": 79, "statx": 291, "faccessat": 48, "seccomp": 277,
-    "utimensat": 88, "fchownat": 54, "fchown": 55, "mknodat": 33,
+    "utimensat": 88, "fchownat": 54, "fchown": 55, "mknodat": 33, "readlinkat": 78,
 }
 # fmt: on
 
@@ -64,13 +64,15 @@ UNRECORDED = _native({
     "utime": 132, "utimes": 235, "futimesat": 261, "utimensat": 280, "chown": 92, "fchown": 93, "lchown": 94,
     "fchownat": 260, "mknod": 133, "mknodat": 259,
 })
+# These tell a program where a link in its private home directory leads.
+LINK_READS = _native({"readlink": 89, "readlinkat": 267})
 LOOKUPS = _native({
     "stat": 4, "fstat": 5, "lstat": 6, "newfstatat": 262, "statx": 332, "access": 21, "faccessat": 269,
     "faccessat2": 439,
 })
 # fmt: on
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
-FOR_CONFINEMENT = OPENS | NAMES | ATTRIBUTES | UNRECORDED | _native({"truncate": 76})
+FOR_CONFINEMENT = OPENS | NAMES | ATTRIBUTES | UNRECORDED | LINK_READS | _native({"truncate": 76})
 FOR_RECORDING = FOR_FAULTS | FOR_CONFINEMENT | _native({"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206})
 MAP_SHARED = 1
 CREATING = {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT)}

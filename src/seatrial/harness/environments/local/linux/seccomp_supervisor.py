@@ -487,7 +487,7 @@ def _divert_or_reject(node: SupervisedNode, confinement: Confinement, notificati
     """If a call would change a protected file, respond with a copy of it or an error. Return whether that was done."""
     call = notification.call
     # If the block below raises, `examining` records and swallows the exception, and this ruling stays in force.
-    ruling = confinement.ruling_if_path_unreadable
+    ruling = ALLOW if call.name in seccomp_exec.LINK_READS else confinement.ruling_if_path_unreadable
     with node.examining(f"a call of {call.name}"):
         changes = call.changes(node.directory)
         ruling = confinement.rule(changes)
