@@ -50,7 +50,7 @@ class SourceCoverage:
             raise ValueError(f"{path} has changed since the run")
         reached_blocks = set(map(program.elf.address_of, coverage.reached))
         ran_by_address = dict(_instructions(program, reached_blocks))
-        for address, location in sources.locate(list(ran_by_address)).items():
+        for address, location in sources.locate(list(ran_by_address), as_in_gdb=False).items():
             if location.file and not location.is_foreign:
                 self._add_line(location, ran_by_address[address])
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -13,6 +14,7 @@ from typing import Final, NamedTuple
 from seatrial.harness.environments.exact.blocks.elf import Function
 from seatrial.harness.environments.exact.blocks.functions import Program
 from seatrial.harness.environments.exact.blocks.golang import is_standard
+from seatrial.harness.environments.exact.blocks.line_table import Line, Lines, LineTables
 
 TIMEOUT_S: Final = 600
 # The directories of the standard libraries and of the packages that a build has downloaded.
@@ -39,8 +41,18 @@ class Sources:
         self.path = path
         self.program = Program(path.read_bytes())
 
-    def locate(self, addresses: Sequence[int]) -> dict[int, Location]:
-        """Return the location of each instruction. Code that was inlined from a library counts as its caller's."""
+    def locate_offsets(self, offsets: Iterable[int]) -> dict[int, Location]:
+        """Return the function, file and line of each instruction, by its position in the program's file."""
+        addresses = {offset: self.program.elf.address_of(offset) for offset in offsets}
+        locations = self.locate(list(addresses.values()))
+        return {offset: locations[address] for offset, address in addresses.items()}
+
+    def locate(self, addresses: Sequence[int], *, as_in_gdb: bool = True) -> dict[int, Location]:
+        """Return the location of each instruction. Code that was inlined from a library counts as its caller's.
+
+        In optimized code, gdb shows the statement that begins at an instruction, which may be in a function that was
+        inlined nearby. Without `as_in_gdb`, the line is the one that the instruction was compiled from.
+        """
         functions = {address: self.program.function_at(address) for address in addresses}
         # The function's name alone is the fallback for an address whose line is not found below.
         locations = {address: Location(function.name if function else "") for address, function in functions.items()}
@@ -53,7 +65,7 @@ class Sources:
                 other_addresses.append(address)
         for function, go_addresses in addresses_by_go_function.items():
             locations |= self._locate_in_go(function, sorted(go_addresses))
-        return locations | self._locate_with_binutils(other_addresses)
+        return locations | self._locate_with_binutils(other_addresses, as_in_gdb=as_in_gdb)
 
     def _locate_in_go(self, function: Function, addresses: Sequence[int]) -> dict[int, Location]:
         """Return the source line of each address in a Go function. The addresses must be sorted.
@@ -85,8 +97,15 @@ class Sources:
                 files.add(first_span.file)
         return files
 
-    def _locate_with_binutils(self, addresses: Sequence[int]) -> dict[int, Location]:
-        """Locate addresses with addr2line, which comes with the C compiler that builds the engine. Raises OSError."""
+    @cached_property
+    def _line_tables(self) -> LineTables:
+        return LineTables(self.program.elf)
+
+    def _locate_with_binutils(self, addresses: Sequence[int], *, as_in_gdb: bool) -> dict[int, Location]:
+        """Locate addresses with the line tables, and with addr2line for the functions and their inlined calls.
+
+        addr2line comes with the C compiler that builds the engine. Raises OSError.
+        """
         if not addresses or not shutil.which("addr2line"):
             return {}
         command = ["addr2line", "--addresses", "--functions", "--inlines", "--demangle", f"--exe={self.path}"]
@@ -99,8 +118,7 @@ class Sources:
             raise OSError(f"addr2line cannot read {self.path}: {error}") from error
         locations = {}
         for address, frames in _parse_addr2line(done.stdout):
-            # Prefer the innermost frame in the user's code, so that inlined library code counts as its caller's.
-            location = next((frame for frame in frames if not frame.is_foreign), frames[-1])
+            location = _users_location(frames, self._line_tables.lines_at(address), as_in_gdb=as_in_gdb)
             # Without a line or a symbol for the address, addr2line wrongly names a nearby exported function.
             if location.file or self._has_symbol(address):
                 locations[address] = location
@@ -109,6 +127,24 @@ class Sources:
     def _has_symbol(self, address: int) -> bool:
         function = self.program.function_at(address)
         return function is not None and bool(function.name)
+
+
+def _users_location(frames: Sequence[Location], lines: Lines | None, *, as_in_gdb: bool) -> Location:
+    """Return the innermost frame in the user's code, or else the outermost. `lines` corrects the innermost of all."""
+    innermost, *callers = frames
+    origin = statement = innermost
+    if lines is not None:
+        # addr2line knows the directory that a relative path starts from.
+        directory = innermost.file.removesuffix(lines.origin.file) if innermost.file.endswith(lines.origin.file) else ""
+
+        def at(line: Line) -> Location:
+            return Location(innermost.function, posixpath.join(directory, line.file), line.number)
+
+        origin, statement = at(lines.origin), at(lines.statement)
+    location = next((frame for frame in (origin, *callers) if not frame.is_foreign), (origin, *callers)[-1])
+    if as_in_gdb and not statement.is_foreign:
+        return statement._replace(function=location.function)
+    return location
 
 
 def _parse_addr2line(output: str) -> Iterator[tuple[int, list[Location]]]:

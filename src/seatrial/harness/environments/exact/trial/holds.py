@@ -356,10 +356,9 @@ def describe_blocks(
                 described[Block(program.hash, offset)] = _describe(Location(), f"{name} at the offset {offset:#x}")
             continue
         sources = Sources(file)
-        addresses = {offset: sources.program.elf.address_of(offset) for offset in offsets[program.hash]}
-        locations = sources.locate(list(addresses.values()))
-        for offset, address in addresses.items():
-            described[Block(program.hash, offset)] = _describe(locations[address], f"{name} at {address:#x}")
+        for offset, location in sources.locate_offsets(offsets[program.hash]).items():
+            address = sources.program.elf.address_of(offset)
+            described[Block(program.hash, offset)] = _describe(location, f"{name} at {address:#x}")
     return described
 
 
