@@ -17,7 +17,7 @@ class Described(DescribedClient):
     read_request = RequestTemplate(method="GET", path="/get?key={key}")
     write_request = RequestTemplate(method="POST", path="/set", json={"{key}": ["{value}", "{number}", True]})
     value = "Ok.value"
-    refused = "NotLeader|^421 "
+    refused = "NotLeader|421"
 
 
 def perform(request, status, body, **attributes):
@@ -59,6 +59,8 @@ def test_a_key_stays_text_in_the_path_and_in_the_body():
         (200, '{"success": false}', "info"),
         (200, '{"Err": "NotLeader"}', "fail"),
         (421, "", "fail"),
+        (200, '{"index": 421}', "ok"),
+        (500, "entry 421 timed out", "info"),
         (400, "", "info"),
         (404, "", "info"),
         (503, "", "info"),
@@ -80,6 +82,16 @@ def test_a_write_fails_definitely_only_if_it_is_refused(status, body, outcome):
         (200, '{"Ok": null, "status": {"code": 3}}', {"error": "status.code"}, ("fail", None)),
         (500, "no such key", {"missing": "no such key"}, ("ok", None)),
         (404, "no such route", {"missing": "no such key"}, ("fail", None)),
+        *(
+            (200, "404", {"value": "", "missing": form}, ("ok", "404"))
+            for form in ("404", "410|40[34]", "4..", "404.*")
+        ),
+        *((404, "", {"missing": form}, ("ok", None)) for form in ("404", "410|40[34]", "4..", "^4", "404|gone")),
+        (500, "term 404 ended", {"missing": "404|gone"}, ("fail", None)),
+        (200, "404 is gone", {"missing": "404|gone"}, ("ok", None)),
+        (200, '{"code": 404}', {"missing": '"code": 404'}, ("ok", None)),
+        (200, "7", {"value": "", "missing": "0"}, ("ok", "7")),
+        (200, "0", {"value": "", "missing": "0"}, ("ok", None)),
         (200, '"7"\n', {"value": ""}, ("ok", "7")),
         (200, '{"k.1": "7"}', {"value": "{key}"}, ("ok", "7")),
         (200, '{"data": {"k.1": "7"}}', {"value": "data.{key}"}, ("ok", "7")),
@@ -96,6 +108,11 @@ def test_a_read_tells_a_missing_key_from_an_error(status, body, attributes, expe
 @pytest.mark.parametrize(("body", "outcome"), [("OK", "ok"), ("timed out", "info")])
 def test_only_the_described_response_acknowledges_a_write(body, outcome):
     assert perform(Request("write", "k", 7), 200, body, acknowledged="^200 OK$")[0].type == outcome
+
+
+@pytest.mark.parametrize(("status", "body", "pattern"), [(202, '{"index": 200}', "200"), (201, "0", "1")])
+def test_an_acknowledgement_does_not_confuse_the_status_and_the_body(status, body, pattern):
+    assert perform(Request("write", "k", 7), status, body, acknowledged=pattern)[0].type == "info"
 
 
 def test_keys_and_values_can_be_encoded():

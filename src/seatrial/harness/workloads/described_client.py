@@ -12,7 +12,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from hashlib import sha256
 from typing import Any, ClassVar, Final
 from urllib.parse import quote
@@ -35,6 +35,7 @@ _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
     "hex": bytes.fromhex,
     "base64": partial(b64decode, validate=True),
 }
+STATUS_DIGITS: Final = 3
 _NO_ERROR: Final[tuple[object, ...]] = (None, False, "", [], {})
 
 
@@ -60,7 +61,7 @@ class DescribedClient(Client):
         error: The path of a field that is set if a request has failed. By default, it is any of `ERROR_FIELDS`, and a
             request has also failed if one of `SUCCESS_FIELDS` is false.
         acknowledged, missing, refused: Patterns of the responses which mean that a write has succeeded, that a key has
-            no value, and that a request had no effect. A response is matched as its status, a space and its body.
+            no value, and that a request had no effect. See `_matches`.
     """
 
     read_request: ClassVar[RequestTemplate]
@@ -75,8 +76,7 @@ class DescribedClient(Client):
 
     async def read(self, key: str) -> object:
         response = await self._send(self.read_request, {"key": key})
-        # The pattern for a key that does not exist is matched against the status code, a space and the body.
-        if re.search(self.missing or "^404 ", _text_of(response)):
+        if _matches(self.missing or "404", _text_of(response)):
             return None
         self._require_success(response)
         # The value is the whole body, unless `self.value` gives its path in a JSON body.
@@ -113,9 +113,9 @@ class DescribedClient(Client):
         """
         text = _text_of(response)
         message = f"HTTP {' '.join(text.split()):.200}"
-        if self.refused and re.search(self.refused, text):
+        if self.refused and _matches(self.refused, text):
             raise Failed(message, reconnect=True)
-        if not 200 <= response.status_code < 300 or self._reports_error(response) or not re.search(pattern, text):
+        if not 200 <= response.status_code < 300 or self._reports_error(response) or not _matches(pattern, text):
             raise PlainError(message)
 
     def _reports_error(self, response: Any) -> bool:
@@ -138,6 +138,28 @@ def _field(answer: object, path: str) -> object:
 
 def _text_of(response: Any) -> str:
     return f"{response.status_code} {response.content.decode(errors='replace')}"
+
+
+def _matches(pattern: str, text: str) -> bool:
+    """Search a response, given as its status, a space and its body, without confusing the status with the body.
+
+    A part of the pattern that describes a status, such as "404" or "5..", does not match a value or an index in the
+    body. Any other part, such as "0", does not match the last digits of the status.
+    """
+    expression, position = re.compile(pattern), 0
+    while position <= len(text) and (match := expression.search(text, position)):
+        is_in_body = match.start() >= STATUS_DIGITS
+        if match.start() == 0 or (is_in_body and match[0][:1] not in _classes_of_status(pattern)):
+            return True
+        position = match.start() + 1
+    return False
+
+
+@cache
+def _classes_of_status(pattern: str) -> set[str]:
+    """Return the first digit of each status that a pattern describes without any body."""
+    matches = (re.match(pattern, f"{status} ") for status in range(200, 600))
+    return {match[0][0] for match in matches if match and match.end() >= STATUS_DIGITS}
 
 
 def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] = str) -> str:
