@@ -18,8 +18,9 @@ jobs:
           repository: ${{ vars.SEATRIAL_REPOSITORY }}
           path: .seatrial-action
       - run: cargo build
-      # The artifact includes the bundle of each failure, which holds your programs. To replay one:
-      #   gh run download --name seatrial && seatrial run seed-N/trial.toml --allow-code
+      # The artifact includes the bundle of each failure, which holds your programs. To replay one, run
+      # `gh run download --name seatrial --dir seatrial-results`, and then the finding's replay command from the job
+      # summary, with that directory in place of the runner's and with --allow-code.
       - uses: ./.seatrial-action
         with:
           system: store.toml

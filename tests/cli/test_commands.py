@@ -108,6 +108,17 @@ def test_bad_usage_exits_with_64_and_says_what_there_is(
     assert list(tmp_path.iterdir()) == [], "nothing is left behind by a command that could not begin"
 
 
+@pytest.mark.parametrize(
+    "command", ["list systems", "run --system builtin --env sim --dry-run", "run --system biultin"]
+)
+def test_the_output_names_the_built_in_server_as_the_manual_does(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run_arguments(command.split())
+    words = "".join(capsys.readouterr()).replace(",", " ").replace("'", " ").replace("your own", "").split()
+    assert "builtin" in words and "own" not in words
+
+
 @pytest.mark.parametrize("what", ["systems", "faults", "workloads", "checkers", "environments"])
 def test_list_prints_a_line_each(what: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_arguments(["list", what]) == 0

@@ -48,6 +48,7 @@ from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
 from seatrial.inputs.fault_names import fault_name
+from seatrial.inputs.system_names import shown_name
 from seatrial.pytest_plugin import options as plugin_options
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
@@ -218,7 +219,7 @@ def systems_page() -> Iterator[str]:
     yield "# Systems and the system file"
     yield "## Systems"
     yield "`--system` accepts these values."
-    yield descriptions("System", {entry.name: entry.summary for entry in systems.systems()})
+    yield descriptions("System", {shown_name(entry.name): entry.summary for entry in systems.systems()})
     yield "## Environments"
     yield "`--env` selects [the environment](../start/choose.md#environments)."
     yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})

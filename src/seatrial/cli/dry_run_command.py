@@ -13,6 +13,7 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.obstacles import obstacles
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import describe_plan
+from seatrial.inputs.system_names import shown_name
 from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
@@ -30,7 +31,7 @@ def dry_run_command(trial: Trial, *, json: bool) -> int:
         print(json_library.dumps({"trial": msgspec.to_builtins(trial), "plan": prepared.plan.to_data()}))
         return 0
     lines = [
-        f"system  {trial.system}, {plural(trial.nodes, 'node')}, environment {trial.environment}",
+        f"system  {shown_name(trial.system)}, {plural(trial.nodes, 'node')}, environment {trial.environment}",
         f"load    {','.join(trial.workloads)} for {trial.duration_s:g} s, seed {trial.seed}",
         *describe_plan(prepared),
         *map(_describe, prepared.plan.faults),

@@ -52,6 +52,7 @@ from seatrial.harness.trial.settings.output_directory import claimed, new_output
 from seatrial.harness.workloads.base import Unsupported
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
 from seatrial.text.terminal import printable, printable_line
 from seatrial.text.wording import plural
@@ -92,7 +93,7 @@ def subject_of(
 def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json: bool, junit_file: Path | None) -> int:
     """Explore a system and return the exit status. Raises BadTrial for invalid options."""
     _validate(subject, limits)
-    name = re.sub(r"[^\w.-]+", "-", Path(subject.system).name)[:60]
+    name = re.sub(r"[^\w.-]+", "-", Path(shown_name(subject.system)).name)[:60]
     default = Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
     return _conclude(
         partial(_explore, subject, limits, new_output(out, default), None, quiet=json), json=json, junit_file=junit_file
@@ -134,7 +135,9 @@ def _explore_in(
 
     if not quiet:
         options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
-        print(f"exploring {subject.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
+        print(
+            f"exploring {shown_name(subject.driver().name)}" + (f" with {options}" if options else ""), file=sys.stderr
+        )
     try:
         with client_log_of(RunDirectory(root)), _progress_bar(quiet=quiet) as progress:
             result = cancellation.run(explore(subject, limits, progress, save, resumed))

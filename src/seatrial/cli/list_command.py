@@ -15,6 +15,7 @@ from seatrial.harness.faults import registry as faults
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.workloads import registry as workloads
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.system_names import shown_name
 
 
 def _systems() -> dict[str, str]:
@@ -55,6 +56,7 @@ def catalogue_command(what: str, *, json: bool) -> int:
     if json:
         print(json_library.dumps(dict(entries)))
         return 0
+    entries = {shown_name(name): line for name, line in entries.items()} if what == "systems" else entries
     width = max(map(len, entries))
     for name, line in entries.items():
         print(f"{name:<{width}}  {line}")

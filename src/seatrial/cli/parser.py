@@ -24,7 +24,7 @@ from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options, words
 from seatrial.inputs.argparse_errors import print_repetition
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
-from seatrial.inputs.system_names import BUILTIN, system_name
+from seatrial.inputs.system_names import BUILTIN, shown_name, system_name
 
 # The headings of `seatrial --help`.
 COMMAND_SECTIONS = {
@@ -249,7 +249,7 @@ def run(
     from seatrial.harness.trial.settings.resolver import compose_system, resolve
 
     if etcd_version is not None and system not in (None, "etcd"):
-        raise BadTrial(f"--etcd-version requires --system etcd, not {system}; use --system-version")
+        raise BadTrial(f"--etcd-version requires --system etcd, not {shown_name(system)}; use --system-version")
     changes |= {} if etcd_version is None else {"system": "etcd", "version": system_version or etcd_version}
     changes |= {} if compose is None else {"system": compose_system(compose, system or etcd_version)}
     changes |= {} if plan is None else {"plan": read_plan(plan)}

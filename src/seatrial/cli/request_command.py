@@ -29,6 +29,7 @@ from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.output_directory import new_output, require_place_for_junit
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.text.terminal import printable_line
@@ -124,7 +125,7 @@ def _check_systems(options: RequestOptions) -> None:
     """Raise ValueError unless the systems are databases that the application can use together."""
     driver = registry.by_name(options.system, options.version, dict(options.options))
     if not _is_database(driver) and not driver.named_nodes:  # A Compose project finds its databases when it starts.
-        raise ValueError(f"--request requires PostgreSQL, MySQL or Redis as --system, not {options.system}")
+        raise ValueError(f"--request requires PostgreSQL, MySQL or Redis as --system, not {shown_name(options.system)}")
     for name in options.services:
         if name not in driver.named_nodes:
             raise ValueError(f"--app: {unknown_name_message('Compose service', name, driver.named_nodes)}")

@@ -48,6 +48,7 @@ from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, Runner
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
+from seatrial.inputs.system_names import shown_name
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
 
@@ -109,7 +110,7 @@ def _stored_findings(given: Path | None, resumed: Path | None, base: Trial) -> l
 
 
 def _name_of(space: Space) -> str:
-    return f"{space.driver.name} {space.base.version or ''}".strip()
+    return f"{shown_name(space.driver.name)} {space.base.version or ''}".strip()
 
 
 class _Search:

@@ -21,6 +21,7 @@ from seatrial.harness.output.rundir import RecordWriter, RunDirectory
 from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.judge.verdict import fault_counts, results, write_with_report
 from seatrial.history import AnyRecord, Json
+from seatrial.inputs.system_names import shown_name
 from seatrial.pytest_plugin.unawaited import NeverAwaited
 from seatrial.text.screen import COLUMNS, ROWS, clipped, rows_of
 
@@ -44,7 +45,7 @@ def leave_behind(
     wanted, executor, directory = running.wanted, running.executor, running.directory
     replay = wanted.replay(item.nodeid)
     version = executor.cluster.driver.program_version if executor else None
-    system = " ".join(filter(None, (wanted.system, version)))
+    system = " ".join(filter(None, (shown_name(wanted.system), version)))
     lines = [f"seed {wanted.seed}, {wanted.environment}, system {system}", f"replay with: {replay}"]
     judged = _verdict_of_test(failure, error, directory)
     causes = executor.cluster.node_checks.add_to_failed_test() if executor and failure else []

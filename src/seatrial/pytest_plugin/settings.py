@@ -24,7 +24,7 @@ from typing import Any
 import pytest
 
 from seatrial.harness.environments.registry import ENVIRONMENTS, LOCAL, NETNS, SIMULATED, Environment
-from seatrial.inputs.system_names import system_name
+from seatrial.inputs.system_names import shown_name, system_name
 from seatrial.pytest_plugin.options import ENVIRONMENT_NAMES, collisions
 
 USUAL = (SIMULATED.name, LOCAL.name)  # The environments of a test without the `environments` mark.
@@ -70,7 +70,7 @@ class ClusterRequest:
         """Return the shell command that reruns this test with the same seed."""
         words = ["pytest", f"--cluster-env={self.environment}", f"--cluster-seed={self.seed}"]
         if self.system_chosen:
-            words.append(f"--cluster-system={self.system}")
+            words.append(f"--cluster-system={shown_name(self.system)}")
         if self.mutant is not None:
             words.append(f"--cluster-mutant={self.mutant}")
         return shlex.join([*words, nodeid])
@@ -209,7 +209,7 @@ def _why_not(
         return f"{message}: {reason}" if reason else message
     demanded = asked.get("system")
     if demanded is not None and demanded != system:
-        return f"this test requires the system {demanded}, not {system}"
+        return f"this test requires the system {shown_name(demanded)}, not {shown_name(system)}"
     if environment.is_simulated and _is_secured(asked):
         return "simulated nodes do not support TLS or a users file; use --cluster-env=local"
     if environment.is_simulated and system != "own":

@@ -32,6 +32,7 @@ from seatrial.harness.scripted.faults import FaultLog, RecordedLinks
 from seatrial.harness.scripted.run_records import Records
 from seatrial.harness.trial.judge.expectations import Incarnation
 from seatrial.history import StatusSample
+from seatrial.inputs.system_names import shown_name
 from seatrial.scenario.environment import DAMAGES, EnvironmentName, EnvironmentOps
 from seatrial.scenario.messages import Direction, by_rule, on_links
 
@@ -346,7 +347,8 @@ class RecordedCluster(Cluster):
     ) -> AbstractAsyncContextManager[FilterFault]:
         if not self.driver.test_hooks:
             raise NotSupported(
-                f"{self.system} does not support message faults; they require the built-in server (system builtin)"
+                f"{shown_name(self.system)} does not support message faults; "
+                "they require the built-in server (system builtin)"
             )
         return self._inner.filtered(nodes, requests)
 

@@ -21,6 +21,7 @@ from seatrial.harness.drivers.etcd import EtcdDriver, download_wheel, find_binar
 from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.drivers.registry import BUILT_IN, DRIVERS, by_name, systems, unavailable
 from seatrial.harness.environments.local.nodes import command_of
+from seatrial.inputs.system_names import shown_name
 
 
 def place(tmp_path: Path, **listen: str) -> Node:
@@ -215,7 +216,7 @@ def test_etcds_members_become_node_numbers_once_they_have_answered(tmp_path: Pat
 def test_every_system_is_listed_with_a_line_of_its_own() -> None:
     listed = {entry.name: entry for entry in systems()}
     assert list(listed) == [
-        *sorted((*DRIVERS, *BUILT_IN)),
+        *sorted((*DRIVERS, *BUILT_IN), key=shown_name),
         "maelstrom:COMMAND",
         "FILE.toml",
         "FILE.yaml",

@@ -338,3 +338,32 @@ def test_a_cluster_of_25_nodes_can_be_partitioned(tmp_path):
         assert cut.bit and len(cut.links) == 2 * 12 * 13
 
     run(describe(tmp_path, HEAD, [sys.executable, "-I", "-S", "-c", listen]), scenario, nodes=25)
+
+
+SEALED = """
+after_start_command = ["sh", "-c", "cd {data_dir} && test -e ../initialized && rm sealed && echo >> unsealed"]
+form_command = ["sh", "-c", "touch {data_dir}/../initialized"]
+health.command = ["test", "-e", "{data_dir}/started"]
+"""
+SILENT = ["sh", "-c", "cd {data_dir} && touch sealed started && exec sleep 999"]  # It never listens on a port.
+
+
+@pytest.mark.slow
+def test_a_command_runs_once_after_each_start_and_a_health_command_decides_readiness(tmp_path):
+    async def scenario(cluster):
+        directory = cluster.data_directory(1)
+        assert (directory / "unsealed").read_text() == "\n"
+        await cluster.kill(1)
+        await cluster.start(1)
+        assert (directory / "unsealed").read_text() == "\n\n" and not (directory / "sealed").exists()
+
+    run(describe(tmp_path, HEAD + SEALED, SILENT), scenario, nodes=1)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("form", ["", 'form_command = ["true"]'])
+def test_a_command_that_keeps_failing_after_a_start_is_reported(tmp_path, form):
+    text = f'after_start_command = ["sh", "-c", "echo wrong key; false"]\nhealth.command = ["true"]\n{form}'
+    with pytest.raises(ClusterError, match="the step after its start fails: sh exited with status 1: wrong key"):
+        run(describe(tmp_path, f'{HEAD}start_timeout = "2s"\n{text}', SILENT), None, nodes=1)

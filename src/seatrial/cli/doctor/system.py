@@ -57,6 +57,7 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
+from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
 from seatrial.text.terminal import printable
 
@@ -121,7 +122,7 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
         report.add("logs", str(examined / "nodes"))
     else:
         shutil.rmtree(directory, ignore_errors=True)
-    summary = f"{trial.system} is {'not ready' if problems else 'ready'} for a trial"
+    summary = f"{shown_name(trial.system)} is {'not ready' if problems else 'ready'} for a trial"
     print(json_library.dumps({"ready": not problems, **report.entries}) if json else f"\n{summary}")
     return 2 if problems else 0
 

@@ -40,6 +40,7 @@ from seatrial.harness.cluster.status import (
 )
 from seatrial.harness.cluster.survival import Survival
 from seatrial.history import Assertion
+from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
 T = TypeVar("T")
@@ -136,7 +137,7 @@ class Cluster(NodeGroup):
             reason = "clients reach the nodes of this cluster directly (ClusterSpec.clients)"
             return None if self.has_links and self.links.has_clients else reason
         if need == "messages":
-            name = self.driver.name
+            name = shown_name(self.driver.name)
             how = "they require the built-in server (--system builtin) with the option test_hooks=true"
             return None if self.driver.test_hooks else f"{name} does not support message faults: {how}"
         return self.machines.unsupported_reason(need)

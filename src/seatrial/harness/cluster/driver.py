@@ -17,6 +17,7 @@ import msgspec
 
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.inputs import plugins
+from seatrial.inputs.system_names import shown_name
 
 # The optional operations of a driver, by the capability that they provide.
 OPERATIONS: Final = {
@@ -372,6 +373,12 @@ class Driver:
         for port in self.ports:
             await accepts(node.address(port))
 
+    async def after_start(self, node: Node) -> None:
+        """Prepare a node after each of its starts, for example by unsealing it. It is retried until it raises nothing.
+
+        The node counts as ready only then. Before `form` has succeeded, `ready` alone decides.
+        """
+
     async def form(self, nodes: Sequence[Node]) -> None:
         """Form the cluster, if that requires a command. Called once, when all nodes are ready."""
 
@@ -450,16 +457,20 @@ class Driver:
 def driver_lacks(driver: Driver, need: str) -> str | None:
     """Return why a system lacks a capability, or None. This examines neither the environment nor the host."""
     if need == "companions" and all(companion.start == "once" for companion in driver.companions.values()):
-        return f"{driver.name} has no companion service"
+        return f"{shown_name(driver.name)} has no companion service"
     if need == "failpoints":
-        return None if driver.failpoints else f"the driver of {driver.name} declares no failpoints ([failpoints])"
+        return (
+            None
+            if driver.failpoints
+            else f"the driver of {shown_name(driver.name)} declares no failpoints ([failpoints])"
+        )
     if need == "upgrades":
         how = "give --upgrade-from VERSION|PATH, or the option upgrade_from in pytest"
         return None if driver.older_build else f"there is no older build: {how}"
     if need == "maintenance":
-        return None if driver.maintenance else f"the driver of {driver.name} has no maintenance operation"
+        return None if driver.maintenance else f"the driver of {shown_name(driver.name)} has no maintenance operation"
     if missing := [name for name in OPERATIONS.get(need, ()) if not driver.implements(name)]:
-        return f"the driver of {driver.name} does not implement {' and '.join(missing)}"
+        return f"the driver of {shown_name(driver.name)} does not implement {' and '.join(missing)}"
     if driver.tells_leader or need not in ("leaders", "transfers", "membership"):
         return None
     return f"the driver of {driver.name} does not report its leader (the method `status`, or [status] in a TOML file)"

@@ -64,7 +64,7 @@ FLAGS = (
 
 
 class OwnDriver(Driver):
-    """The built-in Kafka-compatible server (the default). Its other name is builtin."""
+    """The built-in Kafka-compatible server (the default)."""
 
     name = "own"
     serves = "all"

@@ -26,7 +26,7 @@ from seatrial.harness.environments.containers.layers import BadImage
 from seatrial.inputs import plugins
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.inputs.system_names import system_name
+from seatrial.inputs.system_names import shown_name, system_name
 
 DRIVERS: Mapping[str, type[Driver]] = {"own": OwnDriver, "etcd": EtcdDriver}
 
@@ -235,7 +235,7 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         if version is not None:
             raise ValueError(f"a system from a file does not accept a version; set it in {system}")
         return TomlDriver(Path(system), options, is_companion=is_companion)
-    known = sorted((*DRIVERS, *BUILT_IN))
+    known = sorted(map(shown_name, (*DRIVERS, *BUILT_IN)))
     raise ValueError(unknown_name_message("system", system, known, more=", or FILE.toml or FILE.py:NAME for your own"))
 
 
@@ -275,7 +275,7 @@ def _built_in(name: str, *, fetch: bool = True) -> type[Driver]:
 
 def systems() -> tuple[SystemEntry, ...]:
     """Return the rows of `seatrial list systems`."""
-    entries = [_entry(name) for name in sorted((*DRIVERS, *BUILT_IN))]
+    entries = [_entry(name) for name in sorted((*DRIVERS, *BUILT_IN), key=shown_name)]
     compose = SystemEntry("FILE.yaml", _summary(ComposeDriver), None)
     own = SystemEntry("FILE.py:NAME", "Any other system, by a class that extends seatrial.api.Driver.", None)
     maelstrom = SystemEntry("maelstrom:COMMAND", _summary(MaelstromDriver), None)

@@ -12,6 +12,8 @@ starts_in_order = true                  # a new node waits up to 10 s until the 
                                         # the default with join_arguments, but shorter if node 1 is given its peers
 join_command = ["mystore-cli", "join", "{first_address}"]   # run for each of those nodes, once all are ready
 form_command = ["mystore-cli", "init", "{*peers}"]      # run once after that; {*peers} is one argument per node
+after_start_command = ["mystore-cli", "unseal", "{http_address}"]   # repeated after each start of a node until it
+                                        # exits with 0; at the first start, it may need the two commands above
 version_command = ["mystore", "--version"]
 install = "apt-get install mystore"     # shown if the program is missing; [packages] can install it instead
 links = "per_link"                      # each node gets its own list of peers; "per_destination": all get the same
@@ -239,7 +241,12 @@ class TomlDriver(Driver):
         yield from (f"[lists] {{{name}}} is already a placeholder" for name in system.lists if name in words)
         words |= dict.fromkeys(system.lists, "")
         texts: list[object] = [word for word in (*system.command, *system.first_command) if word not in ARGUMENT_SLOTS]
-        texts += [*system.bootstrap_arguments, *system.join_arguments, *system.join_command]
+        texts += [
+            *system.bootstrap_arguments,
+            *system.join_arguments,
+            *system.join_command,
+            *system.after_start_command,
+        ]
         texts += [*system.form_command, status.url, *status.command, *((health.url, *health.command) if health else ())]
         texts += [*system.environment.values(), *self._files.values(), *system.endpoints.values()]
         yield from problems_in(map(str, texts), words, later)
@@ -249,7 +256,11 @@ class TomlDriver(Driver):
 
     def implements(self, method: str) -> bool:
         system = self._system
-        given = {"status": system.status, "form": system.join_command or system.form_command}
+        given = {
+            "status": system.status,
+            "form": system.join_command or system.form_command,
+            "after_start": system.after_start_command,
+        }
         if method in Operations.__struct_fields__ or method in given:
             return bool((structs.asdict(system.operations) | given)[method])
         return super().implements(method)
@@ -319,16 +330,26 @@ class TomlDriver(Driver):
             for port in ["peer"] if "peer" in self.ports else self.ports:
                 await accepts(node.address(port))
         elif health.command:
-            if "peer" in self.ports:  # A node that does not listen yet is not merely waiting for others.
-                await accepts(node.address())
             try:
                 await self._perform(health.command, node)
             except NoAnswer as error:
-                raise NotReady(str(error)) from error
+                if await self._listens(node):  # A node that does not listen yet is not merely waiting for others.
+                    raise NotReady(str(error)) from error
+                raise
         else:
             response = await request("GET", url := fill(health.url, self._words.of_node(node)))
             if not 200 <= response.status_code < 300:
                 raise NotReady(f"HTTP status {response.status_code} from {url}")
+
+    async def _listens(self, node: Node) -> bool:
+        for port in self.ports:
+            with suppress(NoAnswer):
+                await accepts(node.address(port))
+                return True
+        return False
+
+    async def after_start(self, node: Node) -> None:
+        await self._perform(self._system.after_start_command, node)
 
     async def form(self, nodes: Sequence[Node]) -> None:
         for node in nodes[1:] if self._system.join_command else ():

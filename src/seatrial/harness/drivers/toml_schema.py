@@ -130,6 +130,7 @@ class SystemFile(Table, frozen=True):
     starts_in_order: Annotated[bool | None, Meta(description="true or false")] = None
     join_command: Command = ()
     form_command: Command = ()
+    after_start_command: Command = ()
     env: Annotated[Literal["netns"] | None, Meta(description='"netns"')] = None
     version_command: Command = ()
     links: Annotated[Literal["per_link", "per_destination"], Meta(description="per_link or per_destination")] = (

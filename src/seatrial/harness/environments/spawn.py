@@ -156,6 +156,7 @@ async def _boot(cluster: ProcessCluster) -> None:
         await cluster.unless_exited(cluster.start_all())
     if cluster.driver.implements("form"):
         await cluster.unless_exited(_formed(cluster))
+        await cluster.unless_exited(_prepared(cluster))
 
 
 async def _join_nodes(cluster: ProcessCluster) -> None:
@@ -241,6 +242,17 @@ async def _formed(cluster: ProcessCluster) -> None:
             if loop.time() >= deadline:
                 raise DeadlineExceeded("joined cluster", timeout, {0: str(error)}) from error
         await asyncio.sleep(0.1)
+
+
+async def _prepared(cluster: ProcessCluster) -> None:
+    """Wait until the driver's `after_start` has succeeded for each node of a new cluster. Raises DeadlineExceeded."""
+    loop = asyncio.get_running_loop()
+    timeout = cluster.driver.start_timeout or cluster.spec.start_timeout
+    deadline = loop.time() + timeout
+    while unprepared := cluster.unprepared_nodes():
+        if loop.time() >= deadline:
+            raise DeadlineExceeded("ready cluster", timeout, unprepared)
+        await asyncio.sleep(0.05)
 
 
 def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease) -> dict[int, Node]:

@@ -150,6 +150,8 @@ class Bench(ABC):
     def lay_out(self, node: int, state: State | None) -> None:
         """Replace a node's directory with the files after a crash, or remove it for a first boot."""
         directory = self.cluster.data_directory(node)
+        if self.cluster.driver.implements("form"):
+            self.cluster.is_formed = state is not None and state.set_up
         home_and_tmpdir = private_home.home_and_tmpdir(directory) if self._is_confined else ()
         for old in filter(Path.exists, (directory, *home_and_tmpdir)):
             shutil.rmtree(old)

@@ -14,6 +14,7 @@ from seatrial.harness.explore.records import OUTAGES, ExperimentResult, Harm, In
 from seatrial.harness.explore.registers import Registers
 from seatrial.harness.explore.reproducer import LOG, requests_of
 from seatrial.harness.explore.subject import Subject
+from seatrial.inputs.system_names import shown_name
 from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
@@ -31,7 +32,7 @@ def format_report(
     """Return the report as Markdown. `finding` is the finding's entry in the verdict."""
     options = ", ".join(f"{name}={value}" for name, value in subject.effective_options().items())
     setting = [
-        f"Program: {subject.driver().name} ({finding['version'] or 'version not reported'})",
+        f"Program: {shown_name(subject.driver().name)} ({finding['version'] or 'version not reported'})",
         *([f"Options: {options}"] if options else []),
         *([f"Nodes: {subject.nodes}; the fault is on node {outcome.node}"] if subject.nodes > 1 else []),
         f"Host: {platform.system()} {platform.release()}, {platform.machine()}",

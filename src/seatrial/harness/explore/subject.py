@@ -22,6 +22,7 @@ from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.user_client import Client
 from seatrial.harness.workloads.user_workload import require_methods
 from seatrial.inputs import plugins
+from seatrial.inputs.system_names import shown_name
 
 OPERATIONS = 60
 EXEC = "exec:"
@@ -123,7 +124,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
             setup = ["--setup", self.program.setup] if self.program.setup else []
             options = shlex.join([*setup, "--check", self.program.check])
             return f"seatrial explore {options} -- {self.program.command}"
-        words = ["seatrial", "explore", "--system", self.system]
+        words = ["seatrial", "explore", "--system", shown_name(self.system)]
         for flag, value in (("system-version", self.version), ("workload", self.workload), ("client", self.client)):
             words += [] if value is None else [f"--{flag}", value]
         for key, value in self.options:

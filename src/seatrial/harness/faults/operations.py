@@ -19,6 +19,7 @@ from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Node
 from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, choose_group, node_names, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
 OPERATION_S = 10.0
@@ -78,7 +79,9 @@ class Maintenance(Fault):
     def unavailable(self, cluster: Cluster) -> str | None:
         known = cluster.driver.maintenance
         if known and self.operation and self.operation not in known:
-            return unknown_name_message(f"maintenance operation of {cluster.driver.name}", self.operation, known)
+            return unknown_name_message(
+                f"maintenance operation of {shown_name(cluster.driver.name)}", self.operation, known
+            )
         return super().unavailable(cluster)
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:

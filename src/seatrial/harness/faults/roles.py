@@ -11,6 +11,7 @@ from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.status import agreed_leader, of_group
 from seatrial.harness.faults.targets import Role
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.system_names import shown_name
 
 TIMEOUT_S: Final = 5.0  # long enough for an election
 RETRY_S: Final = 0.1
@@ -19,7 +20,7 @@ RETRY_S: Final = 0.1
 def unknown_service(name: str, driver: Driver) -> str | None:
     """Return an error message unless the system has a service with this name."""
     if not driver.named_nodes:
-        return f"there is no service {name!r}, because {driver.name} is not a Compose project"
+        return f"there is no service {name!r}, because {shown_name(driver.name)} is not a Compose project"
     return None if name in driver.named_nodes else unknown_name_message("service", name, driver.named_nodes)
 
 

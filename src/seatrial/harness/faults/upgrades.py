@@ -11,6 +11,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Effect, Fault, node_names, start_again
 from seatrial.harness.faults.process import Terminate
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.system_names import shown_name
 
 
 class Upgrade(Fault):
@@ -28,7 +29,7 @@ class Upgrade(Fault):
 
     def unavailable(self, cluster: Cluster) -> str | None:
         if self.downgrade and not cluster.driver.allows_downgrade:
-            return f"the driver of {cluster.driver.name} does not allow a downgrade (allows_downgrade)"
+            return f"the driver of {shown_name(cluster.driver.name)} does not allow a downgrade (allows_downgrade)"
         return super().unavailable(cluster)
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:

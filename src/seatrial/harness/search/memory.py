@@ -19,6 +19,7 @@ from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.trials import Setup, Space
 from seatrial.harness.trial.settings.model import VALUE_SIZE_MAX, BadTrial, Trial
 from seatrial.inputs.structs import parse_struct_json
+from seatrial.inputs.system_names import shown_name
 
 MEMORY: Final = "learned.json"
 FORMAT: Final = 1
@@ -143,7 +144,9 @@ def load_memory(path: Path, space: Space) -> Memory:
         if memory.format > FORMAT:
             raise ValueError(f"it has format {memory.format}; upgrade Seatrial to read it")
         if memory.system != space.driver.name:
-            raise ValueError(f"it is from a search of {memory.system}, not of {space.driver.name}")
+            raise ValueError(
+                f"it is from a search of {shown_name(memory.system)}, not of {shown_name(space.driver.name)}"
+            )
         # The plan is not needed. Building it raises ValueError for a malformed round now, instead of mid-search.
         plan_of([kept.episode for kept in memory.rounds if kept.suits(space)])
     except OSError as error:

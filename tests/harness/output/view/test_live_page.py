@@ -100,7 +100,7 @@ def test_everything_is_undone_at_once_and_told(page: Any, control: httpx.Client)
         assert control.post("/faults", json={"fault": "pause", "target": node}).status_code == 201
     page.wait_for_function("document.querySelectorAll('.undo').length === 2")
     page.click("#heal")
-    healthy = "own: 3 of 3 nodes running, no active faults"
+    healthy = "builtin: 3 of 3 nodes running, no active faults"
     page.wait_for_function(f"document.querySelector('#summary').textContent === '{healthy}'")
     assert "healed: pause node 2" in page.inner_text("#events")
     assert "orders/0" in page.inner_text("#groups")

@@ -215,6 +215,7 @@ class ProcessCluster(Nodes, Cluster):
     async def form(self) -> None:
         """Make one attempt to join the started nodes into a cluster. Raises NoAnswer."""
         await ask(self._http, self.driver.form, self.places)
+        self.is_formed = True
 
     async def sent_messages(self) -> list[Message]:
         return [] if self.proxies is None else await self.proxies.sent_messages()

@@ -52,6 +52,7 @@ T = TypeVar("T")
 EXIT_POLL_S = 0.05
 READY_POLL_S = 0.02  # for three nodes; polling takes CPU time from the starting nodes
 READY_TIMEOUT_S = 1.0
+AFTER_START_RETRY_S = 0.2
 ANSWER_S = 120.0  # A generous limit, because callers set their own timeouts.
 SIGNAL_POLL_S = 0.001
 SIGNAL_TIMEOUT_S = 5.0
@@ -97,6 +98,8 @@ class _Node:
     last_command: tuple[Command, Container | None] | None = None
     starting: bool = False
     overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
+    after_start: asyncio.Future[None] | None = None  # It repeats the driver's `after_start` for this incarnation.
+    unprepared: str = ""  # Why that call has not succeeded yet.
     incarnation: int = 0
     assertion_file: Path = Path()
     stop_signal: signal.Signals = signal.SIGTERM
@@ -115,6 +118,8 @@ class Nodes(NodeGroup):
         # The nodes and proxies that exited without being asked to, oldest first.
         self.unexpected_exits: list[NodeExited] = []
         self.assertion_files: list[Path] = []  # One for each start of a process.
+        self.is_formed = not driver.implements("form")
+        self._after_starts: set[asyncio.Future[None]] = set()
         self.processes = Processes(self._process_ended)
         self.spawn_tree: Callable[..., NodeTree] = spawn_tree  # An exploration replaces it with a fork server.
         self.configuration = ConfigurationFiles()
@@ -141,6 +146,7 @@ class Nodes(NodeGroup):
         try:
             await self.processes.close()
         finally:
+            await cancellation.cancel_and_wait(list(self._after_starts))
             await self._http.aclose()
             await self._ready_http.aclose()
 
@@ -148,6 +154,8 @@ class Nodes(NodeGroup):
         this = next((this for this in self._nodes.values() if this.process is process), None)
         if this is not None:
             assertion_files.discard_if_empty(this.assertion_file)
+            if this.after_start is not None:
+                this.after_start.cancel()
             self._went_down(this.place.id)
         if process.end_requested:
             return
@@ -314,9 +322,34 @@ class Nodes(NodeGroup):
         this.process = process
         this.incarnation += 1
         this.starting, this.overdue = True, None
+        timeout = timeout or self.driver.start_timeout or self._start_timeout
+        self._begin_after_start(this, timeout)
         await self._spawned(node, [process.pid, process.child])
-        await self._until_ready(this, process, timeout or self.driver.start_timeout or self._start_timeout)
+        await self._until_ready(this, process, timeout)
         this.starting = False
+
+    def _begin_after_start(self, this: _Node, timeout: float) -> None:
+        """Repeat the driver's `after_start` in the background, since it may have to wait for a fault to end."""
+        driver = self._build_of(this.place.id)
+
+        async def repeat() -> None:
+            while this.unprepared:
+                try:
+                    await one_try(ask(self._http, driver.after_start, this.place), "after_start", timeout)
+                    this.unprepared = ""
+                except NoAnswer as error:
+                    this.unprepared = f"the step after its start fails: {error}"
+                    await asyncio.sleep(AFTER_START_RETRY_S)
+
+        this.unprepared = "the step after its start has not finished" if driver.implements("after_start") else ""
+        if this.unprepared:
+            this.after_start = asyncio.ensure_future(repeat())
+            self._after_starts.add(this.after_start)
+            this.after_start.add_done_callback(self._after_starts.discard)
+
+    def unprepared_nodes(self) -> dict[int, str]:
+        """Return the running nodes for which the driver's `after_start` has not succeeded, each with the reason."""
+        return {node: self._nodes[node].unprepared for node in self.running() if self._nodes[node].unprepared}
 
     def host_names(self, viewer: int) -> list[tuple[str, str]]:
         """Return the names that the container of the node `viewer` can resolve, each with its address."""
@@ -376,6 +409,8 @@ class Nodes(NodeGroup):
         if missing := process.watch_critical(self.driver.critical_processes):
             names = ", ".join(sorted({member.name for member in process.members()}))
             raise NoAnswer(f"the critical process {missing[0]!r} is not running; the node's processes are: {names}")
+        if this.unprepared and self.is_formed:
+            raise NotReady(this.unprepared)
 
     async def _until_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:
         loop = asyncio.get_running_loop()
@@ -391,9 +426,8 @@ class Nodes(NodeGroup):
                 if loop.time() >= deadline:
                     node = this.place.id
                     tail = "".join(f"\n  | {line}" for line in process.log_tail().splitlines())
-                    late = StartTimedOut(
-                        f"response from node {node} after its start", timeout, {node: f"{error}{tail}"}
-                    )
+                    reasons = "; ".join(dict.fromkeys(filter(None, (str(error), this.unprepared))))
+                    late = StartTimedOut(f"response from node {node} after its start", timeout, {node: reasons + tail})
                     this.overdue = str(late)
                     raise late from error
             await asyncio.sleep(READY_POLL_S * max(1, len(self.nodes) // 3))
@@ -473,6 +507,8 @@ class Nodes(NodeGroup):
         """Describe the process, with the end of its log if it exited unexpectedly."""
         process = self._node(node).process
         seen = self.node_state(node).describe()
+        if unprepared := self.unprepared_nodes().get(node):
+            return f"{seen}; {unprepared}"
         if process is None or process.alive or process.end_requested:
             return seen
         return f"{seen}; the end of its log:\n{process.log_tail()}"

@@ -61,6 +61,7 @@ from seatrial.harness.output.report.timeline import (
 from seatrial.harness.output.report.windows import Window, by_event, sources_of, window_of
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.history import Json, OpType
+from seatrial.inputs.system_names import shown_name
 
 CHART_HEIGHT = 150.0
 LATENCY_HEIGHT = 70.0
@@ -118,7 +119,8 @@ def _environment() -> jinja2.Environment:
 
 def render_exploration(verdict: Mapping[str, Json]) -> str:
     """Return the page for a verdict of `seatrial explore`."""
-    return _environment().get_template("exploration.html.j2").render(verdict=verdict, css=_static("report.css"))
+    template = _environment().get_template("exploration.html.j2")
+    return template.render(verdict=verdict, system=shown_name(str(verdict["system"])), css=_static("report.css"))
 
 
 def render_search(system: str, result: Mapping[str, Json], root: Path) -> str:

@@ -17,6 +17,7 @@ from pathlib import Path
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.table import BadTrial
+from seatrial.inputs.system_names import shown_name
 
 # What runs write besides the files that `RunDirectory` names.
 OTHER_RUN_FILES = (
@@ -29,7 +30,7 @@ REPEATED_RUN = re.compile(r"seed-\d+")
 def fresh_directory(trial: Trial) -> Path:
     """Return the run directory to use without --out."""
     stamp = datetime.now().strftime("%Y%m%d-%H%M%S")
-    system = re.sub(r"[^\w.-]+", "-", Path(trial.system).name)  # the system may be a file path
+    system = re.sub(r"[^\w.-]+", "-", Path(shown_name(trial.system)).name)  # the system may be a file path
     return Path("runs") / f"{stamp}-{system}-{trial.seed}"
 
 

@@ -246,10 +246,14 @@ function application(judged) {
   ].filter(Boolean);
 }
 
+function systemName(snapshot) {
+  return snapshot.system === "own" ? "builtin" : snapshot.system;
+}
+
 function summary(snapshot) {
   const running = snapshot.nodes.filter((one) => one.state === "running").length;
   const hurt = snapshot.faults.length ? count(snapshot.faults.length, "active fault") : "no active faults";
-  return `${snapshot.system}: ${running} of ${count(snapshot.nodes.length, "node")} running, ${hurt}${snapshot.verdict ? `. The run was ${snapshot.verdict}: ${snapshot.sentence}` : ""}`;
+  return `${systemName(snapshot)}: ${running} of ${count(snapshot.nodes.length, "node")} running, ${hurt}${snapshot.verdict ? `. The run was ${snapshot.verdict}: ${snapshot.sentence}` : ""}`;
 }
 
 async function show() {
@@ -265,7 +269,7 @@ async function show() {
   if (!last && snapshot.verdict && snapshot.rates.faults.length) at = (snapshot.rates.faults[0][0] + snapshot.rates.faults[0][1]) / 2; // start in the middle of the first fault
   last = snapshot;
   if (snapshot.nodes.length === 0) {
-    $("summary").textContent = `${snapshot.system}: the cluster is starting …`;
+    $("summary").textContent = `${systemName(snapshot)}: the cluster is starting …`;
     return;
   }
   $("summary").textContent = summary(snapshot);
