@@ -65,9 +65,9 @@ def test_a_planted_bug_is_reported_once_at_its_site(explore, bug):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("mode", ["power", "EIO+power"])
-def test_a_file_that_is_unsynced_until_the_first_snapshot_is_blamed_and_a_failed_sync_is_not(explore, mode):
-    verdict = explore("--system", f"{PLANTED}:Store", "--option", "bug=first-snapshot-not-synced", "--faults", mode)
+@pytest.mark.parametrize(("bug", "mode"), [("first-snapshot-not-synced", "power"), ("rename-before-sync", "EIO+power")])
+def test_an_unsynced_file_is_blamed_even_if_a_snapshot_replaces_it_or_a_sync_fails(explore, bug, mode):
+    verdict = explore("--system", f"{PLANTED}:Store", "--option", f"bug={bug}", "--faults", mode)
     (finding,) = verdict["findings"]
     assert (finding["mode"], finding["title"]) == ("power", "`snapshot.new` is not synced before it becomes `snapshot`")
 
