@@ -81,6 +81,9 @@ class FaultEvent:
     held_node: int | None = None
     held_call: str | None = None
     held_site: str | None = None
+    struck: Mapping[str, Json] | None = (
+        None  # for a storm's fault: its cue and its step, from which a script repeats it
+    )
 
     def __post_init__(self) -> None:
         """Fill in the fields that an event from an earlier release lacks.

@@ -36,7 +36,7 @@ from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.plan import PlannedFault
-from seatrial.harness.faults.storm import Aim, Reaction
+from seatrial.harness.faults.storm import Aim, Reaction, Step
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.output import rundir
@@ -84,7 +84,10 @@ VERDICT_KEYS = {
     "versions": "The versions of Seatrial, Python, the host and the system, as its program reports it.",
     "program": "The path of the system's program, if it is known.",
     "checkers": "Each checker's [verdict](python-api.md#verdict), with its anomalies.",
-    "assumptions": "The problems with the run itself, such as a fault that had no effect.",
+    "problems": "The first occurrence of each [signature](../guides/search-and-ci.md#read-a-finding), even if it "
+    "does not affect `validity`.",
+    "doubts": "The reasons why the run is not a pass, such as a fault that had no effect.",
+    "not_tested": "The things that the run omitted.",
     "faults": "The number of faults of each kind that were injected (`injected`) and that took effect (`bit`).",
     "stats": "The number of operations with each outcome.",
     "report": "The path of the HTML report.",
@@ -407,6 +410,9 @@ def files() -> Iterator[str]:
     yield fields_block(Reaction)
     yield inspect.getdoc(Aim) or ""
     yield fields_block(Aim)
+    yield "### Step"
+    yield markdown(inspect.getdoc(Step) or "")
+    yield fields_block(Step)
     yield "## Run directory"
     yield f"```text\n{after_first_paragraph(rundir)}\n```"
     yield "### `verdict.json`"

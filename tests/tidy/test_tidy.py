@@ -94,9 +94,10 @@ MAY_IMPORT = {
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
     "harness.environments.simulated harness.drivers harness.workloads checkers sim",
     "harness.trial.runners.repeat": "harness checkers",
+    "harness.trial.runners.benches": "harness checkers",
     "harness.trial.runners.dispatch": "harness.trial harness.environments.exact.trial "
     "harness.environments.simulated.trial harness.output.report harness.output.rundir",
-    "harness.trial.runners.shrink": "harness checkers",
+    "harness.trial.runners.shrink_command": "harness checkers",
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
     "harness.workloads.program": "harness.cluster.node",
 }

@@ -20,6 +20,7 @@ from seatrial.cli.options.info import catalogue, docs, examples, schema
 from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check, debug, report, view
 from seatrial.cli.options.search import search
 from seatrial.cli.options.server import members, serve, sim
+from seatrial.cli.options.verify import verify
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options, words
 from seatrial.inputs.argparse_errors import print_repetition
@@ -28,7 +29,7 @@ from seatrial.inputs.system_names import BUILTIN, shown_name, system_name
 
 # The headings of `seatrial --help`.
 COMMAND_SECTIONS = {
-    "Find bugs": "doctor run search debug explore check",
+    "Find bugs": "doctor run search debug verify explore check",
     "Tools": "up proxy view report list zoo docs examples schema",
     "The built-in server": "serve members sim",
 }
@@ -91,7 +92,7 @@ class CommandGroup(click.Group):
 def command_line() -> click.Group:
     """Return the group of all commands, for `main` and for the generated reference."""
     # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
-    plain = (doctor, search, debug, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
+    plain = (doctor, search, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
     command = partial(command_of, rejection=BadTrial)
     commands = [command(function) for function in (*plain, serve, members, sim)]
     commands += [command(run, sections=RUN_SECTIONS), command(catalogue, "list")]
@@ -292,7 +293,7 @@ def _one_or_many(
 
 
 def _shrinker(json: bool) -> Any:
-    from seatrial.harness.trial.runners.shrink import shrink_run
+    from seatrial.harness.trial.runners.shrink_command import shrink_run
 
     return partial(shrink_run, out=sys.stderr if json else sys.stdout)
 

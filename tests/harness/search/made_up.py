@@ -11,6 +11,7 @@ from seatrial.harness.search.findings import Examination, failure_of
 from seatrial.harness.search.log_lines import LogLine
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.verification import Verification
 from seatrial.history import FaultEvent
 
 BASE = Trial(workloads=("kv",), environment="exact")
@@ -72,9 +73,11 @@ def finished(*failures, faults=None, doubt="", documented="", omitted=(), direct
     return Finished(summary, cpu_s, Examination(failures=list(failures), **examined))
 
 
-def searched(*runs, stored=(), kinds=("kill",), required=()):
+def searched(*runs, stored=(), kinds=("kill",), required=(), passes=3):
     """Return a campaign with one trial for each run."""
-    campaign = Campaign(kinds=kinds, required=required, findings=FindingSet(stored), retried=list(stored))
+    campaign = Campaign(kinds=kinds, required=required, findings=FindingSet(stored))
+    for entry in stored:
+        campaign.add_verification(entry, Verification(before=entry.reproduction, variations_needed=0, passes=passes))
     for seed, run in enumerate(runs):
         rounds = [episode for one in run.examination.failures[:1] for episode in one.rounds]
         plan = [fault.to_data() for number, episode in enumerate(rounds) for fault in episode.planned(number, 0)]

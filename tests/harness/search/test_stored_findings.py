@@ -7,6 +7,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.search.stored_findings import Cause, Cover, StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_summary
 from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
 
 
 def test_a_stored_finding_is_accepted_seen_again_or_no_longer_seen(tmp_path, monkeypatch):
@@ -27,8 +28,19 @@ def test_a_stored_finding_is_accepted_seen_again_or_no_longer_seen(tmp_path, mon
     assert (result["validity"], result["no_longer_seen"]) == ("INVALID", ["replica-divergence after kill"])
     assert "not seen replica-divergence after kill" in format_summary("store", result)
     assert [one.accepted for one in campaign.to_store(BASE)] == ["later", ""]
-    sites = [{fault["when"]["site"] for fault in trial.plan} for trial in stored[0].trials(BASE)]
-    assert sites == [{"file:00000000"}, {"file"}, {"file"}]
+    assert stored[0].trial_for(BASE).plan[0]["when"] == {"site": "file:00000000"}
+
+
+@pytest.mark.parametrize(("passes", "label", "is_skipped"), [(8, "fixed   ", False), (7, "not seen", True)])
+def test_only_an_entry_that_is_shown_to_be_fixed_is_a_pass(passes, label, is_skipped, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    campaign = searched(finished(failure("kill")))
+    for finding in campaign.findings:
+        finding.reproduction = Reproduction(5, 5)
+    (tmp_path / "findings.toml").write_text(encode_findings(campaign.to_store(BASE)))
+    result = searched(finished(), stored=load_findings(tmp_path / "findings.toml", BASE), passes=passes).to_data()
+    assert (result["validity"], b"<skipped" in format_junit(result)) == ("VALID", is_skipped)
+    assert f"{label} replica-divergence after kill" in format_summary("store", result)
 
 
 TEN_WORDS = "panic the log of the group has no entry after"

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -50,8 +48,8 @@ def search(
 ) -> int:
     """Search for bugs without a plan.
 
-    Each round sends a few requests, injects faults and checks the replicas. Findings are shrunk, grouped by cause and
-    stored as trials. The exit status is 1 if there is a finding that is not accepted.
+    Each episode sends a few requests, injects faults and checks the replicas. Each finding is shrunk to a short script
+    and stored. The exit status is 1 if there is a finding that is not accepted.
 
     Example:
 
@@ -61,15 +59,14 @@ def search(
     changes = parse_options(locals()) | {"options": dict(map(key_and_value, option or ()))}
     from seatrial.cli.search_command import search_command
     from seatrial.harness.search.trials import Space
+    from seatrial.harness.trial.runners.benches import jobs_for
     from seatrial.harness.trial.runners.repeat import Repeats
 
     if budget is None and repeat is None:
         budget = "10m"
     budget_s = None if budget is None else parse_duration(budget)
-    repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=1 if jobs is None else jobs, on=on)
     space = Space.of(changes, system_binary, upgrade_from)
-    if jobs is None and space.base.runs_in.has_engine:  # In virtual time, trials cannot disturb each other.
-        repeats = replace(repeats, jobs=len(os.sched_getaffinity(0)))
+    repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs_for(space.base, jobs), on=on)
     return search_command(
         space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov, resume=resume
     )

@@ -16,7 +16,7 @@ from seatrial.harness.environments.local.persistence import NAMES, SYNCS, Entry,
 
 
 class _Condition(NamedTuple):
-    """What a crash would find in one kind of file."""
+    """The state in which a crash would find one kind of file."""
 
     kind: str
     has_synced_data: bool

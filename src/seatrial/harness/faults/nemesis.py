@@ -20,6 +20,8 @@ from functools import partial
 from itertools import count
 from typing import Any
 
+import msgspec
+
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
@@ -537,6 +539,8 @@ class _Nemesis:
         return evidence
 
     def _event(self, type: str, turn: _Turn, **fields: Any) -> None:
+        if turn.strike is not None and type == "inject":
+            fields["struck"] = msgspec.to_builtins(turn.strike.record)
         if turn.hold is not None:
             fields |= {"held_node": turn.hold.node, "held_call": turn.hold.call, "held_site": turn.hold.site}
         self._emit(

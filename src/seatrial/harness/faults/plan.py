@@ -103,7 +103,7 @@ class PlannedFault:
         fault = self.build()
         if not isinstance(fault, Storm):
             return [fault]
-        return [build_fault(reaction.kind, reaction.settings) for reaction in fault.reactions]
+        return [build_fault(reaction.kind, reaction.settings) for reaction in fault.rules]
 
     def has(self, trait: Trait) -> bool:
         return trait in by_name(self.kind).traits
@@ -113,7 +113,8 @@ class PlannedFault:
         """The kind of the fault, or for a storm those of the faults that it may inject."""
         if by_name(self.kind) is not Storm:
             return (self.kind,)
-        return tuple(dict.fromkeys(reaction["kind"] for reaction in self.settings.get("reactions", ())))
+        rules = (*self.settings.get("reactions", ()), *self.settings.get("script", ()))
+        return tuple(dict.fromkeys(reaction["kind"] for reaction in rules))
 
     @property
     def triggers(self) -> tuple[Trigger, ...]:
@@ -162,7 +163,7 @@ def build_fault(kind: str, settings: Mapping[str, Any]) -> Fault:
         built = msgspec.convert(dict(settings), fault)
     except msgspec.ValidationError as error:
         raise ValueError(f"{kind}: {error}") from error
-    for reaction in built.reactions if isinstance(built, Storm) else ():
+    for reaction in built.rules if isinstance(built, Storm) else ():
         if not build_fault(reaction.kind, reaction.settings).storm_weight:
             raise ValueError(f"{kind}: {reaction.kind} cannot be part of a storm, because it must not overlap")
     return built

@@ -18,6 +18,7 @@ from seatrial.harness.faults.base import Delay, Fault, Period
 from seatrial.harness.faults.targets import Target
 
 REACTIONS_MAX = 32
+STEPS_MAX = 1000
 
 
 class Aim(StrEnum):
@@ -32,6 +33,7 @@ class Aim(StrEnum):
     MINORITY = "minority"  # the leader, and as many random nodes as leave a majority of others
     ONE = "one"
     ALL = "all"
+    PREVIOUS = "previous"  # the nodes that the storm's previous fault hit
 
 
 class Reaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -58,6 +60,49 @@ class Reaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             raise ValueError("a reaction to the clock requires a delay_ms of at least 1")
 
 
+class Step(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One fault of a storm's script. It follows the cue `on`, or shares the previous step's cue if that is omitted.
+
+    Attributes:
+        what: The sort of cue, such as a log line with * for its numbers. If it is empty, any cue of the kind counts.
+        wait_ms: The earliest and the latest time of the cue, from the previous step's cue or the start of the storm.
+            At the latest time, the step goes ahead without one.
+        delay_ms: The time from the cue to the fault.
+    """
+
+    on: CueKind | None = None
+    what: str = ""
+    wait_ms: tuple[Delay, Delay] = (0, 0)
+    delay_ms: Delay = 0
+    kind: str
+    aim: Aim
+    settings: dict[str, Any] = {}
+    duration_ms: Delay
+
+    def to_data(self) -> dict[str, Any]:
+        """Return the step as plain data for JSON or TOML, with its times rounded to microseconds."""
+        earliest_ms, latest_ms = (round(time_ms, 3) for time_ms in self.wait_ms)
+        rounded = {"delay_ms": round(self.delay_ms, 3), "duration_ms": round(self.duration_ms, 3)}
+        step = msgspec.structs.replace(self, wait_ms=(earliest_ms, latest_ms), **rounded)
+        data: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(step))
+        if not latest_ms:
+            data.pop("wait_ms", None)
+        return data
+
+
+class Struck(msgspec.Struct, frozen=True, kw_only=True):
+    """The record of a storm's fault, from which a script can repeat it.
+
+    Attributes:
+        cue_ms: The time of its cue, from the start of the storm.
+        previous_cue_ms: That of the last cue of the same sort before it, or 0.
+    """
+
+    step: Step
+    cue_ms: float
+    previous_cue_ms: float = 0
+
+
 class Storm(Fault):
     """Inject overlapping faults in reaction to the cluster's events, for as long as writes keep succeeding.
 
@@ -66,9 +111,12 @@ class Storm(Fault):
     Unless `standstill` is None, they also end after half the patience without an election or a write. If the pause
     brings no write either, all faults end, and later the storm itself. `load` scales the clients' request rate. No
     process is stopped while restarts have taken more than `restart_share` of the storm's time.
+
+    A storm with a `script` injects those faults in order, never pauses, and ends soon after the last.
     """
 
     reactions: Annotated[tuple[Reaction, ...], msgspec.Meta(max_length=REACTIONS_MAX)] = ()
+    script: Annotated[tuple[Step, ...], msgspec.Meta(max_length=STEPS_MAX)] = ()
     failover_ms: Period = 1000
     patience: Annotated[float, msgspec.Meta(gt=0)] = 3
     standstill: Annotated[float, msgspec.Meta(ge=0)] | None = None
@@ -78,6 +126,11 @@ class Storm(Fault):
     traits: ClassVar[Collection[Trait]] = (Trait.NEEDS_LOAD,)
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
     takes_out: ClassVar[bool] = False
+
+    @property
+    def rules(self) -> tuple[Reaction | Step, ...]:
+        """The reactions and the steps, each of which names a cue and a fault."""
+        return (*self.reactions, *self.script)
 
     def unavailable(self, cluster: Cluster) -> str | None:
         return "a storm is an episode of a plan, and cannot be injected as a single fault"

@@ -25,7 +25,8 @@ from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Effect, Fault, log_uniform
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.storm import Aim, Reaction, Storm
+from seatrial.harness.faults.storm import Aim, Reaction, Step, Storm, Struck
+from seatrial.harness.faults.storm_script import ScriptFollower
 from seatrial.harness.faults.targets import budget_of
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
@@ -39,6 +40,7 @@ STALL_CHECK_FAILOVERS: Final = 0.2
 ESCALATION: Final = 1.5  # If an outage was ended before it caused an election, the next may last this much longer.
 RELIEF_FAILOVERS: Final = 1.5  # If a pause has brought no write for this long, all faults end, including the slowdowns.
 DEAD_FAILOVERS: Final = 3.0  # If no write follows for this long either, the storm ends.
+SCRIPT_TAIL_FAILOVERS: Final = 0.5  # A script ends this long after its last step, once its outages are over.
 # A rule may start this many faults at once, and regains one in each `REFILL_FAILOVERS`.
 # Otherwise its own faults could feed it.
 BURST: Final = 3
@@ -53,6 +55,7 @@ class Strike:
     fault: Fault
     nodes: tuple[int, ...]
     cause: str  # the cue that it follows, as a sentence, or ""
+    record: Struck
     has_begun: bool = False
     ended_at: float = math.inf
     over: asyncio.Event = field(default_factory=asyncio.Event)
@@ -60,6 +63,15 @@ class Strike:
     def end(self) -> None:
         self.ended_at = min(self.ended_at, asyncio.get_running_loop().time())
         self.over.set()
+
+
+@dataclass(frozen=True, slots=True)
+class _Occurrence:
+    """A cue, its time, and the time of the previous cue of the same sort."""
+
+    cue: Cue
+    at: float
+    previous_at: float = -math.inf
 
 
 @dataclass(slots=True)
@@ -122,18 +134,24 @@ class StormRunner:
         self._stall_failovers = STALL_SHARE * storm.patience
         self._has_relieved_stall = False  # since the last election or commit
         self._is_dead = asyncio.Event()
+        self._is_script_over = asyncio.Event()
         self._progressed_at = self._loop.time()  # the time of the last election or commit
         self._healed_at = -math.inf
         self._is_over = False
         self._last_error = ""
         self._active: list[Strike] = []
         self._tasks: list[asyncio.Task[None]] = []
+        self._rng = rng.child("script")
+        self._script = ScriptFollower(storm.script, self._take_step)
+        self._last_cues: dict[tuple[CueKind, str], float] = {}  # the time of the last cue of each sort
+        self._last_strike: Strike | None = None
 
     async def run(self, until_end: Callable[[], Awaitable[object]]) -> None:
         """React to cues until `until_end` returns or the cluster is dead, and then undo all faults."""
         try:
             async with self._cluster.watching_nodes(SILENCE_FAILOVERS * self._failover_s):
                 with self._cluster.cues.listening(self._on_cue):
+                    self._script.begin()
                     self._on_cue(Cue(CueKind.START))
                     for rule in self._rules:
                         if rule.reaction.on is CueKind.CLOCK:
@@ -142,12 +160,14 @@ class StormRunner:
                     await self._until_dead_or(until_end)
         finally:
             self._is_over = True
+            self._script.cancel()
             for strike in self._active:
                 strike.end()
             await asyncio.gather(*self._tasks)
 
     async def _until_dead_or(self, until_end: Callable[[], Awaitable[object]]) -> None:
-        waits = [asyncio.ensure_future(until_end()), asyncio.ensure_future(self._is_dead.wait())]
+        ends = self._is_dead, self._is_script_over
+        waits = [asyncio.ensure_future(until_end()), *(asyncio.ensure_future(end.wait()) for end in ends)]
         try:
             done, _ = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
             for wait in done:
@@ -174,7 +194,7 @@ class StormRunner:
         if self._is_over:
             return
         if rule.rng.chance(rule.reaction.chance):
-            self._strike(rule, Cue(CueKind.CLOCK))
+            self._strike(rule, _Occurrence(Cue(CueKind.CLOCK), self._loop.time()))
         self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._tick, rule)
 
     def _on_cue(self, cue: Cue) -> None:
@@ -191,9 +211,13 @@ class StormRunner:
             since_s, self._committed_at = now - self._committed_at, now
             if since_s < SILENCE_FAILOVERS * self._failover_s:
                 return
+        self._script.on_cue(cue)
+        occurrence = _Occurrence(cue, now, self._last_cues.get((cue.kind, cue.what), -math.inf))
+        self._last_cues[cue.kind, cue.what] = now
         for rule in self._rules:
             if rule.matches(cue) and rule.rng.chance(rule.reaction.chance):
-                self._loop.call_later(log_uniform(rule.reaction.delay_ms, rule.rng) / 1000, self._strike, rule, cue)
+                delay_s = log_uniform(rule.reaction.delay_ms, rule.rng) / 1000
+                self._loop.call_later(delay_s, self._strike, rule, occurrence)
 
     def _on_progress(self, cue: Cue) -> None:
         """Note an election or a commit. If the old leader resumes after a stall, its outage was too short."""
@@ -242,25 +266,72 @@ class StormRunner:
         """Return the active outages that have not been told to end, the oldest first."""
         return [strike for strike in self._active if strike.fault.takes_out and not strike.over.is_set()]
 
-    def _strike(self, rule: _Rule, cue: Cue) -> None:
+    def _strike(self, rule: _Rule, occurrence: _Occurrence) -> None:
         """Start a rule's fault, unless the storm is paused, the rule is rate-limited or the fault is not allowed."""
         now, refill_s = self._loop.time(), REFILL_FAILOVERS * self._failover_s
         if self._is_over or self._is_paused() or not rule.has_token(now, refill_s):
             return
-        nodes, settings = self._choose_targets(rule.reaction, cue, rule.rng)
+        nodes, settings = self._choose_targets(rule.reaction, occurrence.cue, rule.rng)
         fault = build_fault(rule.reaction.kind, settings)
-        if not self._can_inject(fault, nodes) or self._is_too_costly(fault):
+        if self._is_allowed(fault, nodes, occurrence.cue) and not self._is_too_costly(fault):
+            rule.use_token(now, refill_s)
+            duration_ms = log_uniform(rule.reaction.duration_ms, rule.rng)
+            self._start(self._strike_of(rule.reaction, occurrence, fault, nodes, duration_ms), duration_ms / 1000)
+
+    def _take_step(self, step: Step, cue: Cue, cue_at: float) -> None:
+        """Start the fault of a script's step, unless it is not allowed."""
+        if self._is_over:
             return
-        if self._reason_to_spare_majority and not self._is_safe_for_majority(fault, nodes, cue):
-            return
-        rule.use_token(now, refill_s)
-        cause = cue.sentence if cue.node else ""
-        strike = Strike(kind=rule.reaction.kind, fault=fault, nodes=nodes, cause=cause)
-        self._start(strike, duration_s=log_uniform(rule.reaction.duration_ms, rule.rng) / 1000)
+        nodes, settings = self._choose_targets(step, cue, self._rng)
+        fault = build_fault(step.kind, settings)
+        if self._is_allowed(fault, nodes, cue):
+            # A step that does not take the first cue has to keep its distance in any smaller script too.
+            occurrence = _Occurrence(cue, cue_at, previous_at=cue_at if step.wait_ms[0] else -math.inf)
+            self._start(self._strike_of(step, occurrence, fault, nodes, step.duration_ms), step.duration_ms / 1000)
+        if self._script.is_finished and not self._storm.reactions:
+            self._loop.call_later(SCRIPT_TAIL_FAILOVERS * self._failover_s, self._end_script)
+
+    def _end_script(self) -> None:
+        if not self._outages():
+            self._is_script_over.set()
+        elif not self._is_over:
+            self._loop.call_later(STALL_CHECK_FAILOVERS * self._failover_s, self._end_script)
+
+    def _is_allowed(self, fault: Fault, nodes: tuple[int, ...], cue: Cue) -> bool:
+        if not self._can_inject(fault, nodes):
+            return False
+        return not self._reason_to_spare_majority or self._is_safe_for_majority(fault, nodes, cue)
+
+    def _strike_of(
+        self, rule: Reaction | Step, occurrence: _Occurrence, fault: Fault, nodes: tuple[int, ...], duration_ms: float
+    ) -> Strike:
+        """Return a fault that begins now, with the step by which a script would repeat it."""
+        cue = occurrence.cue
+        step = Step(
+            on=CueKind.LOG if cue.kind is CueKind.RARE_LOG else cue.kind,
+            what=cue.what if cue.kind in (CueKind.LOG, CueKind.RARE_LOG, CueKind.RECOVERY) else "",
+            delay_ms=(self._loop.time() - occurrence.at) * 1000,
+            kind=rule.kind,
+            aim=self._role_of(nodes, cue) if rule.aim in (Aim.ONE, Aim.OTHER, Aim.PREVIOUS) else rule.aim,
+            settings=rule.settings,
+            duration_ms=duration_ms,
+        )
+        cue_ms, previous_ms = ((at - self._began_at) * 1000 for at in (occurrence.at, occurrence.previous_at))
+        record = Struck(step=step, cue_ms=cue_ms, previous_cue_ms=max(0, previous_ms))
+        return Strike(kind=rule.kind, fault=fault, nodes=nodes, cause=cue.sentence if cue.node else "", record=record)
+
+    def _role_of(self, nodes: tuple[int, ...], cue: Cue) -> Aim:
+        """Return the most specific aim that can select these nodes."""
+        if len(nodes) > 1:
+            return Aim.PREVIOUS
+        if nodes == (self._cluster.cues.leader,):
+            return Aim.LEADER
+        return Aim.NODE if nodes == (cue.node,) else Aim.OTHER
 
     def _start(self, strike: Strike, duration_s: float) -> None:
         """Inject a fault in the background and schedule its end. For an outage, also schedule a majority check."""
         self._active.append(strike)
+        self._last_strike = strike
         self._loop.call_later(duration_s, strike.end)
         self._tasks.append(asyncio.ensure_future(self._execute(strike)))
         failovers_without_majority_max = self._storm.standstill
@@ -285,7 +356,7 @@ class StormRunner:
         being_undone = [strike.fault for strike in self._active if strike.over.is_set()]
         return any(fault.takes_out and Trait.STOPS_PROCESS not in fault.traits for fault in being_undone)
 
-    def _choose_targets(self, reaction: Reaction, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
+    def _choose_targets(self, reaction: Reaction | Step, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
         """Return the nodes that a reaction's fault hits, and its settings, which may limit it to the link to a peer."""
         everyone = self._cluster.nodes
         leader = self._cluster.cues.leader or cue.node or rng.choice(everyone)
@@ -306,6 +377,7 @@ class StormRunner:
             Aim.MINORITY: _minority_with(leader, everyone, rng),
             Aim.ONE: (rng.choice(everyone),),
             Aim.ALL: everyone,
+            Aim.PREVIOUS: self._last_strike.nodes if self._last_strike else (cue_node,),
         }
         # The node of the cue, or the last known leader, may not be among the cluster's current nodes.
         return tuple(target for target in targets[reaction.aim] if target in everyone), settings
@@ -358,7 +430,7 @@ class StormRunner:
 
 def _reason_to_spare_majority(storm: Storm, cluster: Cluster) -> str:
     """Return why the storm's faults must not hit a majority of this cluster, or "" if they may."""
-    for reaction in storm.reactions:
+    for reaction in storm.rules:
         if reason := cluster.survival.objection(by_name(reaction.kind).traits):
             return reason
     return ""

@@ -8,6 +8,7 @@ messages.jsonl   the times and sizes of the messages between nodes
 harness.jsonl    the intervals in which the harness itself was stalled (real processes only)
 log-sizes.jsonl  the size of each node's log files over time, which puts log lines on the history's clock
 crashes.json     the processes that crashed, with the end of their logs; only if any did
+reproduction.json  how often the script of a shrunk failure has failed under other seeds
 observations.json  the other facts that the verdict depends on, such as the results of probes and of the audit
 exact.json       the digests and inputs of an execution with `--env exact`, which a replay is compared with
 coverage.json    the basic blocks that such an execution reached, and those at which it held a thread
@@ -77,6 +78,10 @@ class RunDirectory:
     @property
     def crashes(self) -> Path:
         return self.root / "crashes.json"
+
+    @property
+    def reproduction(self) -> Path:
+        return self.root / "reproduction.json"
 
     @property
     def observations(self) -> Path:

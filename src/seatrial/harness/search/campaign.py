@@ -13,18 +13,23 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
-from seatrial.harness.search.finding_set import Example, Finding, FindingSet, Tunable, tunables_of
+from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings import Examination, Failure, doubt_of
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.search.stored_findings import Cause, StoredFinding
 from seatrial.harness.search.story import story_of
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.verification import Verification
 from seatrial.text.wording import plural
 
 FORMAT: Final = 1
@@ -44,7 +49,7 @@ class Group:
 
     name: str
     message: str
-    example: Example
+    example: Attempt
     first_cpu_s: float  # the CPU time of the search until the end of the first
     seeds: set[int] = field(default_factory=set)
 
@@ -57,13 +62,17 @@ class Group:
             "first_cpu_s": round(self.first_cpu_s, 1),
             "faults": self.example.faults,
             "run_directory": str(self.example.directory),
-            "replay": self.example.replay,
+            "replay": self.example.summary.replay,
         }
 
 
 def examination_of(run: Finished) -> Examination:
     """Return the examination that the worker has added to a run. One that died has none."""
     return run.examination or Examination()
+
+
+def attempt_of(trial: Trial, run: Finished) -> Attempt:
+    return Attempt(trial, run.summary, examination_of(run).events)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -73,7 +82,7 @@ class Campaign:
     kinds: Collection[str]
     required: Collection[str] = ()
     findings: FindingSet = field(default_factory=FindingSet)
-    retried: list[StoredFinding] = field(default_factory=list)  # the entries of earlier searches whose trials have run
+    retried: list[tuple[StoredFinding, Verification]] = field(default_factory=list)  # the entries of earlier searches
     trials: int = 0
     passed: int = 0
     cut_short: int = 0  # the trials that a problem ended before their last check
@@ -103,7 +112,7 @@ class Campaign:
         `is_usual_size` is false if the search chose another number of nodes for this trial.
         """
         summary, examination = run.summary, examination_of(run)
-        example = Example.of(trial, summary)
+        example = attempt_of(trial, run)
         self._count(trial, run)
         for omission in summary.not_tested:
             text, trials = self.omissions.get(template_of(omission.text), (omission.text, 0))
@@ -116,13 +125,18 @@ class Campaign:
         self._add_failures(failures, example)
         return failures
 
-    def add_attempt(self, trial: Trial, run: Finished) -> None:
+    def add_attempt(self, trial: Trial, run: Finished) -> Attempt:
         """Record a run that only varied a failure. Each of its problems counts, but not its doubts."""
+        attempt = attempt_of(trial, run)
         self.cpu_s += run.cpu_s
         self.routine.update(examination_of(run).routine)
-        self._add_failures(_failures_of(trial, run), Example.of(trial, run.summary), is_attempt=True)
+        self._add_failures(_failures_of(trial, run), attempt, is_attempt=True)
+        return attempt
 
-    def _add_failures(self, failures: Sequence[Failure], example: Example, *, is_attempt: bool = False) -> None:
+    def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
+        self.retried.append((entry, verification))
+
+    def _add_failures(self, failures: Sequence[Failure], example: Attempt, *, is_attempt: bool = False) -> None:
         for failure in failures:
             finding = self.findings.add(failure, example, self.cpu_s)
             if not (is_attempt and finding.seeds):
@@ -130,7 +144,7 @@ class Campaign:
         self._prune(example.directory)
 
     def _record_outcome(
-        self, example: Example, run: Finished, failures: Sequence[Failure], *, is_usual_size: bool
+        self, example: Attempt, run: Finished, failures: Sequence[Failure], *, is_usual_size: bool
     ) -> None:
         """Count a trial as passed, or record why it has not passed."""
         trial, doubt = example.trial, doubt_of(run.summary)
@@ -213,7 +227,7 @@ class Campaign:
         reached["code"] = sum(len(program.reached) for program in self.coverage.programs)
         return reached
 
-    def _group(self, name: str, message: str, example: Example) -> Group:
+    def _group(self, name: str, message: str, example: Attempt) -> Group:
         return Group(name=name, message=message, example=example, first_cpu_s=self.cpu_s, seeds={example.trial.seed})
 
     def _prune(self, newest: Path) -> None:
@@ -232,6 +246,9 @@ class Campaign:
             return f"no {' or '.join(missing)} took effect: use a longer --budget"
         if self.findings.reported():
             return ""
+        for entry, verification in self.retried:
+            if verification.unchecked and not (verification.passes or self.findings.has_seen(entry)):
+                return f"the stored finding '{entry.title}' could not be tried: {verification.reason}"
         unfinished = [kind for kind in self.required if kind not in self.effective_until_end]
         if self.cut_short and (unfinished or not self.passed):
             trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial"
@@ -259,7 +276,8 @@ class Campaign:
         for finding in self.findings.reported():
             if self.findings.entry_of(finding) is None:
                 cause = Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
-                entries.append(StoredFinding.of(finding.title, cause, finding.example.trial, base))
+                trial, reproduction = finding.example.trial, finding.reproduction or Reproduction()
+                entries.append(StoredFinding.of(finding.title, cause, trial, base, reproduction))
         return entries
 
     def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> dict[str, Any]:
@@ -267,7 +285,7 @@ class Campaign:
         example, failure, signature = finding.example, finding.failure, finding.signature
         group = self._group(signature.anomaly, failure.problem.message, example)
         group.seeds, group.first_cpu_s = finding.seeds, finding.first_cpu_s
-        can_debug = example.is_invalid and example.trial.runs_in.has_engine
+        can_debug = example.summary.is_invalid and example.trial.runs_in.has_engine
         return group.to_data() | {
             "title": finding.title,
             "harm": str(signature.harm),
@@ -281,6 +299,8 @@ class Campaign:
             "related": [self._described(other) for other in related],
             "story": story_of(failure, self.routine, is_minimal=finding.is_minimal),
             "debug": shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
+            "reproduction": msgspec.to_builtins(finding.reproduction),
+            "verify": shlex.join(["seatrial", "verify", str(example.directory)]),
         }
 
     def to_data(self, problem: str = "") -> dict[str, Any]:
@@ -290,19 +310,23 @@ class Campaign:
         situations = self._reached()
         findings = [self._described(first, related) for first, *related in self.findings.grouped()]
         accepted = [self._described(one, accepted=one.entry.accepted) for one in self.findings.accepted() if one.entry]
+        unseen = [(entry, one) for entry, one in self.retried if not self.findings.has_seen(entry)]
         return {
             "format": FORMAT,
             "validity": "INVALID" if findings else without_finding,
             "reason": reason,
             "findings": findings,
             "accepted": accepted,
-            "no_longer_seen": [entry.title for entry in self.retried if not self.findings.has_seen(entry)],
+            "no_longer_seen": [entry.title for entry, _ in unseen],
+            "verified": [
+                {"title": entry.title, "answer": str(verification.answer), "evidence": verification.describe()}
+                for entry, verification in unseen
+            ],
             "unknown": [group.to_data() for group in self.doubts],
             "exceptions": [group.to_data() for group in self.exceptions.values()],
             "documented": dict(self.documented),
             "not_tested": list(self._omitted()),
             "trials": self.trials,
-            "passed": self.passed,
             "rounds": self.rounds,
             "operations": self.operations,
             "elections": self.elections,

@@ -7,38 +7,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from seatrial.checkers.problems import Harm, Signature
-from seatrial.harness.faults.storm import Storm
-from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.findings import Failure
-from seatrial.harness.search.shrinking import size_of
 from seatrial.harness.search.stored_findings import Cover, StoredFinding
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
 
 KINDS_IN_TITLE_MAX: Final = 3
 
 Tunable = tuple[str, str]  # a name and a value
-
-
-@dataclass(frozen=True, slots=True)
-class Example:
-    """A run that is kept. `faults` counts the injected ones, including those of its storms."""
-
-    trial: Trial
-    directory: Path
-    replay: str
-    faults: int
-    signatures: frozenset[Signature]
-    is_invalid: bool
-
-    @classmethod
-    def of(cls, trial: Trial, summary: RunSummary) -> Example:
-        faults = sum(count for kind, count in summary.faults.injected.items() if kind != Storm.name)
-        signatures = frozenset(problem.signature for problem in summary.problems)
-        return cls(trial, Path(summary.run_directory), summary.replay, faults, signatures, summary.is_invalid)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -49,16 +29,17 @@ class Finding:
         entry: The accepted entry that covers these runs, or may cover them.
         first_cpu_s: The CPU time of the search until the end of the first.
         seeds: Those of the trials. The runs that only varied a failure do not count.
+        reproduction: How often the example's script fails, once it has been shrunk and measured.
         tunables: The values that all of them had.
     """
 
     failure: Failure
-    example: Example
+    example: Attempt
     entry: StoredFinding | None = None
     first_cpu_s: float = 0.0
     seeds: set[int] = field(default_factory=set)
     tunables: set[Tunable] = field(default_factory=set)
-    is_shrunk: bool = False
+    reproduction: Reproduction | None = None
     is_minimal: bool = False
 
     @property
@@ -72,11 +53,12 @@ class Finding:
             return f"{name} after {len(kinds)} kinds of fault"
         return f"{name} after {' and '.join(kinds)}" if kinds else name
 
-    def add(self, failure: Failure, example: Example) -> None:
+    def add(self, failure: Failure, example: Attempt) -> None:
         """Keep another run if it is the smallest so far."""
         self.tunables &= tunables_of(example.trial)
-        if (example.faults, size_of(failure.rounds)) < (self.example.faults, size_of(self.failure.rounds)):
-            self.failure, self.example, self.is_minimal = failure, example, False
+        if example.size < self.example.size:
+            self.failure, self.example = failure, example
+            self.reproduction, self.is_minimal = None, False
 
 
 def tunables_of(trial: Trial) -> set[Tunable]:
@@ -101,7 +83,7 @@ class FindingSet:
     def __iter__(self) -> Iterator[Finding]:
         return iter(self._findings.values())
 
-    def add(self, failure: Failure, example: Example, cpu_s: float) -> Finding:
+    def add(self, failure: Failure, example: Attempt, cpu_s: float) -> Finding:
         """Add one problem of a run, and return the finding to which it belongs."""
         key = self._key_of(failure)
         entry = None if key.entry_index is None else self.stored[key.entry_index]

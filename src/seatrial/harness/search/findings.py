@@ -75,12 +75,14 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         failures: One for each problem that the system does not document.
+        events: Those of its faults, if it has failures.
         has_written: Whether any write was acknowledged.
         routine: The templates of the log lines that it had before any failure.
         exceptions: The programming errors that nodes have caught and logged. They do not affect the verdict.
     """
 
     failures: list[Failure] = []
+    events: list[FaultEvent] = []
     has_written: bool = True
     rounds: int = 0
     situations: list[str] = []
@@ -110,6 +112,7 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     passed_rounds = _count_passed_rounds(len(by_round), failures, is_inconclusive=is_inconclusive)
     return Examination(
         failures=failures,
+        events=events if failures else [],
         has_written=_has_written(FileHistory(RecordFile(run.history, Op))),
         rounds=_count_started_rounds(plan, events),
         situations=sorted({*fault_situations(events), *(f"log {template}" for template in first_lines)}),

@@ -18,9 +18,10 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.memory import KeptRound, Memory
 from seatrial.harness.search.shrinking import has_storm
-from seatrial.harness.search.trials import SEQUENCE, Space, Unusable, with_plan
+from seatrial.harness.search.trials import SEQUENCE, Space, Unusable
 from seatrial.harness.search.variations import vary
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import with_plan
 
 BREADTH_FIRST: Final = 12  # drawn trials. An earlier start gained nothing in benchmarks/learning.py.
 DRAWN_PER_VARIED: Final = 3

@@ -6,8 +6,7 @@ Invariant: a search writes every entry that it has read, so its file can replace
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Collection, Sequence
 from enum import Enum, auto
 from pathlib import Path
 from typing import Any, Final
@@ -17,19 +16,15 @@ from msgspec import structs
 
 from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
-from seatrial.harness.faults.episodes import Episode, episodes_of, plan_of
-from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
-from seatrial.harness.search.shrinking import REPEATS, at_any_site, distinct, has_storm, is_short
-from seatrial.harness.search.trials import with_plan
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
 
 FORMAT: Final = 1
-OTHER_SEEDS: Final = 2
 LOG_LINES_MAX: Final = 4
 ALWAYS_STORED: Final = ("nodes", "workloads", "seed")
 HEADER: Final = b"# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
@@ -78,7 +73,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             held=tuple(sorted({pattern_of(event.held_call) for event in failure.faults if event.held_call})),
             log=tuple(template for template in failure.lines if template not in routine)[:LOG_LINES_MAX],
             is_minimal=is_minimal,
-            in_storm=has_storm(failure.rounds[-1:]),
+            in_storm=any(event.struck for event in failure.faults),
         )
 
 
@@ -87,18 +82,19 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     title: str
     accepted: str = ""
+    reproduction: Reproduction = Reproduction()
     cause: Cause
     trial: dict[str, Any]
 
     @classmethod
-    def of(cls, title: str, cause: Cause, trial: Trial, base: Trial) -> StoredFinding:
+    def of(cls, title: str, cause: Cause, trial: Trial, base: Trial, reproduction: Reproduction) -> StoredFinding:
         """Describe a finding for storage. Only the settings in which its trial differs from `base` are kept."""
         base_settings = msgspec.to_builtins(base)
         settings = {name: value for name, value in msgspec.to_builtins(trial).items() if value is not None}
         differing = {
             name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED
         }
-        return cls(title=title, cause=cause, trial=differing)
+        return cls(title=title, cause=cause, trial=differing, reproduction=reproduction)
 
     @property
     def signature(self) -> Signature:
@@ -129,28 +125,10 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
             return Cover.NONE
         return Cover.CERTAIN if seen < accepted else Cover.POSSIBLE
 
-    def trials(self, base: Trial) -> Iterator[Trial]:
-        """Yield the finding's trial, and then the same rounds with other seeds. Raises ValueError.
-
-        The program may have changed, so the triggers of the later trials fire at any call site. These trials also
-        repeat the rounds of a short plan, apart from its upgrades, because a race may need several attempts.
-        """
+    def trial_for(self, base: Trial) -> Trial:
+        """Return the finding's trial for a search with these settings. Raises ValueError."""
         parsed = Trial.of_table(self.trial, Path())
-        trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
-        yield trial
-        rounds = [_at_any_sites(episode) for episode in episodes_of(FaultPlan.from_data(trial.plan))]
-        if is_short(rounds):
-            rounds = distinct(rounds)
-            without_upgrades = [episode for episode in rounds if not episode.is_upgrade]
-            rounds += without_upgrades * (REPEATS - 1)
-        for step in range(1, OTHER_SEEDS + 1):
-            other = structs.replace(trial, seed=trial.seed + step)
-            yield with_plan(other, plan_of(rounds)) if rounds else other
-
-
-def _at_any_sites(episode: Episode) -> Episode:
-    """Return the round with triggers that fire at any call site."""
-    return replace(episode, faults=[at_any_site(fault) for fault in episode.faults])
+        return structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
 
 
 class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -170,7 +148,7 @@ def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
         raise BadTrial(f"{path} has format {file.format}; upgrade Seatrial to read it")
     for finding in file.finding:
         try:
-            Prepared.of(next(finding.trials(base)))
+            Prepared.of(finding.trial_for(base))
         except ValueError as error:
             raise BadTrial(f"{path}: the finding '{finding.title}' cannot be tried: {error}") from error
     return file.finding

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.search.story import story_lines
+from seatrial.harness.trial.shrinking.verification import Answer
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
 
@@ -35,16 +36,18 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
     effort = plural(result["trials"], "trial")
     lines = [f"{result['validity']}  {printable(system)}: {found} in {effort} ({result['cpu_s']:.0f} CPU s)"]
     if result["reason"]:
-        lines.append(_row("note", result["reason"]))
+        lines.append(format_row("note", result["reason"]))
     for group in result["findings"]:
         lines += _finding(group)
     for group in result["accepted"]:
         lines += [
             "",
-            _row("accepted", f"{group['title']}, in {plural(len(group['seeds']), 'trial')}: {group['accepted']}"),
+            format_row("accepted", f"{group['title']}, in {plural(len(group['seeds']), 'trial')}: {group['accepted']}"),
         ]
-    for title in result["no_longer_seen"]:
-        lines += ["", _row("not seen", title)]
+    for entry in result["verified"]:
+        is_fixed = entry["answer"] == Answer.FIXED
+        evidence = entry["evidence"] if is_fixed else f"cannot tell whether it is fixed: {entry['evidence']}"
+        lines += ["", format_row("fixed" if is_fixed else "not seen", entry["title"]), format_row("", evidence)]
     for group in result["unknown"]:
         lines += _group("unknown", group["message"], group)
     for group in result["exceptions"]:
@@ -53,7 +56,7 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
 
 
 def format_junit(result: Mapping[str, Any]) -> bytes:
-    """Return a test case for each finding, and one for the search itself. An accepted finding is skipped."""
+    """Return a test case for each finding, and one for the search itself. An accepted or undecided one is skipped."""
     # Each case has the form of a checker's entry in verdict.json, because `junit` formats those.
     cases: list[dict[str, Any]] = []
     for finding in (one for first in result["findings"] for one in (first, *first["related"])):
@@ -68,7 +71,9 @@ def format_junit(result: Mapping[str, Any]) -> bytes:
         cases.append(
             {"checker": finding["title"], "validity": "VALID", "not_checked": f"accepted: {finding['accepted']}"}
         )
-    cases += [{"checker": title, "validity": "VALID"} for title in result["no_longer_seen"]]
+    for entry in result["verified"]:
+        doubt = "" if entry["answer"] == Answer.FIXED else f"cannot tell whether it is fixed: {entry['evidence']}"
+        cases.append({"checker": entry["title"], "validity": "VALID", "not_checked": doubt})
     is_unknown = result["validity"] == "UNKNOWN"
     cases.append({"checker": "search", "validity": "UNKNOWN" if is_unknown else "VALID", "reason": result["reason"]})
     return junit({"checkers": cases})
@@ -78,51 +83,55 @@ def _finding(finding: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines that present one finding on the console."""
     yield ""
     known = "" if finding["is_new"] else ", as in an earlier search"
-    yield _row("finding", finding["title"] + known)
+    yield format_row("finding", finding["title"] + known)
     yield from (" " * LABEL_WIDTH + printable(line) for line in story_lines(finding["story"]))
     yield from _example(finding)
     if finding["debug"]:
         yield "debug".ljust(LABEL_WIDTH) + printable(finding["debug"])
+    yield "verify".ljust(LABEL_WIDTH) + printable(finding["verify"])
     for other in finding["related"]:
-        yield _row("also", f"{other['title']}: {other['message']}")
+        yield format_row("also", f"{other['title']}: {other['message']}")
         if other["replay"] != finding["replay"]:
             yield " " * LABEL_WIDTH + printable(other["replay"])
 
 
 def _group(label: str, text: str, group: Mapping[str, Any]) -> Iterator[str]:
     yield ""
-    yield _row(label, text[:MESSAGE_CHARACTERS])
+    yield format_row(label, text[:MESSAGE_CHARACTERS])
     yield from _example(group)
 
 
 def _example(group: Mapping[str, Any]) -> Iterator[str]:
     seen = f"in {plural(len(group['seeds']), 'trial')}, first after {group['first_cpu_s']:.0f} CPU s"
-    yield _row("seen", f"{seen}; the stored run has {plural(group['faults'], 'fault')}")
+    stored = f"the stored run has {plural(group['faults'], 'fault')}"
+    if (reproduction := group.get("reproduction")) and reproduction["runs"]:
+        stored += ", and fails under {failed} of {runs} other seeds".format(**reproduction)
+    yield format_row("seen", f"{seen}; {stored}")
     yield "replay".ljust(LABEL_WIDTH) + printable(group["replay"])
 
 
 def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
     if effective := [f"{kind} {count:,}" for kind, count in result["faults"].items() if count]:
-        yield _row("faults", ", ".join(effective))
+        yield format_row("faults", ", ".join(effective))
     if untested := [kind for kind, count in result["faults"].items() if not count]:
-        yield _row("untested", ", ".join(untested))
+        yield format_row("untested", ", ".join(untested))
     if result["nodes"]:
         yield from _effort(result)
     for omission in result["not_tested"]:
-        yield _row("omitted", omission)
+        yield format_row("omitted", omission)
     if result.get("varied_trials"):
         kept = plural(result["kept_rounds"], "round")
-        yield _row(
+        yield format_row(
             "learned", f"{kept} reached something rare; {plural(result['varied_trials'], 'trial')} varied such rounds"
         )
     for nodes, why in result["unusable_nodes"].items():
-        yield _row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
+        yield format_row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
     if result["large_values_refused"]:
-        yield _row("skipped", f"large values: {result['large_values_refused'][:MESSAGE_CHARACTERS]}")
+        yield format_row("skipped", f"large values: {result['large_values_refused'][:MESSAGE_CHARACTERS]}")
     for statement, trials in result["documented"].items():
-        yield _row("skipped", f"documented behavior in {plural(trials, 'trial')}: {statement}")
+        yield format_row("skipped", f"documented behavior in {plural(trials, 'trial')}: {statement}")
     if result.get("why_not_exact"):
-        yield _row("skipped", f"--env exact: {result['why_not_exact']}")
+        yield format_row("skipped", f"--env exact: {result['why_not_exact']}")
     for label, key in (("report", "report"), ("keep", "findings_file")):
         if result.get(key):
             yield label.ljust(LABEL_WIDTH) + printable(result[key])
@@ -134,16 +143,16 @@ def _effort(result: Mapping[str, Any]) -> Iterator[str]:
     tried += [plural(result["elections"], "election")] if result["elections"] else []
     tried += [plural(result["operations"], "acknowledged operation")]
     sizes = ", ".join(map(str, result["nodes"]))
-    yield _row("tried", f"{', '.join(tried)}; {result['passed']:,} of the trials passed; nodes: {sizes}")
+    yield format_row("tried", f"{', '.join(tried)}; nodes: {sizes}")
     if result["findings"]:
         return
     if result["is_still_gaining"]:
-        yield _row("depth", f"the search was still reaching {_novelty(result)}, so a longer one will test more")
+        yield format_row("depth", f"the search was still reaching {_novelty(result)}, so a longer one will test more")
     else:
-        yield _row("depth", f"no {_novelty(result)} in the last {result['cpu_s_since_new_situation']:.0f} CPU s")
+        yield format_row("depth", f"no {_novelty(result)} in the last {result['cpu_s_since_new_situation']:.0f} CPU s")
 
 
-def _row(label: str, text: str) -> str:
+def format_row(label: str, text: str) -> str:
     return textwrap.fill(
         printable(" ".join(text.split())),
         WIDTH,

@@ -5,7 +5,7 @@ Invariant: a trial depends only on the search's options and on its seed, apart f
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
@@ -23,7 +23,7 @@ from seatrial.harness.environments.exact.execution import Settings as EngineSett
 from seatrial.harness.environments.exact.execution import execute
 from seatrial.harness.environments.registry import EXACT, SIMULATED
 from seatrial.harness.faults.base import log_uniform
-from seatrial.harness.faults.episodes import FAILOVERS, Scope, plan_of
+from seatrial.harness.faults.episodes import FAILOVERS, Scope, episodes_of, plan_of
 from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.process import Preempt
@@ -34,6 +34,7 @@ from seatrial.harness.search.cover import covering
 from seatrial.harness.search.episodes import draw_episodes
 from seatrial.harness.search.quotas import within_quotas, written_bytes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.trial.settings.sizing import SHORTEST_S, setting_of, takes_value_size, workloads_of
@@ -327,12 +328,23 @@ def _runs_alone(workload: str, base: Trial, driver: Driver) -> bool:
     return True
 
 
-def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
-    """Return the trial with this plan, and a duration that the plan takes at least. A run waits for the rest."""
-    first_us, last_us = (plan.faults[0].at_us, plan.faults[-1].at_us) if plan.faults else (0, 0)
-    # A fault may end as soon as the event of its `until` has occurred, and the later faults then start early.
-    saved_us = sum(max(0, fault.duration_us - fault.until.delay_us) for fault in plan.faults[:-1] if fault.until)
-    return replace(trial, plan=tuple(plan.to_data()), duration_s=(max(first_us, last_us - saved_us) + 1000) / 1e6)
+def similar_trials(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:
+    """Return a function that draws a search's trial for a seed, with these kinds of fault and a trial's settings."""
+    faults = tuple(kind for kind in kinds if kind != UPGRADE.kind)
+    if not faults or trial.runs_in.is_simulated:
+        return None
+    base = replace(trial, faults=faults, plan=())
+    space = Space(
+        base=base, driver=systems.by_name(trial.system, trial.version, trial.options), fixed=Trial.__struct_fields__
+    )
+    upgrades = [episode for episode in episodes_of(FaultPlan.from_data(trial.plan)) if episode.is_upgrade]
+
+    def draw(seed: int) -> Trial:
+        drawn = space.trial(seed)
+        plan = plan_of([*upgrades, *episodes_of(FaultPlan.from_data(drawn.plan))])
+        return with_plan(replace(drawn, tunables=trial.tunables, value_size=trial.value_size), plan)
+
+    return draw
 
 
 def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> str:

@@ -88,6 +88,11 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
         is_prefix = execution.ending == "until" and len(execution.checkpoints) <= len(self.checkpoints)
         return None if is_prefix or execution.digest == self.digest else agreed
 
+    def has_changed(self, path: Path) -> bool:
+        """Return whether one of the inputs has other contents now."""
+        digest = self.inputs[str(path)]
+        return not digest.startswith(KEYED) and digest not in ("missing", _digest_of(path, is_secret=False))
+
     def describe_divergence(self, at_ns: int, inputs: Mapping[str, str]) -> str:
         """Say when a run with these inputs left the recorded execution, and which inputs differ."""
         when = f"at {(at_ns - self.origin_ns) / 1e9:.1f} s" if at_ns >= self.origin_ns else "during start-up"

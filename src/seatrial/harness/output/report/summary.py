@@ -187,6 +187,8 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     replay: str = ""
     system: str = ""
     program: str | None = None  # the path of the program that was tested
+    changed_files: tuple[str, ...] = ()  # the user's files that differ from those of the run that this one replays
+    verify: str = ""  # the command that tests them
     nodes: int = 0
     run_directory: str = ""
     environment: str = ""

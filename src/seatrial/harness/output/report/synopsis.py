@@ -52,6 +52,10 @@ def synopsis(summary: RunSummary, *, report: str | None = None, verbose: bool = 
     parts += _each_checker(summary) if verbose else _checkers(summary)
     parts += [*_faults(summary, verbose), *_client_errors(summary, verbose)]
     parts += [Paragraph("note", text, "yellow", keep=2) for text in summary.report_errors]
+    if summary.changed_files:
+        changed = f"{', '.join(summary.changed_files[:3])} has changed since the recording, which a replay repeats"
+        parts.append(Paragraph("changed", f"{changed}; to test a fix, run:", "yellow"))
+        parts.append(Paragraph("verify", summary.verify, verbatim=True))
     if summary.replay:
         parts.append(Paragraph("replay", summary.replay if verbose else replay_command(summary), verbatim=True))
     return parts + ([] if report is None else [Paragraph("report", report, verbatim=True)])

@@ -94,6 +94,7 @@ class Job:
     keeps: Callable[[Any], bool] | None = None
     shows_progress: bool = False
     completes: bool = True
+    place: str = ""  # a subdirectory, for a job whose seed another job may have too
 
 
 def repeat_command(
@@ -168,25 +169,25 @@ class Runner:
         self._repeats = repeats
         self._workers = Workers()
 
+    @property
+    def width(self) -> int:
+        """The number of jobs that run at once on this host."""
+        return self._repeats.jobs
+
     def close(self) -> None:
         self._workers.close()
-
-    def run(self, job: Job, root: Path) -> Finished:
-        """Run one job. Raises NoWorkers."""
-        ((_, finished),) = self.run_all([job], root)
-        return finished
 
     def run_all(self, jobs: Iterable[Job], root: Path) -> Iterator[tuple[Job, Finished]]:
         """Yield the verdicts as the runs end. A job is taken only when a worker is free. Raises NoWorkers."""
         repeats = self._repeats
         if repeats.on is None:
-            calls = (_call_of(job, partial(_run_here, root, repeats.keep_going, job)) for job in jobs)
+            calls = (_call_of(job, partial(_run_here, root / job.place, repeats.keep_going, job)) for job in jobs)
             for job, result in self._workers.results(calls, repeats.jobs):
-                yield job, _at_home(job.trial, job.seed, root, _unknown_if_lost(result), {})
+                yield job, _at_home(job.trial, job.seed, root / job.place, _unknown_if_lost(result), {})
             return
         run = partial(_run_elsewhere, repeats.keep_going)
         for (job, _), (finished, files) in on_workers(repeats.on, run, map(_with_files, jobs), ahead=1):
-            yield job, _at_home(job.trial, job.seed, root, finished, files)
+            yield job, _at_home(job.trial, job.seed, root / job.place, finished, files)
 
 
 def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Finished]]:

@@ -8,20 +8,26 @@ import shutil
 import sys
 import tempfile
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TextIO
+from typing import Final, TextIO
 
+from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.environments.exact import trust
+from seatrial.harness.environments.exact.bundle import Bundle
 from seatrial.harness.environments.exact.execution import OMITTED_FAULTS
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial.run import ExactRun
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import write
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.settings.model import RECORDING, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.history import FaultEvent, OpType
 from seatrial.text.terminal import printable_line
 
@@ -51,7 +57,7 @@ def inevitable_interval(fails: Callable[[int, int], bool], end_ns: int, start_ns
 class _Variations:
     """Runs variations of a recorded execution. `recurs` recognizes its failure in a verdict."""
 
-    def __init__(self, run: RunDirectory, recurs: Callable[[Mapping[str, Any]], bool]) -> None:
+    def __init__(self, run: RunDirectory, recurs: Callable[[RunSummary], bool]) -> None:
         self._trial = Trial.load(run.trial)
         self._place = RunDirectory(run.root / "shrinking")
         self._recurs = recurs
@@ -90,13 +96,35 @@ class _Variations:
             before_ns = self._origin_ns + min([same_until_ns, *omissions])
             if reason := exact.launcher.divergence(execution, before_ns):
                 raise CouldNotRun(reason)
-            return self._recurs(exact.conclude(execution))
+            return self._recurs(RunSummary.of(exact.conclude(execution)))
         finally:
             shutil.rmtree(self._place.root, ignore_errors=True)
 
     def _skipped_before(self, time_ns: int) -> set[int]:
         """The attempts to inject these faults belong to the past."""
         return {event.id for event in self._skips if event.time_ns < time_ns}
+
+
+def bench_of_bundle(run: RunDirectory) -> Bench | None:
+    """Return a bench that runs trials with the programs in a run's bundle, if the user has packed one on this host."""
+    bundle = Bundle.of_run(run.root)
+    if bundle is None:
+        return None
+    recorded = Recording.load(run.root / RECORDING)
+    if not trust.is_own(bundle, recorded.launch):
+        return None
+
+    def attempt(trial: Trial) -> Attempt:
+        with tempfile.TemporaryDirectory(prefix="seatrial-bundled-") as directory:
+            prepared = replace(Prepared.of(trial), postpones_report=True)
+            try:
+                exact = ExactRun(prepared, RunDirectory(Path(directory)), _Silent(sys.stderr, quiet=True))
+                exact.use_programs_of(bundle, recorded)
+                return Attempt(trial, RunSummary.of(exact.conclude(exact.execute())))
+            except (CouldNotRun, CannotRunHere) as error:
+                return Attempt(trial, RunSummary.not_run(str(error)))
+
+    return Bench(run=lambda trials: [*map(attempt, trials)])
 
 
 class _Silent(Console):
@@ -111,7 +139,7 @@ def decisive_count(fails_with_first: Callable[[int], bool], count: int) -> int:
     return bisect_left(range(count), True, key=fails_with_first)
 
 
-def report_inevitable(run: RunDirectory, recurs: Callable[[Mapping[str, Any]], bool], out: TextIO) -> None:
+def report_inevitable(run: RunDirectory, recurs: Callable[[RunSummary], bool], out: TextIO) -> None:
     """Print the decisive fault of a run, and print and store the interval in which its failure became inevitable.
 
     `recurs` recognizes the failure in a verdict.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import tempfile
 from contextlib import suppress
@@ -33,7 +34,12 @@ from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial import inside as exact_inside
 from seatrial.harness.environments.exact.trial.holds import explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
-from seatrial.harness.environments.exact.trial.stored import has_bundled_system, has_recorded_settings, identity_of
+from seatrial.harness.environments.exact.trial.stored import (
+    changed_own_files,
+    has_bundled_system,
+    has_recorded_settings,
+    identity_of,
+)
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.summary import load_summary
@@ -53,6 +59,7 @@ from seatrial.inputs.plugins import file_of, local_imports
 SPARE_S: Final = 1800
 SPARE_DURATIONS: Final = 5
 OUTPUT_LINES_KEPT: Final = 10
+PLAN_FIELDS: Final = ("seed", "plan", "faults", "generated", "duration_s")
 POSTPONED: Final = "postponed"  # This directory of a run holds the next two files until the run is completed.
 USED_FILES: Final = "used-files.json"
 CAPTURE: Final = "capture"
@@ -102,6 +109,14 @@ class ExactRun:
         if self.recorded and self.bundle:
             return BundleLauncher(self._driver, self.recorded, self.bundle)
         return _launcher_of(self._driver, self._choose_order(), self.recorded)
+
+    def use_programs_of(self, bundle: Bundle, recorded: Recording) -> None:
+        """Run this trial with the programs of another execution, whose trial had the same system."""
+        stored = msgspec.json.decode(recorded.launch.order, type=Order)
+        trial = msgspec.structs.replace(stored.trial, **{name: getattr(self.trial, name) for name in PLAN_FIELDS})
+        order = msgspec.json.encode(msgspec.structs.replace(stored, trial=trial)).decode()
+        launch = msgspec.structs.replace(recorded.launch, order=order)
+        self.launcher = BundleLauncher(self._driver, msgspec.structs.replace(recorded, launch=launch), bundle)
 
     def _choose_order(self) -> Order:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
@@ -234,6 +249,9 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
                 exact.record_early_end(execution)
                 finish({})
             raise
+        if exact.recorded is not None and (changed := changed_own_files(exact.recorded)):
+            source = str(Path(prepared.trial.recording or "").parent)
+            verdict |= {"changed_files": changed, "verify": shlex.join(["seatrial", "verify", source])}
         return finish(verdict if _has_passed(verdict) else exact.explain_holds(verdict))
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 import tomllib
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -14,8 +15,10 @@ from seatrial.harness.environments.exact.bundle import Bundle
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.trial.settings.earlier_releases import upgraded
 from seatrial.harness.trial.settings.model import BadTrial, Trial
-from seatrial.inputs.files import text_of
+from seatrial.inputs.files import PACKAGE, text_of
 from seatrial.inputs.plugins import file_of, suffix_of
+
+SYSTEM_DIRECTORIES: Final = ("/usr", "/lib", "/lib64", "/bin", "/etc", "/proc", "/sys", "/dev")
 
 
 def identity_of(trial: Path) -> str:
@@ -84,6 +87,14 @@ def has_bundled_system(system: str, bundle: Bundle, recorded: Recording) -> bool
     if file is None or bundled is None:
         return True
     return file.is_file() and file.read_bytes() == bundled.read_bytes()
+
+
+def changed_own_files(recorded: Recording) -> list[str]:
+    """Return the files of the user's that a recorded run used, and that have other contents on this host now."""
+    installed = (*SYSTEM_DIRECTORIES, sys.prefix, sys.base_prefix, str(PACKAGE))
+    own = [Path(name) for name in recorded.inputs if name.startswith("/")]
+    own = [path for path in own if not any(map(path.is_relative_to, installed)) and path.is_file()]
+    return [str(path) for path in own if recorded.has_changed(path)]
 
 
 def _bundled_system(bundle: Bundle, recorded: Recording) -> Path | None:

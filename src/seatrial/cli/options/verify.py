@@ -1,0 +1,40 @@
+"""The options of `seatrial verify`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+from seatrial.harness.trial.settings.table import key_and_value, parse_duration
+from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary
+
+
+def verify(
+    directory: Annotated[Path, Argument(help="The directory of a search, or of a run that failed.")],
+    *,
+    system_version: Annotated[str | None, Option(help="Test this version of the system instead.")] = None,
+    system_binary: SystemBinary = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    budget: Annotated[str, Option(help="Start new runs for at most this much wall time.")] = "10m",
+    jobs: Annotated[int | None, Option(help="Concurrent runs. Default: one per core with --env exact, or 1.")] = None,
+    out: Annotated[
+        Path | None, Option(help="The directory for runs that fail. Default: a new one under runs/.")
+    ] = None,
+    json: Json = False,
+) -> int:
+    """Check whether today's build has fixed a finding.
+
+    This runs the finding's script under new seeds, and variations of it, until the answer means something. The exit
+    status is 0 for fixed, 1 for still fails and 2 for cannot tell.
+
+    Example:
+
+    \b
+        seatrial verify found
+    """
+    from seatrial.cli.verify_command import verify_command
+
+    changes: dict[str, object] = {"options": dict(map(key_and_value, option or ()))}
+    changes |= {} if system_version is None else {"version": system_version}
+    budget_s = parse_duration(budget)
+    return verify_command(directory, changes, binary=system_binary, budget_s=budget_s, jobs=jobs, out=out, json=json)

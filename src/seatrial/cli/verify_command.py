@@ -1,0 +1,187 @@
+"""The `seatrial verify` command: it runs the scripts of findings on today's build, and says whether they are fixed."""
+
+from __future__ import annotations
+
+import json as json_library
+import math
+import shlex
+import sys
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from seatrial.checkers.problems import Signature
+from seatrial.env import RealClock
+from seatrial.exit_status import EXIT_STATUS, print_error
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
+from seatrial.harness.output.report.summary import MalformedVerdict, load_summary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.directory import Listing
+from seatrial.harness.search.summary import format_row
+from seatrial.harness.search.trials import similar_trials
+from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
+from seatrial.harness.trial.runners.repeat import Repeats, Runner
+from seatrial.harness.trial.runners.shrink_command import SMALLEST, keep_run
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
+from seatrial.harness.trial.settings.planned import with_stored_plan
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.shrinking.reproduction import (
+    Reproduction,
+    load_reproductions,
+    measure,
+    store_reproductions,
+)
+from seatrial.harness.trial.shrinking.verification import Answer, Verification, verify
+from seatrial.text.terminal import printable
+
+VALIDITIES: Final = {Answer.STILL_FAILS: "INVALID", Answer.CANNOT_TELL: "UNKNOWN", Answer.FIXED: "VALID"}
+MEASURING_SHARE: Final = 0.3  # of a finding's time, if its rate of failure has yet to be measured
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Subject:
+    """A stored failure, and its script with the user's changes."""
+
+    title: str
+    signature: Signature
+    run: RunDirectory
+    trial: Trial
+    kinds: Collection[str]
+
+
+def verify_command(
+    directory: Path,
+    changes: Mapping[str, Any],
+    *,
+    binary: Path | None,
+    budget_s: float,
+    jobs: int | None,
+    out: Path | None,
+    json: bool,
+) -> int:
+    """Verify each finding in the directory of a search or a run, and return the exit status. Raises BadTrial."""
+    subjects = _subjects(directory, changes, binary)
+    listing = Listing.of(directory) or Listing.around(subjects[0].run) or Listing()
+    accepted = {finding.signature for finding in listing.accepted} - {subject.signature for subject in subjects}
+    trial = subjects[0].trial
+    repeats = Repeats(budget_s=budget_s, jobs=jobs_for(trial, jobs))
+    systems.prepare(Prepared.of(trial, with_workloads=False).driver)
+    clock = RealClock()
+    end_us = clock.now_us() + budget_s * 1e6
+    results: list[dict[str, Any]] = []
+    with new_output(out, fresh_directory(trial)) as root, closing(Runner(repeats)) as runner:
+        benches = Benches(runner, root)
+        try:
+            for left, subject in zip(range(len(subjects), 0, -1), subjects, strict=True):
+                verification = _verify(subject, benches, accepted, (end_us - clock.now_us()) / 1e6 / left)
+                results.append(_described(subject, verification, root / f"failure-{len(results) + 1}"))
+        finally:
+            benches.remove_runs()
+    with suppress(OSError):  # It holds a run that still fails.
+        root.rmdir()
+    answer = next(answer for answer in Answer if any(result["answer"] == answer for result in results))
+    result = {"validity": VALIDITIES[answer], "answer": answer, "findings": results}
+    print(json_library.dumps(result) if json else _format(answer, results))
+    return EXIT_STATUS[VALIDITIES[answer]]
+
+
+def _subjects(directory: Path, changes: Mapping[str, Any], binary: Path | None) -> list[_Subject]:
+    """Return the failures in a directory, the most harmful first. Raises BadTrial."""
+    if listing := Listing.of(directory):
+        runs = [(finding.run_in(directory), finding.signature, finding.title) for finding in listing.reported]
+        if not runs:
+            raise BadTrial(f"the search in {directory} has no finding")
+        return [_subject(run, signature, title, changes, binary) for run, signature, title in runs]
+    run = RunDirectory(directory.parent if directory.name == "trial.toml" else directory)
+    if (run.root / SMALLEST).is_dir():
+        run = RunDirectory(run.root / SMALLEST)
+    signatures = [*load_reproductions(run)] or _signatures_of(run)[:1]
+    return [_subject(run, signature, "", changes, binary) for signature in signatures]
+
+
+def _signatures_of(run: RunDirectory) -> list[Signature]:
+    """Return the signatures of a run, the most harmful first. Raises BadTrial if it has none."""
+    if not run.verdict.is_file():
+        raise BadTrial(f"{run.root} is not the directory of a search or of a finished run")
+    try:
+        summary = load_summary(run.verdict)
+    except MalformedVerdict as error:
+        raise BadTrial(str(error)) from error
+    # The verdicts of release 0.5 and earlier have no signatures.
+    signatures = [one.signature for one in summary.problems] or [Signature(one.name) for _, one in summary.anomalies]
+    if not signatures:
+        raise BadTrial(f"the run in {run.root} had no problem, so there is no fix to verify")
+    return sorted(signatures, key=lambda signature: signature.rank)
+
+
+def _subject(
+    run: RunDirectory, signature: Signature, title: str, changes: Mapping[str, Any], binary: Path | None
+) -> _Subject:
+    trial = with_stored_plan(run.trial, changes, binary)
+    kinds = dict.fromkeys(kind for fault in Prepared.of(trial).plan.faults for kind in fault.kinds)
+    return _Subject(title=title or signature.describe(), signature=signature, run=run, trial=trial, kinds=kinds)
+
+
+def _verify(subject: _Subject, benches: Benches, accepted: Collection[Signature], seconds: float) -> Verification:
+    print(printable(f"verifying {subject.title}"), file=sys.stderr, flush=True)
+    is_in_time = _for_seconds(seconds)
+    before = load_reproductions(subject.run).get(subject.signature)
+    if before is None:
+        before = _measure_with_bundle(subject, _for_seconds(MEASURING_SHARE * seconds))
+    return verify(
+        subject.trial,
+        before,
+        benches.bench(Budget(math.inf), is_in_time),
+        counts=lambda signature: signature not in accepted,
+        draw=similar_trials(subject.trial, subject.kinds),
+    )
+
+
+def _for_seconds(seconds: float) -> Callable[[], bool]:
+    clock = RealClock()
+    end_us = clock.now_us() + seconds * 1e6
+    return lambda: clock.now_us() < end_us
+
+
+def _measure_with_bundle(subject: _Subject, has_time: Callable[[], bool]) -> Reproduction:
+    """Measure how often a run that was not shrunk fails, with the programs in its bundle if it has one."""
+    bench = bench_of_bundle(subject.run)
+    if bench is None:
+        return Reproduction()
+    print("measuring how often the bundled programs fail", file=sys.stderr, flush=True)
+    before = measure(with_stored_plan(subject.run.trial), subject.signature, replace(bench, has_time=has_time))
+    if before.failed:
+        try:
+            store_reproductions(subject.run, {subject.signature: before})
+        except OSError as error:
+            print_error(f"the measurement could not be stored: {error}")
+    return before
+
+
+def _described(subject: _Subject, verification: Verification, place: Path) -> dict[str, Any]:
+    """Return the result for one finding as `--json` prints it. A run that still fails is moved to `place`."""
+    kept = verification.failure and keep_run(verification.failure, place)
+    return {
+        "title": subject.title,
+        "answer": verification.answer,
+        "evidence": verification.describe(),
+        "before": msgspec.to_builtins(verification.before),
+        "passes": verification.passes,
+        "variations": verification.variations,
+        "replay": shlex.join(["seatrial", "run", str(kept.trial)]) if kept else "",
+        "report": str(kept.report) if kept else "",
+    }
+
+
+def _format(answer: Answer, results: Sequence[Mapping[str, Any]]) -> str:
+    lines = []
+    for result in results:
+        lines += [f"{result['answer']}: {printable(result['title'])}", format_row("", result["evidence"])]
+        lines += [f"{key:9}{printable(result[key])}" for key in ("replay", "report") if result[key]]
+    return "\n".join([*lines, "", answer.upper()] if len(results) > 1 else lines)

@@ -1,0 +1,115 @@
+"""The runs of a search that it does not draw: those that shrink a finding, measure it, or retry a stored one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.finding_set import Finding
+from seatrial.harness.search.findings import Failure
+from seatrial.harness.search.stored_findings import StoredFinding
+from seatrial.harness.search.trials import Space, similar_trials
+from seatrial.harness.trial.runners.benches import Benches, Budget
+from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.reproduction import Reproduction, measure, store_reproductions
+from seatrial.harness.trial.shrinking.script import Script, without_kinds
+from seatrial.harness.trial.shrinking.shrink import shrink
+from seatrial.harness.trial.shrinking.verification import verify
+from seatrial.text.wording import plural
+
+# These times are for each finding, and come on top of the search's budget. A long search gives each a share of that.
+SHRINKING_S: Final = 30.0
+MEASURING_S: Final = 15.0
+VERIFYING_S: Final = 60.0
+SHARE_OF_BUDGET: Final = 0.1
+RUNS_MIN: Final = 5
+# Once all findings together have used this much time, and half of the budget, each gets only the fewest runs.
+TOTAL_S: Final = 150.0
+UNMEASURED_RUNS: Final = 5  # of an entry that cannot be shown to be fixed
+RUNS_WITHOUT_ACCEPTED_FAULTS: Final = 2
+
+
+class FollowUp:
+    """The work that a search's failures leave. The campaign sees every run of `benches`."""
+
+    def __init__(
+        self, space: Space, campaign: Campaign, benches: Benches, budget_s: float, note: Callable[[str], None]
+    ) -> None:
+        self._space = space
+        self._campaign = campaign
+        self._findings = campaign.findings
+        self._benches = benches
+        self._budget_s = budget_s
+        self._note = note
+        self._unclear: list[tuple[Attempt, Failure]] = []
+
+    def add(self, attempt: Attempt, failure: Failure) -> None:
+        """Take note of a failure in a drawn trial."""
+        if self._findings.possible_cover_of(failure):
+            self._unclear.append((attempt, failure))
+
+    @property
+    def is_due(self) -> bool:
+        return bool(self._unclear) or self._unshrunk() is not None
+
+    def _unshrunk(self) -> Finding | None:
+        return next((finding for finding in self._findings.reported() if finding.reproduction is None), None)
+
+    def step(self) -> None:
+        """Find out whether one failure is an accepted one, or else shrink the worst finding."""
+        if self._unclear:
+            self._try_without_accepted_faults(*self._unclear.pop())
+        elif finding := self._unshrunk():
+            self._shrink(finding)
+            self._measure(finding)
+        self._benches.remove_empty_directories()
+
+    def retry(self, entry: StoredFinding) -> None:
+        """Run the script of an earlier search's finding until it recurs, or is shown to be fixed."""
+        self._note(f"trying the stored finding: {entry.title}")
+        trial = entry.trial_for(self._space.base)
+        budget = Budget(VERIFYING_S, RUNS_MIN) if entry.reproduction.failed else Budget(VERIFYING_S, 3, UNMEASURED_RUNS)
+        draw = similar_trials(trial, entry.cause.faults)
+        verification = verify(
+            trial, entry.reproduction, self._benches.bench(budget), counts=entry.has_signature, draw=draw
+        )
+        self._campaign.add_verification(entry, verification)
+        self._benches.remove_empty_directories()
+
+    def _try_without_accepted_faults(self, attempt: Attempt, failure: Failure) -> None:
+        """Repeat a failure without the faults under which its signature was accepted. If it recurs, it is new."""
+        entry = self._findings.possible_cover_of(failure)
+        if entry is None or not entry.cause.faults:
+            return
+        trial = without_kinds(Script.of(attempt.trial, attempt.events), entry.cause.faults)
+        if trial is not None:
+            seeds = range(trial.seed, trial.seed + RUNS_WITHOUT_ACCEPTED_FAULTS)
+            self._benches.bench(Budget(0)).run([structs.replace(trial, seed=seed) for seed in seeds])
+
+    def _budget(self, seconds: float) -> Budget:
+        if self._benches.spent_s > max(TOTAL_S, self._budget_s / 2):
+            return Budget(seconds / 4, RUNS_MIN)
+        return Budget(max(seconds, SHARE_OF_BUDGET * self._budget_s * seconds / SHRINKING_S), RUNS_MIN)
+
+    def _shrink(self, finding: Finding) -> None:
+        self._note(f"shrinking {finding.signature.describe()} from {plural(finding.example.faults, 'fault')}")
+        bench = self._benches.bench(self._budget(SHRINKING_S), lambda: finding in self._findings.reported())
+        shrunk = shrink(finding.example, finding.signature, bench, self._announce)
+        finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size
+
+    def _announce(self, attempt: Attempt) -> None:
+        self._note(f"found it again with {plural(attempt.faults, 'fault')}")
+
+    def _measure(self, finding: Finding) -> None:
+        """Measure how often the finding's script fails. If one of these runs is smaller, the finding is due again."""
+        example = finding.example
+        bench = self._benches.bench(self._budget(MEASURING_S), lambda: finding.example is example)
+        is_reported = finding in self._findings.reported()
+        reproduction = measure(example.trial, finding.signature, bench) if is_reported else Reproduction()
+        if finding.example is example:
+            finding.reproduction = reproduction
+            store_reproductions(RunDirectory(example.directory), {finding.signature: reproduction})

@@ -1,0 +1,114 @@
+"""Runs the trials of a shrinker or a verification in workers, each in a directory of its own, within a budget."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import os
+import shutil
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from seatrial.checkers.problems import Signature
+from seatrial.env import RealClock
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.repeat import Job, Runner
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.history import FaultEvent
+
+OVERDRAFT: Final = 4  # To make its fewest runs, a bench may spend this many times its budget.
+
+
+@dataclass(frozen=True, slots=True)
+class Budget:
+    """A time in seconds, and limits on the number of runs.
+
+    The runs of a deterministic environment cost their CPU time, so a busy host makes as many of them as an idle one.
+    """
+
+    seconds: float
+    runs_min: int = 1
+    runs_max: float = math.inf
+
+    def allows(self, runs: int, spent_s: float) -> bool:
+        if runs < self.runs_min:
+            return spent_s < OVERDRAFT * self.seconds
+        return runs < self.runs_max and spent_s < self.seconds
+
+
+def jobs_for(trial: Trial, jobs: int | None) -> int:
+    """Return the number of concurrent trials. Under the engine, they cannot disturb each other."""
+    if jobs is not None:
+        return jobs
+    return len(os.sched_getaffinity(0)) if trial.runs_in.has_engine else 1
+
+
+def fault_events(run: RunDirectory, summary: RunSummary) -> list[FaultEvent]:
+    return run.load_faults() if summary.problems else []
+
+
+def _plain_job(trial: Trial) -> Job:
+    return Job(trial, trial.seed, fault_events, completes=False)
+
+
+def _plain_attempt(trial: Trial, finished: Finished) -> Attempt:
+    return Attempt(trial, finished.summary, finished.examination or ())
+
+
+class Benches:
+    """Makes benches whose runs are `retry-N` in `root`. `attempt_of` sees each run, in the order of the trials."""
+
+    def __init__(
+        self,
+        runner: Runner,
+        root: Path,
+        job_of: Callable[[Trial], Job] = _plain_job,
+        attempt_of: Callable[[Trial, Finished], Attempt] = _plain_attempt,
+    ) -> None:
+        self.spent_s = 0.0
+        self.failures: dict[Signature, Attempt] = {}  # the first run with each signature
+        self._runner = runner
+        self._root = root
+        self._job_of = job_of
+        self._attempt_of = attempt_of
+        self._runs = 0
+        self._numbers = count(1)
+        self._clock = RealClock()
+
+    def bench(self, budget: Budget, is_wanted: Callable[[], bool] = lambda: True) -> Bench:
+        """Return a bench that has time while the budget lasts and its runs are wanted."""
+        runs, spent_s = self._runs, self.spent_s
+        return Bench(
+            run=self._run,
+            width=self._runner.width,
+            has_time=lambda: budget.allows(self._runs - runs, self.spent_s - spent_s) and is_wanted(),
+        )
+
+    def _run(self, trials: Sequence[Trial]) -> list[Attempt]:
+        jobs = [dataclasses.replace(self._job_of(trial), place=f"retry-{next(self._numbers)}") for trial in trials]
+        began_us = self._clock.now_us()
+        by_place = {job.place: finished for job, finished in self._runner.run_all(jobs, self._root)}
+        cpu_s = sum(finished.cpu_s for finished in by_place.values())
+        is_virtual = trials[0].runs_in.has_engine and cpu_s > 0
+        self.spent_s += cpu_s if is_virtual else (self._clock.now_us() - began_us) / 1e6
+        self._runs += len(jobs)
+        attempts = [self._attempt_of(job.trial, by_place[job.place]) for job in jobs]
+        for attempt in attempts:
+            self.failures = dict.fromkeys(attempt.signatures, attempt) | self.failures
+        return attempts
+
+    def remove_empty_directories(self) -> None:
+        for directory in self._root.glob("retry-*"):
+            with suppress(OSError):  # It holds a run that is kept.
+                directory.rmdir()
+
+    def remove_runs(self) -> None:
+        for directory in self._root.glob("retry-*"):
+            shutil.rmtree(directory, ignore_errors=True)

@@ -1,0 +1,86 @@
+"""`seatrial run --shrink`: reduces an INVALID run to a short script, and measures how often that script fails."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+from collections.abc import Collection, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Final, TextIO
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.verdict import relocate
+from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
+from seatrial.harness.trial.runners.dispatch import complete_run
+from seatrial.harness.trial.runners.repeat import Repeats, Runner
+from seatrial.harness.trial.settings.planned import with_stored_plan
+from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.reproduction import measure, store_reproductions
+from seatrial.harness.trial.shrinking.shrink import shrink
+from seatrial.text.terminal import printable_line
+from seatrial.text.wording import plural
+
+SMALLEST: Final = "smallest"  # the directory of the smallest run. Its trial is also beside it, as smallest.toml.
+SHRINKING: Final = Budget(seconds=300, runs_min=30)
+MEASURING: Final = Budget(seconds=60, runs_min=5)
+
+
+def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
+    """Shrink the worst problem of a run, and print the result to `out`. smallest.toml is saved after each step."""
+    signature = min((problem.signature for problem in summary.problems), key=lambda signature: signature.rank)
+    failure = Attempt(with_stored_plan(run.trial), summary, run.load_faults())
+    if failure.trial.runs_in.has_engine:
+        from seatrial.harness.environments.exact.trial.replay import report_inevitable
+
+        report_inevitable(run, lambda other: signature in {one.signature for one in other.problems}, out)
+    script = run.root / f"{SMALLEST}.toml"
+    failure.trial.save(script)
+
+    def on_smaller(attempt: Attempt) -> None:
+        attempt.trial.save(script)
+        print(f"found it again with {plural(attempt.faults, 'fault')}", file=sys.stderr, flush=True)
+
+    with closing(Runner(Repeats(runs=1, jobs=jobs_for(failure.trial, None)))) as runner:
+        benches = Benches(runner, run.root)
+        try:
+            smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt
+            reproduction = measure(smallest.trial, signature, benches.bench(MEASURING))
+            kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST)
+            others = _keep_other_problems(benches.failures, failure.signatures | smallest.signatures, run.root)
+        finally:
+            benches.remove_runs()
+    store_reproductions(kept, {signature: reproduction})
+    again = f"found again in {reproduction.failed} of {reproduction.runs} runs"
+    print(f"smallest  {smallest.faults} of {failure.faults} faults, {again}", file=out)
+    print(f"          seatrial run {shlex.quote(str(script))}", file=out)
+    for other, command in others.items():
+        print(f"also      {printable_line(other.describe())}\n          {command}", file=out)
+    print(f"verify    seatrial verify {shlex.quote(str(kept.root))}", file=out)
+
+
+def keep_run(attempt: Attempt, directory: Path) -> RunDirectory:
+    """Move a run to a directory in which it stays, and write its report."""
+    complete_run(RunDirectory(attempt.directory))
+    shutil.rmtree(directory, ignore_errors=True)
+    kept = RunDirectory(attempt.directory.rename(directory))
+    relocate(kept, shlex.join(["seatrial", "run", str(kept.trial)]))
+    return kept
+
+
+def _keep_other_problems(
+    failures: Mapping[Signature, Attempt], known: Collection[Signature], root: Path
+) -> dict[Signature, str]:
+    """Keep a run of each further signature that shrinking has met, and return the commands that replay them."""
+    kept: dict[Path, RunDirectory] = {}
+    commands = {}
+    for signature, attempt in failures.items():
+        if signature in known:
+            continue
+        if attempt.directory not in kept:
+            kept[attempt.directory] = keep_run(attempt, root / f"also-{len(kept) + 1}")
+        commands[signature] = shlex.join(["seatrial", "run", str(kept[attempt.directory].trial)])
+    return commands

@@ -1,0 +1,40 @@
+"""Gives a trial an explicit plan, and a duration to match."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
+
+AFTER_US: Final = 2_000_000  # The load continues this long after a last fault that no check follows.
+
+
+def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
+    """Return the trial with this plan. Episodes get the least time that they take, and a run waits for the rest."""
+    if not plan.episodes():
+        duration_us = max(map(latest_end_us, plan.faults), default=0) + AFTER_US
+    else:
+        # A fault may end as soon as the event of its `until` has occurred, and the later faults then start early.
+        saved_us = sum(max(0, fault.duration_us - fault.until.delay_us) for fault in plan.faults[:-1] if fault.until)
+        duration_us = max(plan.faults[0].at_us, plan.faults[-1].at_us - saved_us) + 1000
+    return replace(trial, plan=tuple(plan.to_data()), duration_s=duration_us / 1e6)
+
+
+def with_stored_plan(path: Path, changes: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:
+    """Load a run's trial as a new one that lists all its faults, so that another seed keeps them. Raises BadTrial."""
+    trial = resolve(changes or {}, Trial.read_fields(path), binary)
+    plan = Prepared.of(trial, with_workloads=False).plan
+    return replace(trial, plan=tuple(plan.to_data()), faults=(), generated=None, recording=None)
+
+
+def latest_end_us(fault: PlannedFault) -> int:
+    """Return the time at which a fault ends if it waits for its trigger for as long as it may."""
+    waiting_us = fault.when.within_us + fault.when.delay_us if fault.when else 0
+    return fault.at_us + waiting_us + fault.duration_us

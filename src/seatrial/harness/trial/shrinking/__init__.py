@@ -1,0 +1,1 @@
+"""Reduces a failure to a short script of faults, and measures whether that script still fails."""

@@ -1,0 +1,83 @@
+"""A finished run as the shrinker sees it, and the function through which it has trials run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
+
+from seatrial.checkers.problems import Problem, Signature
+from seatrial.fault_traits import Trait
+from seatrial.harness.faults.storm import Storm
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.history import FaultEvent
+
+
+class Size(NamedTuple):
+    """The number of faults that a run injected. Among equals, the plainer trial is the smaller."""
+
+    faults: int
+    random_storms: int
+    power_failures: int
+    triggers: int
+    workloads: int
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """A trial with an explicit plan, its result, and the events of its faults if it had a problem."""
+
+    trial: Trial
+    summary: RunSummary
+    events: Sequence[FaultEvent] = ()
+
+    @property
+    def directory(self) -> Path:
+        return Path(self.summary.run_directory)
+
+    @property
+    def signatures(self) -> set[Signature]:
+        return {problem.signature for problem in self.summary.problems if not problem.documented}
+
+    def problem(self, signature: Signature) -> Problem:
+        return next(problem for problem in self.summary.problems if problem.signature == signature)
+
+    @property
+    def faults(self) -> int:
+        """The number of injected faults. A storm counts as the faults that it injected."""
+        return sum(count for kind, count in self.summary.faults.injected.items() if kind != Storm.name)
+
+    @property
+    def size(self) -> Size:
+        injections = [event for event in self.events if event.type == "inject"]
+        return Size(
+            faults=self.faults,
+            random_storms=sum(bool(fault.get("settings", {}).get("reactions")) for fault in self.trial.plan),
+            power_failures=sum(event.has(Trait.LOSES_UNSYNCED_DATA) for event in injections),
+            triggers=sum("when" in fault for fault in self.trial.plan),
+            workloads=len(self.trial.workloads),
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Bench:
+    """The means to run trials.
+
+    Attributes:
+        run: Runs several trials at once, and returns their attempts in the same order.
+        width: The number of trials that can run at once.
+        has_time: Returns whether more may be started.
+    """
+
+    run: Callable[[Sequence[Trial]], Sequence[Attempt]]
+    width: int = 1
+    has_time: Callable[[], bool] = lambda: True
+
+    def attempts(self, trials: Iterable[Trial]) -> Iterator[Attempt]:
+        """Yield an attempt for each trial while there is time. Their order does not depend on `width`."""
+        remaining = iter(trials)
+        while self.has_time() and (batch := list(islice(remaining, self.width))):
+            yield from self.run(batch)

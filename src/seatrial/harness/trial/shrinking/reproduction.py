@@ -1,0 +1,124 @@
+"""Measures how often a script fails, and derives how many passing runs show that it no longer does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from itertools import count
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import structs
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.faults.episodes import episodes_of, plan_of
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.planned import with_plan
+from seatrial.harness.trial.shrinking.attempts import Bench
+from seatrial.inputs.structs import parse_struct_json
+
+FORMAT: Final = 1
+FAILURES_ENOUGH: Final = 8
+RUNS_IF_ALL_FAIL: Final = 5
+RUNS_MAX: Final = 150
+PASSES_MAX: Final = 1000
+SIGNIFICANCE: Final = 0.001  # the chance at most that an unchanged script passes as often as `passes_needed` says
+REPEATS_OF_A_RACE: Final = 4
+
+Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
+
+
+class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The number of runs with new seeds in which a script has shown its signature, and the number of all such runs."""
+
+    failed: Count = 0
+    runs: Count = 0
+
+    def __post_init__(self) -> None:
+        if self.failed > self.runs:
+            raise ValueError("`failed` is greater than `runs`")
+
+    @property
+    def passes_needed(self) -> int | None:
+        """The number of passing runs that rules out chance, or None if the script has failed too rarely.
+
+        This is Fisher's exact test: if nothing has changed, the failures are as likely among the new runs as the old.
+        """
+        chance = 1.0
+        for passes in range(1, PASSES_MAX + 1) if self.failed else ():
+            chance *= (self.runs + passes - self.failed) / (self.runs + passes)
+            if chance <= SIGNIFICANCE:
+                return passes
+        return None
+
+    def describe(self) -> str:
+        return f"failed {self.failed} of {self.runs} times"
+
+
+def measure(trial: Trial, signature: Signature, bench: Bench) -> Reproduction:
+    """Run a script under new seeds until its rate of failure is known well enough, or the bench has no more time."""
+    failed = runs = 0
+    for tried, attempt in enumerate(bench.attempts(with_new_seeds(trial)), start=1):
+        failed += signature in attempt.signatures
+        runs += attempt.summary.was_checked
+        if failed >= FAILURES_ENOUGH or failed == runs == RUNS_IF_ALL_FAIL or tried >= RUNS_MAX:
+            break
+    return Reproduction(failed, runs)
+
+
+def with_new_seeds(trial: Trial) -> Iterator[Trial]:
+    """Yield the script under ever new seeds, in a form that also works for another build of the program.
+
+    The id of a site changes with the build, so its triggers fire at any site, and their episodes are repeated.
+    """
+    plan = FaultPlan.from_data(trial.plan)
+    portable = FaultPlan(tuple(map(_at_any_site, plan.faults)))
+    if portable != plan:
+        trial = repeated(with_plan(trial, portable), REPEATS_OF_A_RACE)
+    return (structs.replace(trial, seed=trial.seed + step) for step in count(1))
+
+
+def repeated(trial: Trial, times: int) -> Trial:
+    """Return the trial with its episodes repeated, apart from its upgrades. Any other plan stays as it is."""
+    episodes = episodes_of(FaultPlan.from_data(trial.plan))
+    repeatable = [episode for episode in episodes if not episode.is_upgrade]
+    return with_plan(trial, plan_of([*episodes, *repeatable * (times - 1)])) if repeatable else trial
+
+
+def _at_any_site(fault: PlannedFault) -> PlannedFault:
+    if fault.when is None:
+        return fault
+    kind_of_site, _, _ = fault.when.site.partition(":")
+    return replace(fault, when=structs.replace(fault.when, site=kind_of_site))
+
+
+class _Entry(msgspec.Struct):
+    signature: Signature
+    reproduction: Reproduction
+
+
+class _File(msgspec.Struct):
+    format: int = FORMAT
+    measured: list[_Entry] = []
+
+
+def load_reproductions(run: RunDirectory) -> dict[Signature, Reproduction]:
+    """Return the measurements of a run's script. Raises BadTrial, which names the file."""
+    if not run.reproduction.exists():
+        return {}
+    try:
+        file = parse_struct_json(run.reproduction.read_bytes(), _File)
+    except (OSError, ValueError) as error:
+        raise BadTrial(f"{run.reproduction}: {error}") from error
+    if file.format > FORMAT:
+        raise BadTrial(f"{run.reproduction} has format {file.format}; upgrade Seatrial to read it")
+    return {entry.signature: entry.reproduction for entry in file.measured}
+
+
+def store_reproductions(run: RunDirectory, measured: Mapping[Signature, Reproduction]) -> None:
+    """Add measurements to those that a run directory has. Raises CannotRecord."""
+    entries = [_Entry(*entry) for entry in (load_reproductions(run) | dict(measured)).items()]
+    with writing(run.reproduction):
+        write_whole(run.reproduction, msgspec.json.encode(_File(measured=entries)).decode() + "\n")

@@ -1,0 +1,207 @@
+"""The faults that a run has injected, as a script from which any part can be planned again.
+
+A storm's fault is tied to its cue and to the role of its node, so it keeps its meaning under another seed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import groupby
+from typing import Final
+
+import msgspec
+from msgspec import structs
+
+from seatrial.harness.cluster.cues import CueKind
+from seatrial.harness.faults.episodes import FAILOVERS
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.upgrades import Upgrade
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import latest_end_us, with_plan
+from seatrial.history import FaultEvent
+
+RANDOM_TARGETS: Final = (Target.ONE, Target.MINORITY, Target.HALF, Target.MAJORITY, Target.TRIGGER)
+PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
+STEADY_RATE: Final = 50.0
+# These times are in failover times.
+SHORT_GAP: Final = 1.0
+GAP_MAX: Final = 8.0
+EXTRA_WAIT: Final = 1.5  # A step waits this much longer for its cue than it did in the run.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Injected:
+    """One fault of a run.
+
+    Attributes:
+        number: The position in the plan of the fault, or of its storm.
+        struck: The facts about a storm's fault.
+        end_ns: The time at which it was healed.
+    """
+
+    number: int
+    event: FaultEvent
+    struck: Struck | None = None
+    end_ns: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Fidelity:
+    """The details of a run that a new plan repeats. A shrinker cannot know which of them a failure depends on.
+
+    Attributes:
+        nodes: Whether a random target becomes the node that was hit, and a held call the site that was held.
+        gaps: Whether a storm's faults keep their distances, instead of taking the first cue that fits.
+        ends: Whether each lasts as long as it did, even if the storm ended it early.
+        pauses: Whether the omitted faults leave pauses, so that the others come as late as they did.
+        bursts: Whether clients that sent only around faults still do. Otherwise they send steadily from the start.
+        warm_up: The time under load before the first fault of a storm or of a steady load, in failover times.
+    """
+
+    nodes: bool = True
+    gaps: bool = True
+    ends: bool = False
+    pauses: bool = False
+    bursts: bool = True
+    warm_up: float = SHORT_GAP
+
+
+@dataclass(frozen=True, slots=True)
+class Script:
+    """The faults of a run in their order. `trial` lists its whole plan, and draws no fault from its seed."""
+
+    trial: Trial
+    faults: Sequence[Injected]
+
+    @classmethod
+    def of(cls, trial: Trial, events: Sequence[FaultEvent], until_ns: int | None = None) -> Script:
+        """Read the faults that began until a time. The nemesis's own repetitions of planned faults are omitted."""
+        plan = FaultPlan.from_data(trial.plan).faults
+        heals = {event.id: event for event in events if event.type == "heal"}
+        faults = []
+        storm = 0
+        for event in (event for event in events if event.type == "inject"):
+            if until_ns is not None and event.time_ns > until_ns:
+                break
+            end_ns = heals.get(event.id, event).time_ns
+            if event.fault == Storm.name:
+                storm = event.id
+            elif event.id < len(plan):
+                faults.append(Injected(number=event.id, event=event, end_ns=end_ns))
+            elif event.struck is not None:
+                struck = msgspec.convert(event.struck, Struck)
+                faults.append(Injected(number=storm, event=event, struck=struck, end_ns=end_ns))
+        return cls(trial, faults)
+
+    @property
+    def removable(self) -> list[Injected]:
+        """The faults that a part may lack. An upgrade's effect lasts, so every part has the upgrades."""
+        return [fault for fault in self.faults if fault.event.fault != Upgrade.name]
+
+    def part(self, kept: Sequence[Injected], fidelity: Fidelity) -> Trial:
+        """Return a trial with only some of the removable faults."""
+        plan = FaultPlan.from_data(self.trial.plan).faults
+        omitted = {fault.event.id for fault in self.removable} - {fault.event.id for fault in kept}
+        chosen = [fault for fault in self.faults if fault.event.id not in omitted]
+        chosen.sort(key=lambda fault: fault.number)
+        by_number = {
+            number: _planned(plan[number], [*faults], fidelity)
+            for number, faults in groupby(chosen, key=lambda fault: fault.number)
+        }
+        faults = by_number.values() if fidelity.pauses else _without_idle_time(by_number, plan)
+        if fidelity.bursts or self.trial.load_shape != "bursts":
+            return with_plan(self.trial, FaultPlan(tuple(faults)))
+        longest_s = self.trial.fault_duration_s[1] if self.trial.fault_duration_s else FAILOVERS
+        warm_up_us = int(fidelity.warm_up * longest_s / FAILOVERS * 1e6)
+        later = FaultPlan(tuple(replace(fault, at_us=fault.at_us + warm_up_us) for fault in faults))
+        return with_plan(structs.replace(self.trial, load_shape="steady", rate=STEADY_RATE), later)
+
+
+def with_steps_changed(fault: PlannedFault, change: Callable[[Step], Step]) -> PlannedFault:
+    """Return a storm with each step of its script changed, and any other fault as it is."""
+    storm = fault.build()
+    if not isinstance(storm, Storm) or not storm.script:
+        return fault
+    return _with_script(fault, map(change, storm.script))
+
+
+def _with_script(storm: PlannedFault, steps: Iterable[Step]) -> PlannedFault:
+    settings = {name: value for name, value in storm.settings.items() if name != "reactions"}
+    return replace(storm, settings=settings | {"script": [step.to_data() for step in steps]})
+
+
+def without_kinds(script: Script, kinds: Collection[str]) -> Trial | None:
+    """Return the trial of a script without any fault of these kinds, or None if none would remain."""
+    others = [fault for fault in script.removable if fault.event.fault not in kinds]
+    return script.part(others, Fidelity()) if others else None
+
+
+def _without_idle_time(kept: dict[int, PlannedFault], plan: Sequence[PlannedFault]) -> Iterator[PlannedFault]:
+    """Move the kept faults of a plan forward. Those that overlap or follow each other closely keep their distances."""
+    end_us = saved_us = 0
+    episode = None
+    for number, fault in kept.items():
+        pause_us = PAUSE_US_MAX
+        if fault.ordered and fault.episode != episode:
+            pause_us = min(pause_us, _pause_before_episode(plan, number))
+        saved_us += max(0, fault.at_us - end_us - pause_us)
+        end_us = max(end_us, fault.at_us + fault.duration_us if fault.ordered else latest_end_us(fault))
+        episode = fault.episode
+        yield replace(fault, at_us=fault.at_us - saved_us)
+
+
+def _pause_before_episode(plan: Sequence[PlannedFault], number: int) -> int:
+    first = next(index for index, fault in enumerate(plan) if fault.episode == plan[number].episode)
+    previous_end_us = max((fault.at_us + fault.duration_us for fault in plan[:first]), default=0)
+    return max(1, plan[first].at_us - previous_end_us)
+
+
+def _planned(fault: PlannedFault, injected: Sequence[Injected], fidelity: Fidelity) -> PlannedFault:
+    """Return the entry of a plan that injects these faults again: one planned fault, or some of a storm's."""
+    storm = fault.build()
+    if not isinstance(storm, Storm):
+        return _pinned(fault, injected[0].event) if fidelity.nodes else fault
+    return _with_script(fault, _steps(injected, storm.failover_ms, fidelity))
+
+
+def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
+    if fault.target in RANDOM_TARGETS and event.targets:
+        fault = replace(fault, target=event.targets)
+    if fault.when is not None and fault.when.site and event.held_site:
+        fault = replace(fault, when=structs.replace(fault.when, site=event.held_site))
+    return fault
+
+
+def _steps(injected: Sequence[Injected], failover_ms: float, fidelity: Fidelity) -> Iterator[Step]:
+    """Yield the steps that repeat some of a storm's faults, in the order of their cues."""
+    in_order = sorted(((fault.struck, fault) for fault in injected if fault.struck), key=lambda pair: pair[0].cue_ms)
+    previous: tuple[Struck, Injected] | None = None
+    for struck, fault in in_order:
+        step = struck.step
+        if fidelity.ends:
+            step = structs.replace(step, duration_ms=min(step.duration_ms, (fault.end_ns - fault.event.time_ns) / 1e6))
+        if previous is None:
+            step = _after(step, fidelity.warm_up * failover_ms, failover_ms, is_first=True)
+        elif struck.cue_ms == previous[0].cue_ms:
+            step = structs.replace(step, on=None, what="")
+        else:
+            gap_ms = min(struck.cue_ms - previous[0].cue_ms, (GAP_MAX if fidelity.gaps else SHORT_GAP) * failover_ms)
+            skips_cues = fidelity.gaps and struck.previous_cue_ms > previous[0].cue_ms
+            step = _after(step, gap_ms, failover_ms, skips_cues=skips_cues)
+        if previous and step.aim is Aim.OTHER and fault.event.targets == previous[1].event.targets:
+            step = structs.replace(step, aim=Aim.PREVIOUS)
+        previous = struck, fault
+        yield step
+
+
+def _after(step: Step, gap_ms: float, failover_ms: float, *, is_first: bool = False, skips_cues: bool = False) -> Step:
+    """Return the step with the interval in which it waits for its cue, which came this long after the previous one."""
+    # Before the first fault, the cluster is healthy, and so has no elections or recoveries to wait for.
+    never_comes = is_first and step.on in (CueKind.ELECTION, CueKind.RECOVERY)
+    if step.on in (CueKind.CLOCK, CueKind.START) or never_comes:
+        return structs.replace(step, on=CueKind.CLOCK, what="", wait_ms=(gap_ms, gap_ms))
+    earliest_ms = gap_ms if is_first else 0.8 * gap_ms if skips_cues else 0
+    return structs.replace(step, wait_ms=(earliest_ms, gap_ms + EXTRA_WAIT * failover_ms))

@@ -1,0 +1,183 @@
+"""Decides whether today's build still has a failure, by running its script and variations of it.
+
+Invariant: only runs that are VALID and have no problem count as evidence of a fix.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from itertools import count
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.checkers.problems import Problem, Signature
+from seatrial.env import Rng
+from seatrial.harness.faults.base import log_uniform
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.storm import Aim, Step
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import with_plan
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.reproduction import Reproduction, repeated, with_new_seeds
+from seatrial.harness.trial.shrinking.script import with_steps_changed
+from seatrial.text.wording import plural
+
+VARIATIONS_IN_VIRTUAL_TIME: Final = 40
+VARIATIONS_IN_REAL_TIME: Final = 8
+INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
+DRAWN_PERIOD: Final = 10  # One in this many variations is a newly drawn trial.
+VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
+TIME_SCALES: Final = (1 / 6, 6.0)
+DELAYS_MS: Final = (0.5, 200.0)
+SINGLE_NODE_AIMS: Final = (Aim.NODE, Aim.LEADER, Aim.OTHER, Aim.ONE)
+
+
+class Answer(StrEnum):
+    """The answers, the worst first."""
+
+    STILL_FAILS = "still fails"
+    CANNOT_TELL = "cannot tell"
+    FIXED = "fixed"
+
+
+@dataclass(slots=True, kw_only=True)
+class Verification:
+    """The evidence on one finding.
+
+    Attributes:
+        passes: The runs of the script that have passed.
+        inconclusive: The runs that had neither a pass nor a problem that counts. `reason` is that of the last.
+        unchecked: Those of them that ended before they could be checked.
+        failure: The run that had `problem`, which ended the verification.
+    """
+
+    before: Reproduction
+    variations_needed: int
+    passes: int = 0
+    variations: int = 0
+    inconclusive: int = 0
+    unchecked: int = 0
+    reason: str = ""
+    failure: Attempt | None = None
+    problem: Problem | None = None
+    is_failure_a_variation: bool = False
+
+    @property
+    def answer(self) -> Answer:
+        if self.failure is not None:
+            return Answer.STILL_FAILS
+        needed = self.before.passes_needed
+        is_proven = needed is not None and self.passes >= needed and self.variations >= self.variations_needed
+        return Answer.FIXED if is_proven else Answer.CANNOT_TELL
+
+    def describe(self) -> str:
+        """Return the evidence for the answer as a sentence."""
+        if self.problem is not None:
+            what = "a variation of the script" if self.is_failure_a_variation else "the script"
+            return f"{what} gives {self.problem.signature.describe()}: {self.problem.message}"
+        now = f"0 of {self.passes} now; {plural(self.variations, 'variation')} passed too"
+        counts = f"{self.before.describe()} before, and {now}"
+        if self.answer is Answer.FIXED:
+            return counts
+        if not self.before.runs:
+            counts = f"it was not measured how often the script failed before, and it failed {now}"
+        if self.inconclusive > self.passes:
+            return f"{counts}; {plural(self.inconclusive, 'run')} had no verdict: {self.reason}"
+        if self.before.passes_needed is None:
+            return f"{counts}; that proves nothing, so search again"
+        needed = f"{self.before.passes_needed} passes and {self.variations_needed} variations are needed"
+        return f"{counts}; {needed}, so use a longer --budget"
+
+
+def verify(
+    trial: Trial,
+    before: Reproduction,
+    bench: Bench,
+    *,
+    counts: Callable[[Signature], bool] = lambda _: True,
+    draw: Callable[[int], Trial] | None = None,
+) -> Verification:
+    """Run a finding's script until the answer means something, or the bench has no more time.
+
+    A wrong fix may only move the failure or change its form. So variations run too, and any problem ends the wait.
+
+    Args:
+        counts: Returns whether a problem does that. The runs with other problems are inconclusive.
+        draw: Returns a trial that a search would draw for a seed, with the same kinds of fault and settings.
+    """
+    is_cheap = trial.runs_in.is_deterministic
+    evidence = Verification(
+        before=before, variations_needed=VARIATIONS_IN_VIRTUAL_TIME if is_cheap else VARIATIONS_IN_REAL_TIME
+    )
+    for attempt in bench.attempts(_trials(trial, evidence, draw)):
+        is_variation = attempt.trial.seed >= trial.seed + VARIED_SEEDS
+        if signatures := [signature for signature in attempt.signatures if counts(signature)]:
+            evidence.problem = attempt.problem(min(signatures, key=lambda signature: (signature.rank, signature)))
+            evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
+            break
+        if attempt.summary.validity != "VALID" or attempt.summary.problems:
+            evidence.inconclusive += 1
+            evidence.unchecked += not attempt.summary.was_checked
+            evidence.reason = attempt.summary.reason or "it had an accepted or documented problem"
+        elif is_variation:
+            evidence.variations += 1
+        else:
+            evidence.passes += 1
+        if evidence.inconclusive > evidence.passes + evidence.variations + INCONCLUSIVE_RUNS_MAX:
+            break
+    return evidence
+
+
+def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] | None) -> Iterator[Trial]:
+    """Yield the stored run's own trial, and then new seeds and variations in turn, while either is still needed."""
+    yield trial
+    seeds, passes_needed = with_new_seeds(trial), evidence.before.passes_needed
+    for number in count():
+        lacks_passes = evidence.passes < (passes_needed or evidence.variations_needed)
+        lacks_variations = evidence.variations < evidence.variations_needed
+        if not (lacks_passes or lacks_variations):
+            return
+        script = next(seeds)
+        if lacks_passes:
+            yield script
+        if not lacks_variations:
+            continue
+        seed = trial.seed + VARIED_SEEDS + number
+        is_drawn = number % DRAWN_PERIOD == DRAWN_PERIOD - 1
+        yield draw(seed) if draw and is_drawn else vary(structs.replace(script, seed=seed))
+
+
+def vary(trial: Trial) -> Trial:
+    """Return a variation of a script, which its seed decides: other times, targets and loads, and repetitions."""
+    rng = Rng(trial.seed).child("variation")
+    faults = FaultPlan.from_data(trial.plan).faults
+    if not faults:
+        return structs.replace(trial, duration_s=trial.duration_s * rng.uniform(1, 4))
+    scale = _scale(rng)  # The same for all planned faults, so that they keep their order and their overlaps.
+    varied = [with_steps_changed(_stretched(fault, scale, rng), lambda step: _varied(step, rng)) for fault in faults]
+    trial = repeated(with_plan(trial, FaultPlan(tuple(varied))), rng.integer(1, 3))
+    return structs.replace(trial, rate=trial.rate and max(1.0, trial.rate * _scale(rng)))
+
+
+def _scale(rng: Rng) -> float:
+    return log_uniform(TIME_SCALES, rng) if rng.chance(0.5) else 1.0
+
+
+def _stretched(fault: PlannedFault, scale: float, rng: Rng) -> PlannedFault:
+    fault = replace(fault, at_us=int(fault.at_us * scale), duration_us=int(fault.duration_us * scale))
+    if fault.when is None:
+        return fault
+    nth = max(1, round(fault.when.nth * _scale(rng))) if fault.when.syscall else fault.when.nth
+    return replace(fault, when=structs.replace(fault.when, nth=nth, delay_us=int(fault.when.delay_us * _scale(rng))))
+
+
+def _varied(step: Step, rng: Rng) -> Step:
+    scale = _scale(rng)
+    earliest_ms, latest_ms = (time_ms * scale for time_ms in step.wait_ms)
+    delay_ms = log_uniform(DELAYS_MS, rng) if rng.chance(0.2) else step.delay_ms * _scale(rng)
+    aim = rng.choice(SINGLE_NODE_AIMS) if step.aim in SINGLE_NODE_AIMS and rng.chance(0.1) else step.aim
+    duration_ms = step.duration_ms * _scale(rng)
+    return structs.replace(step, wait_ms=(earliest_ms, latest_ms), delay_ms=delay_ms, duration_ms=duration_ms, aim=aim)

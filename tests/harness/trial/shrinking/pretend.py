@@ -1,0 +1,72 @@
+"""A system that is only a rule: it "injects" a trial's faults, and has the problems that the rule gives for them."""
+
+from collections import Counter
+from itertools import count
+
+import msgspec
+
+from seatrial.checkers.problems import Problem, Signature
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.storm import Step, Storm, Struck
+from seatrial.harness.output.report.summary import FaultCounts, RunSummary
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.history import FaultEvent
+
+LOST = Signature("lost-write")
+SECOND_US = 10**6
+
+
+def planned(kinds, **fields):
+    """Return a trial with one fault of each kind, three seconds apart."""
+    times = {"duration_us": 2 * SECOND_US, "target": "one"}
+    plan = [{"kind": kind, "at_us": (1 + 3 * n) * SECOND_US, **times, **fields} for n, kind in enumerate(kinds)]
+    return Trial(environment="exact", duration_s=3 * len(plan) + 2, plan=tuple(plan))
+
+
+def storming(kinds):
+    """Return a trial with a storm that injects these faults, one after each election."""
+    rules = [{"on": "election", "kind": kind, "duration_ms": [700, 700]} for kind in kinds]
+    storm = {"kind": "storm", "target": "all", "at_us": 10_000, "duration_us": 60 * SECOND_US}
+    place = {"ordered": True, "episode": 0, "settings": {"reactions": rules}}
+    return Trial(environment="exact", workloads=("kv",), plan=(storm | place,))
+
+
+def injections_of(trial):
+    plan = FaultPlan.from_data(trial.plan).faults
+    numbers = count(len(plan))
+    for number, fault in enumerate(plan):
+        facts = {"type": "inject", "description": "", "time_ns": fault.at_us * 1000}
+        storm = fault.build()
+        yield FaultEvent(id=number, fault=storm.name, targets=() if isinstance(storm, Storm) else (2,), **facts)
+        for place, rule in enumerate(storm.rules if isinstance(storm, Storm) else ()):
+            step = rule if isinstance(rule, Step) else Step(on=rule.on, kind=rule.kind, aim=rule.aim, duration_ms=700)
+            struck = msgspec.to_builtins(Struck(step=step, cue_ms=500 * place))
+            facts["time_ns"] += 500_000_000
+            yield FaultEvent(id=next(numbers), fault=rule.kind, targets=(2,), struck=struck, **facts)
+
+
+def attempt(trial, rule, validity="VALID"):
+    """`rule` gets the trial and the kinds of its faults in order, and returns signatures or problems."""
+    events = list(injections_of(trial))
+    kinds = [event.fault for event in events if event.targets]
+    found = rule(trial, kinds)
+    problems = tuple(one if isinstance(one, Problem) else Problem(signature=one, message="m") for one in found)
+    faults = FaultCounts(injected=dict(Counter(kinds)))
+    summary = RunSummary(validity="INVALID" if problems else validity, problems=problems, faults=faults)
+    return Attempt(trial, summary, events)
+
+
+def bench_of(rule, runs=2000, width=1, validity="VALID"):
+    """Return a bench with time for this many runs, and the list of its attempts."""
+    made = []
+
+    def run(trials):
+        made.extend(attempt(trial, rule, validity) for trial in trials)
+        return made[-len(trials) :]
+
+    return Bench(run=run, width=width, has_time=lambda: len(made) < runs), made
+
+
+def kinds_of(attempt):
+    return [event.fault for event in attempt.events if event.targets]

@@ -1,0 +1,48 @@
+"""The rate at which a script fails, and the number of passes that rules out chance."""
+
+from itertools import combinations
+
+import pytest
+from tests.harness.trial.shrinking.pretend import LOST, bench_of, planned
+
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.shrinking.reproduction import (
+    SIGNIFICANCE,
+    Reproduction,
+    load_reproductions,
+    measure,
+    store_reproductions,
+    with_new_seeds,
+)
+
+
+@pytest.mark.parametrize(("failed", "runs"), [(5, 5), (8, 8), (5, 6), (3, 3), (4, 5)])
+def test_the_passes_needed_are_those_of_the_definition(failed, runs):
+    def chance(passes):
+        """The share of all placements of the failures in which none is among the new runs."""
+        placements = list(combinations(range(runs + passes), failed))
+        return sum(max(places) < runs for places in placements) / len(placements)
+
+    needed = Reproduction(failed, runs).passes_needed
+    assert chance(needed) <= SIGNIFICANCE < chance(needed - 1)
+
+
+@pytest.mark.parametrize(("period", "runs", "expected"), [(1, 99, (5, 5)), (3, 99, (8, 24)), (3, 7, (2, 7))])
+def test_a_script_is_measured_under_new_seeds_until_its_rate_is_known(period, runs, expected):
+    bench, _ = bench_of(lambda trial, _: [LOST] * (trial.seed % period == 0), runs=runs)
+    assert measure(planned(["kill"]), LOST, bench) == Reproduction(*expected)
+
+
+def test_a_held_site_becomes_any_site_because_another_build_has_other_sites():
+    trial = planned(["kill"], when={"site": "file:0000beef"}, ordered=True, episode=0)
+    assert [fault["when"]["site"] for fault in next(with_new_seeds(trial)).plan] == ["file"] * 4
+
+
+def test_measurements_are_stored_and_a_damaged_file_is_named(tmp_path):
+    run = RunDirectory(tmp_path)
+    store_reproductions(run, {LOST: Reproduction(3, 9)})
+    assert load_reproductions(run) == {LOST: Reproduction(3, 9)}
+    run.reproduction.write_text(run.reproduction.read_text().replace('"failed":3', '"failed":30'))
+    with pytest.raises(BadTrial, match=r"reproduction\.json"):
+        load_reproductions(run)

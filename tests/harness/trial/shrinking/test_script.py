@@ -1,0 +1,69 @@
+"""A run's faults become a plan whose steps wait for their cues."""
+
+from dataclasses import replace
+
+import msgspec
+from tests.harness.trial.shrinking.pretend import injections_of, planned, storming
+
+from seatrial.harness.cluster.cues import CueKind
+from seatrial.harness.faults.storm import Aim, Step, Struck
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.script import Fidelity, Script, without_kinds
+
+
+def script_of(*strikes):
+    """Each strike is its cue, the time of that cue and of the previous one of its sort, its aim and its node."""
+    trial = storming(["kill"] * len(strikes))
+    storm, *events = injections_of(trial)
+    for number, (cue, cue_ms, previous_ms, aim, node) in enumerate(strikes):
+        step = Step(on=cue, what="voted" * (cue is CueKind.LOG), kind="kill", aim=aim, delay_ms=5, duration_ms=700)
+        struck = msgspec.to_builtins(Struck(step=step, cue_ms=cue_ms, previous_cue_ms=previous_ms))
+        events[number] = replace(events[number], struck=struck, targets=(node,))
+    return Script.of(trial, [storm, *events])
+
+
+SCRIPT = script_of(
+    (CueKind.ELECTION, 9000, 0, Aim.NODE, 1),
+    (CueKind.LOG, 9400, 0, Aim.OTHER, 2),
+    (CueKind.LOG, 9400, 0, Aim.OTHER, 2),
+    (CueKind.COMMIT, 12400, 11000, Aim.LEADER, 3),
+)
+
+
+def steps_of(trial):
+    (storm,) = trial.plan
+    assert "reactions" not in storm["settings"]
+    return [(step.get("on"), step.get("wait_ms"), step["aim"]) for step in storm["settings"]["script"]]
+
+
+def test_each_step_waits_for_its_cue_for_about_as_long_as_the_run_did():
+    assert steps_of(SCRIPT.part(SCRIPT.faults, Fidelity())) == [
+        ("clock", [1000, 1000], "node"),  # A healthy cluster has no election to wait for.
+        ("log", [0, 1900], "other"),
+        (None, None, "previous"),
+        ("commit", [2400, 4500], "leader"),  # It did not take the first commit in the run either.
+    ]
+    assert steps_of(SCRIPT.part(SCRIPT.faults[2:], Fidelity(gaps=False, warm_up=3))) == [
+        ("log", [3000, 4500], "other"),
+        ("commit", [0, 2500], "leader"),
+    ]
+
+
+def test_a_script_survives_its_file(tmp_path):
+    trial = SCRIPT.part(SCRIPT.faults, Fidelity())
+    trial.save(tmp_path / "trial.toml")
+    assert Trial.load(tmp_path / "trial.toml") == trial
+
+
+def test_only_a_random_target_becomes_the_node_that_was_hit():
+    for target, nodes, expected in (("one", True, [2]), ("one", False, "one"), ("leader", True, "leader")):
+        trial = planned(["kill"], target=target)
+        script = Script.of(trial, list(injections_of(trial)))
+        assert script.part(script.faults, Fidelity(nodes=nodes)).plan[0]["target"] == expected
+
+
+def test_kinds_of_fault_can_be_removed_but_upgrades_stay():
+    trial = planned(["upgrade", "kill", "pause"])
+    script = Script.of(trial, list(injections_of(trial)))
+    assert [fault["kind"] for fault in without_kinds(script, ["kill"]).plan] == ["upgrade", "pause"]
+    assert without_kinds(script, ["kill", "pause"]) is None
