@@ -1,8 +1,8 @@
-"""Where the CPU time of a search goes, and how many faults take effect per CPU second.
+"""The cost of a short trial, and the elections per CPU second of a default search, beside those of another checkout.
 
-Each process's CPU time is sampled from /proc. The first search of a build also compiles and disassembles it, so run
-this twice. Further arguments are passed to `seatrial search`.
-Usage: python benchmarks/search_speed.py [--systems etcd,hashicorp-raft] [--budget 40s] [...]
+CPU time includes all processes and the start of the command. The first run of a checkout also compiles the engine, so
+each makes one run that is not measured.
+Usage: python benchmarks/search_speed.py --against CHECKOUT [--system examples/raft/raftkv.toml] [--budget 60s]
 """
 
 from __future__ import annotations
@@ -10,65 +10,85 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import resource
 import subprocess
 import sys
 import tempfile
-import time
-from collections import Counter
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
-from seatrial.harness.environments.local.subreaper import descendants
+ROOT = Path(__file__).resolve().parents[1]
+SHORT_PLAN = """plan = [
+  { kind = "isolate", target = "leader", at_us = 500_000, duration_us = 1_500_000 },
+  { kind = "kill", target = "leader", at_us = 2_200_000, duration_us = 100_000 },
+  { kind = "kill", target = "one", at_us = 2_600_000, duration_us = 100_000 },
+]"""
+# A search deletes the runs that pass, so this keeps a link to the statuses of each.
+KEEPING_STATUSES = """
+import os, sys, uuid
+from seatrial.cli.launcher import main
 
-SAMPLE_S = 0.1
+def keep(event, arguments):
+    if event == "shutil.rmtree" and os.path.exists(statuses := os.path.join(arguments[0], "status.jsonl")):
+        os.link(statuses, os.path.join(os.environ["KEPT_STATUSES"], f"{uuid.uuid4()}.status.jsonl"))
+
+sys.addaudithook(keep)
+main()
+"""
 
 
-def part_of(pid: int) -> str:
-    arguments = Path(f"/proc/{pid}/cmdline").read_text(errors="replace").split("\0")
-    if Path(arguments[0]).name.startswith("engine-"):
-        return "engine"
-    if arguments[0] != sys.executable:
-        return "nodes"
-    return "Python inside the engine" if "-c" in arguments else "Python outside"
+def cpu_s_of(checkout: Path, scratch: Path, *arguments: str) -> float:
+    """Run `seatrial` of a checkout, with its output below `scratch`, and return the CPU time."""
+    environment = os.environ | {"PYTHONPATH": str(checkout / "src"), "KEPT_STATUSES": str(scratch)}
+    command = [sys.executable, "-c", KEEPING_STATUSES, *arguments, "--seed=1", f"--out={tempfile.mkdtemp(dir=scratch)}"]
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    done = subprocess.run(command, env=environment, capture_output=True, text=True)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    if done.returncode not in (0, 1, 2):
+        sys.exit(done.stderr)
+    print(f"  {checkout.name}: {done.stdout.partition(chr(10))[0]}", flush=True)
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
 
-def cpu_ticks(pid: int) -> int:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return int(fields[11]) + int(fields[12])
+def short_trial_s(system: str, runs: int, checkout: Path, scratch: Path) -> float:
+    (scratch / "plan.toml").write_text(SHORT_PLAN)
+    trial = ["run", "--env=exact", f"--system={system}", f"--plan={scratch / 'plan.toml'}", "--duration=3s"]
+    cpu_s_of(checkout, scratch, *trial, "--repeat=1")
+    return cpu_s_of(checkout, scratch, *trial, f"--repeat={runs}") / runs
 
 
-def measure(command: Sequence[str]) -> Counter[str]:
-    """Run the command, and return the CPU time of each part, in clock ticks."""
-    latest: dict[int, tuple[str, int]] = {}
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as search:
-        while search.poll() is None:
-            for pid in (search.pid, *descendants(search.pid)):
-                with suppress(FileNotFoundError, ProcessLookupError):  # It has just ended.
-                    if Path(f"/proc/{pid}/cmdline").read_bytes():  # A zombie has none.
-                        latest[pid] = part_of(pid), cpu_ticks(pid)
-            time.sleep(SAMPLE_S)
-    parts: Counter[str] = Counter()
-    for part, ticks in latest.values():
-        parts[part] += ticks
-    return parts
+def elections_in(statuses: Path) -> int:
+    samples = map(json.loads, statuses.read_text().splitlines())
+    return len({(sample.get("group"), sample.get("term")) for sample in samples if sample.get("leader")})
+
+
+def elections_per_cpu_s(system: str, budget: str, checkout: Path, scratch: Path) -> float:
+    cpu_s = cpu_s_of(checkout, scratch, "search", f"--system={system}", f"--budget={budget}", "--jobs=1")
+    return sum(map(elections_in, scratch.rglob("*status.jsonl"))) / cpu_s
+
+
+def compare(title: str, measure: Callable[[Path, Path], float], other: Path) -> None:
+    figures = []
+    for checkout in (ROOT, other):
+        with tempfile.TemporaryDirectory() as scratch:
+            figures.append(measure(checkout, Path(scratch)))
+    ours, theirs = figures
+    print(f"{title}: {ours:.2f}, against {theirs:.2f} (ratio {ours / theirs:.2f})", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--systems", default="etcd,hashicorp-raft")
-    parser.add_argument("--budget", default="40s")
-    options, rest = parser.parse_known_args()
-    for system in options.systems.split(","):
-        with tempfile.TemporaryDirectory() as out:
-            arguments = ["--system", system, "--seed", "1", "--budget", options.budget, "--out", out, *rest]
-            parts = measure([sys.executable, "-m", "seatrial", "search", *arguments])
-            result = json.loads(Path(out, "search.json").read_text())
-        total_s = parts.total() / os.sysconf("SC_CLK_TCK")
-        faults = sum(result["faults"].values())
-        shares = ", ".join(f"{part} {ticks / parts.total():.0%}" for part, ticks in parts.most_common())
-        print(f"{system}: {result['trials']} trials and {faults} faults in {total_s:.0f} CPU s")
-        print(f"  {faults / total_s:.1f} faults per CPU s; {shares}")
+    parser.add_argument("--against", type=Path, required=True, help="a directory with the src of another commit")
+    parser.add_argument("--system", default=str(ROOT / "examples/raft/raftkv.toml"))
+    parser.add_argument("--runs", type=int, default=20, help="the number of short trials, or 0")
+    parser.add_argument("--budget", default="60s", help="that of the search, or 0")
+    options = parser.parse_args()
+    other = options.against.resolve()
+    if options.runs:
+        compare("CPU s per short trial", partial(short_trial_s, options.system, options.runs), other)
+    if options.budget != "0":
+        compare("elections per CPU s", partial(elections_per_cpu_s, options.system, options.budget), other)
 
 
 if __name__ == "__main__":

@@ -30,6 +30,7 @@ HARMS: Final = {
     PROCESS_CRASHED: Harm.CRASH,
     THREAD_DIED: Harm.CRASH,
     NO_RECOVERY: Harm.OUTAGE,
+    "endless-loop": Harm.OUTAGE,
     "replica-stuck": Harm.OUTAGE,
     "replica-behind": Harm.OUTAGE,
     "unavailable": Harm.OUTAGE,

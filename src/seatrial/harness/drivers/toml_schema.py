@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import cache
 from pathlib import Path
 from types import UnionType
 from typing import Annotated, Any, Final, Literal, get_args, get_origin
@@ -206,7 +207,7 @@ def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
 
 def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[str]) -> dict[str, Any]:
     """Return the entries of a table that match `kind`, a struct or a dict. Add the others to `problems`."""
-    fields = msgspec.structs.fields(kind) if _is_struct(kind) else ()
+    fields = _fields_of(kind) if _is_struct(kind) else ()
     kinds = {field.name: field.type for field in fields} or dict.fromkeys(table, get_args(kind)[1])
     where, valid = f"[{path}] " if path else "", {}
     for key, value in table.items():
@@ -228,6 +229,18 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
                 )
     problems += [f"{where}{field.name} is missing" for field in fields if field.required and field.name not in table]
     return valid
+
+
+@cache
+def _fields_of(kind: type[msgspec.Struct]) -> tuple[msgspec.structs.FieldInfo, ...]:
+    return msgspec.structs.fields(kind)  # This evaluates every annotation.
+
+
+def compile_schema() -> None:
+    """Do the part of `load` that is the same for all files, and takes most of its time."""
+    msgspec.json.Decoder(SystemFile)
+    for kind in filter(_is_struct, list(globals().values())):
+        _fields_of(kind)
 
 
 def _is_struct(kind: object) -> bool:

@@ -19,7 +19,7 @@ from typing import Any, Final, cast
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux import disk_faults, seccomp_exec
-from seatrial.harness.environments.local.node_tree import NodeTree, spawn_tree
+from seatrial.harness.environments.local.node_tree import NodeTree, read_main_pid, spawn_tree
 from seatrial.harness.environments.local.nodes import clean_environment
 from seatrial.harness.environments.local.process import Processes
 from seatrial.harness.explore import fork_server
@@ -104,7 +104,7 @@ class ForkServer:
         finally:
             os.close(report)
         child = cast("subprocess.Popen[bytes]", _Subreaper(self, pid))
-        tree = NodeTree(name, child, starts, processes.on_exit, reports)
+        tree = NodeTree(name, child, starts, processes.on_exit, reports, read_main_pid(reports))
         processes.add(tree)
         return tree
 

@@ -239,13 +239,13 @@ class KvWorkload:
             # Read at most SAMPLE_KEYS evenly spaced keys, each from one node. Written keys are preferred.
             candidates = [key for key in keys if self.registers.last_written(key) is not None] or keys
             stride = 1 + len(candidates) // SAMPLE_KEYS
-            return self._one_read_of_each(candidates[::stride], endpoints)
+            return self.one_read_of_each(candidates[::stride], endpoints)
         is_linearizable = not self.needs_quiet
         if self.is_leader_only and is_linearizable:
             # Every read ends up at the leader, so one for each key is enough. Only the newest keys are still read from
             # every node, in case a follower does answer.
             older, newest = keys[:-LAST_KEYS], keys[-LAST_KEYS:]
-            return [*self._one_read_of_each(older, endpoints), *self.reads_of(newest, endpoints)]
+            return [*self.one_read_of_each(older, endpoints), *self.reads_of(newest, endpoints)]
         return self.reads_of(keys, endpoints)
 
     @property
@@ -276,9 +276,9 @@ class KvWorkload:
 
     def reads_back(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         """Return the reads that would show the loss of these keys: `reads_of`, or with `samples` one for each key."""
-        return self._one_read_of_each(keys, endpoints) if self._is_sampled else self.reads_of(keys, endpoints)
+        return self.one_read_of_each(keys, endpoints) if self._is_sampled else self.reads_of(keys, endpoints)
 
-    def _one_read_of_each(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
+    def one_read_of_each(self, keys: Iterable[str], endpoints: Sequence[Endpoint]) -> list[Request]:
         choices = (self.reads_of([key], endpoints) for key in keys)
         return [reads[number % len(reads)] for number, reads in enumerate(choices)]
 

@@ -25,6 +25,7 @@ from seatrial.inputs.addresses import parse_address
 
 _JSON: Final = {"content-type": "application/json"}
 _IPV4: Final = re.compile(r"\d+\.\d+\.\d+\.\d+")
+_UNRESERVED: Final = re.compile(r"[A-Za-z0-9_.~-]*")
 
 
 class _Stream:
@@ -106,7 +107,7 @@ class LeanHttp:
         Raises httpx's ConnectError, ConnectTimeout, ReadTimeout, ReadError, RemoteProtocolError or DecodingError.
         """
         parts = urlsplit(url)
-        query = urlencode(params) if params else parts.query
+        query = _query_of(params) if params else parts.query
         path = f"{parts.path}?{query}" if query else parts.path
         body = content or b""
         lines = [f"{method} {path} HTTP/1.1", f"host: {parts.netloc}", f"content-length: {len(body)}"]
@@ -157,6 +158,13 @@ class LeanHttp:
     async def aclose(self) -> None:
         for netloc, stream in list(self._open.items()):
             self._drop(netloc, stream)
+
+
+def _query_of(params: Mapping[str, str]) -> str:
+    """Do what `urlencode` does, which takes a tenth of a request's time."""
+    if _UNRESERVED.fullmatch("".join([*params, *map(str, params.values())])):
+        return "&".join([f"{name}={value}" for name, value in params.items()])
+    return urlencode(params)
 
 
 def _as_httpx(error: BaseException, answer_s: float) -> BaseException:

@@ -19,9 +19,14 @@ from seatrial.sim.shim import cache_directory
 
 SOURCES: Final = Path(__file__).with_name("engine")
 BUILD_TIMEOUT_S: Final = 300
-# Programs see the code of these libraries, so they are compiled without the flags that a caller adds.
-LIBRARY_FLAGS: Final = ("-O2", "-fPIC", "-shared", "-nostdlib", "-fno-stack-protector", "-Wl,--build-id=none")
-LIBRARIES: Final = {"vdso": (f"-T{SOURCES}/vdso.lds", "-Wl,--hash-style=both,-soname=linux-vdso.so.1"), "preload": ()}
+# These parts run inside the sandbox, so they are compiled without the flags that a caller adds.
+PART_FLAGS: Final = ("-O2", "-nostdlib", "-fno-stack-protector", "-Wl,--build-id=none")
+SHARED: Final = ("-fPIC", "-shared")
+PARTS: Final = {
+    "vdso": (*SHARED, f"-T{SOURCES}/vdso.lds", "-Wl,--hash-style=both,-soname=linux-vdso.so.1"),
+    "preload": SHARED,
+    "subreaper": ("-static", "-ffreestanding", "-fno-builtin"),
+}
 
 
 def short_digest(content: bytes) -> str:
@@ -67,11 +72,11 @@ def _compile(scratch: Path, flags: Sequence[str]) -> Path:
 
     calls = re.findall(r"#define __NR_(\w+) (\d+)", run("-E", "-dM", SOURCES / "engine.h"))
     (scratch / "call_names.inc").write_text("".join(f'[{number}] = "{name}",\n' for name, number in calls))
-    for name, more in LIBRARIES.items():
-        run(*LIBRARY_FLAGS, *more, "-o", f"{name}.so", SOURCES / f"{name}.c")
+    for name, more in PARTS.items():
+        run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / f"{name}.c")
     # A static engine also runs on hosts with another C library, to which a bundle may take it.
     has_static_library = Path(run("-print-file-name=libc.a").strip()).is_absolute()
     if has_static_library and "-fsanitize" not in " ".join(flags):
         flags = [*flags, "-static"]
-    run(*flags, "-I.", "-o", "engine", *sorted(path for path in SOURCES.glob("*.c") if path.stem not in LIBRARIES))
+    run(*flags, "-I.", "-o", "engine", *sorted(path for path in SOURCES.glob("*.c") if path.stem not in PARTS))
     return scratch / "engine"

@@ -7,7 +7,6 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
-from functools import partial
 from typing import Any, Final
 
 import httpx
@@ -25,10 +24,10 @@ from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.cues import watching_nodes
 from seatrial.harness.environments.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
 from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
-from seatrial.harness.environments.exact.links import ExactLinks
+from seatrial.harness.environments.exact.links import ExactLinks, pack_address
 from seatrial.harness.environments.exact.machines import ExactMachines
+from seatrial.harness.environments.exact.node_tree import spawn_tree
 from seatrial.harness.environments.local.cluster import ProcessCluster
-from seatrial.harness.environments.local.node_tree import spawn_tree
 from seatrial.harness.environments.local.nodes import http_client
 from seatrial.harness.environments.local.process import NodeProcess
 from seatrial.harness.environments.spawn import spawn_cluster
@@ -47,6 +46,7 @@ class ExactCluster(ProcessCluster):
     """The engine carries all traffic. Proxies exist only between clients and nodes, for faults that read requests."""
 
     has_engine = True
+    needs_reaper = False  # The end of the engine removes everything.
     poll_s = 0.1  # Virtual time is cheap, and queries are not.
 
     def __init__(self, *arguments: Any) -> None:
@@ -56,10 +56,15 @@ class ExactCluster(ProcessCluster):
             self._carried.forward_clients(self.places)
         self.machines = self._exact = ExactMachines(self.data_directory, self.kill, self.configuration.paths)
         self.make_place = self._newcomer
-        self.spawn_tree = partial(spawn_tree, stays_forked=True)
+        self.spawn_tree = spawn_tree
 
     def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
         return http_client(timeout, self.http_headers, LeanTransport(timeout), LeanClient)
+
+    def still_serving(self, node: int) -> bool:
+        ports = self._node(node).place.ports
+        own = [address for port, address in ports.items() if port not in self.driver.companion_ports]
+        return any(control(Request.HAS_FOREIGN_LISTENER, node, pack_address(address)) for address in own)
 
     def attach(self, links: Links) -> None:
         self._carried.clients = links

@@ -94,6 +94,10 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
         holds = [replace(hold, time_ns=hold.time_ns - origin_ns) for hold in self.holds]
         return replace(self, programs=programs, holds=holds)
 
+    def block_at(self, number: int, offset: int) -> Block | None:
+        """Return a block of the program with this number in the engine's report. The number -1 stands for none."""
+        return None if number < 0 else Block(self.programs[number].hash, offset)
+
     def add_record(self, kind: str, fields: str) -> None:
         """Add a line of the engine's report, which refers to a program by its number."""
         if kind == "interpreter" and fields not in self.interpreters:

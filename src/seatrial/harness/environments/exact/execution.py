@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from seatrial.harness.environments.exact.build import built
-from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.environments.exact.coverage import Block, Coverage
 from seatrial.harness.environments.exact.departures import Departures
+from seatrial.harness.environments.exact.loops import Loop
 
 WORK_DIRECTORY: Final = Path("/seatrial/run")
 ORDER: Final = "order.json"  # These two files are given to a harness in the work directory.
@@ -88,6 +89,7 @@ class Execution:
         checkpoints: The digest so far, every 100 ms of virtual time in which a call was made.
         inputs: The host's files and directories that programs opened.
         paths: Each use ("named", "listed" or "opened") of a path of the host, whether or not the path exists.
+        computing_at: Where a thread was when it had used up `spin_s`.
     """
 
     ending: str = "failed"
@@ -103,6 +105,8 @@ class Execution:
     error_exits: list[ErrorExit] = field(default_factory=list)
     paths: list[tuple[str, str]] = field(default_factory=list)
     coverage: Coverage = field(default_factory=Coverage)
+    loops: list[Loop] = field(default_factory=list)
+    computing_at: Block | None = None
 
 
 def execute(
@@ -195,6 +199,12 @@ def _parse(lines: Iterable[str]) -> Execution:
         elif kind == "checkpoint":
             at, digest = rest.split()
             execution.checkpoints.append((int(at), digest))
+        elif kind == "loop":
+            node, began_ns, seen_ns, call, program, offset = rest.split()
+            block = execution.coverage.block_at(int(program), int(offset))
+            execution.loops.append(Loop(int(node), int(began_ns), int(seen_ns), call.strip("-"), block))
+        elif kind == "computing":
+            execution.computing_at = execution.coverage.block_at(*map(int, rest.split()))
         elif kind == "refused":
             execution.departures.refused.append(rest)
         elif kind == "absent":

@@ -47,6 +47,7 @@ class Launcher:
         built()
         prepared = preparation.prepare(driver)
         modules = [*modules, "httpcore", "anyio._backends._asyncio", "concurrent.futures.thread", "importlib.readers"]
+        modules += ["tomllib"]
         modules += ["seatrial.cli.launcher", "seatrial.server.process"] if driver.name == "own" else []
         if type(driver).__module__.startswith("seatrial.systems."):  # It imports the system's client library.
             modules.append(type(driver).__module__)

@@ -46,7 +46,12 @@ class ExactLinks:
         unused_node = 0  # Every request names a node, but FORWARD ignores it.
         for node in places:
             for port, client_address in node.clients.items():
-                control(Request.FORWARD, unused_node, _packed(Address.of(client_address)), _packed(node.address(port)))
+                control(
+                    Request.FORWARD,
+                    unused_node,
+                    pack_address(Address.of(client_address)),
+                    pack_address(node.address(port)),
+                )
                 self._forwards_clients = True
 
     async def clean(self) -> None:
@@ -114,7 +119,7 @@ def _engine_nodes(link: Link) -> list[int]:
     return [CLIENTS_END if end == CLIENTS else end for end in link]
 
 
-def _packed(address: Address) -> int:
+def pack_address(address: Address) -> int:
     return int(IPv4Address(address.host)) << 16 | address.port
 
 

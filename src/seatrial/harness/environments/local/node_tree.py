@@ -35,19 +35,15 @@ def spawn_tree(
     logs: Path,
     inherited: Sequence[int],
     namespace: Sequence[int],
-    stays_forked: bool = False,
 ) -> NodeTree:
     """Start a node's process under a dedicated child subreaper, which keeps track of all of its descendants.
 
-    The arguments and exceptions are the same as for `Processes.spawn`. With `stays_forked`, the subreaper starts no
-    interpreter of its own. That saves CPU time, but keeps a copy of the harness's memory.
+    The arguments and exceptions are the same as for `Processes.spawn`.
     """
     harness = os.getpid()
     reports, report = os.pipe()
 
     def supervise() -> None:
-        if stays_forked:
-            subreaper.main(report)
         os.set_inheritable(report, True)
         os.execv(sys.executable, [sys.executable, "-I", "-S", subreaper.__file__, str(report)])
 
@@ -64,9 +60,14 @@ def spawn_tree(
         raise
     finally:
         os.close(report)
-    tree = NodeTree(name, popen, starts, processes.on_exit, reports)
+    tree = NodeTree(name, popen, starts, processes.on_exit, reports, read_main_pid(reports))
     processes.add(tree)
     return tree
+
+
+def read_main_pid(reports: int) -> int:
+    """Read the first report of a subreaper, which has a fixed width."""
+    return int(os.read(reports, 10))
 
 
 class NodeTree(NodeProcess):
@@ -79,6 +80,7 @@ class NodeTree(NodeProcess):
         log_starts: dict[Path, int],
         on_exit: Callable[[NodeProcess], None],
         reports: int,
+        main: int,
     ) -> None:
         self.signalled = 0  # The number of processes that received the signal of `end`.
         self._reports = reports
@@ -88,7 +90,6 @@ class NodeTree(NodeProcess):
         self.statuses_after_end: list[int] = []  # of the processes that were seen to exit after `end`
         self._held: dict[int, None] = {}
         self._critical: list[ProcessInfo] = []
-        main = int(os.read(reports, 10))
         super().__init__(name, popen, log_starts, on_exit)
         self.pid = main
         process_tree.subreapers.add(self.child)

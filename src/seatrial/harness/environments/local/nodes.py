@@ -108,6 +108,8 @@ class _Node:
 class Nodes(NodeGroup):
     """The processes of the nodes. `nodes` holds their sorted IDs. All are initially down."""
 
+    needs_reaper = True
+
     def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, Node]) -> None:
         self.spec = spec
         self.driver = driver
@@ -120,7 +122,7 @@ class Nodes(NodeGroup):
         self.assertion_files: list[Path] = []  # One for each start of a process.
         self.is_formed = not driver.implements("form")
         self._after_starts: set[asyncio.Future[None]] = set()
-        self.processes = Processes(self._process_ended)
+        self.processes = Processes(self._process_ended, needs_reaper=self.needs_reaper)
         self.spawn_tree: Callable[..., NodeTree] = spawn_tree  # An exploration replaces it with a fork server.
         self.configuration = ConfigurationFiles()
         self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers

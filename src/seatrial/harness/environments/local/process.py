@@ -167,18 +167,20 @@ class NodeProcess:
 
 
 class Processes:
-    """Starts processes and ensures that none outlives the harness. `on_exit` is called for each exit."""
+    """Starts processes and ensures that none outlives the harness. `on_exit` is called for each exit.
 
-    def __init__(self, on_exit: Callable[[NodeProcess], None]) -> None:
+    Without `needs_reaper`, something else must clean up if the harness is killed.
+    """
+
+    def __init__(self, on_exit: Callable[[NodeProcess], None], *, needs_reaper: bool = True) -> None:
         self._on_exit = on_exit
         self._alive: set[NodeProcess] = set()
         self._directories: set[Path] = set()
         # -I -S skips site-packages, so it starts in a few milliseconds and runs no startup hooks.
-        self._guardian = subprocess.Popen(
-            [sys.executable, "-I", "-S", reaper.__file__, str(os.getpid())],
-            stdin=subprocess.PIPE,
-            start_new_session=True,
-        )
+        command = [sys.executable, "-I", "-S", reaper.__file__, str(os.getpid())]
+        self._guardian: subprocess.Popen[bytes] | None = None
+        if needs_reaper:
+            self._guardian = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
 
     def spawn(
         self,
@@ -208,7 +210,7 @@ class Processes:
         cwd: Path,
         logs: Path,
         inherited: Sequence[int],
-        prepare: Callable[[], None],
+        prepare: Callable[[], None] | None,
     ) -> tuple[subprocess.Popen[bytes], dict[Path, int]]:
         """Start a process, and return its `Popen` and the size that each of its log files had before the start.
 
@@ -262,9 +264,9 @@ class Processes:
         await self.kill_all()
         for directory in sorted(self._directories):
             shutil.rmtree(directory, ignore_errors=True)
-        if self._guardian.stdin is not None:
+        if self._guardian is not None and self._guardian.stdin is not None:
             self._guardian.stdin.close()
-        self._guardian.wait(CLOSE_TIMEOUT_S)
+            self._guardian.wait(CLOSE_TIMEOUT_S)
 
     def on_exit(self, process: NodeProcess) -> None:
         """Record the exit of a process that was added."""
@@ -273,6 +275,8 @@ class Processes:
         self._on_exit(process)
 
     def _tell_guardian(self, line: str) -> None:
+        if self._guardian is None:
+            return
         pipe = self._guardian.stdin
         assert pipe is not None
         with contextlib.suppress(BrokenPipeError):  # the reaper was killed; PR_SET_PDEATHSIG still applies

@@ -122,7 +122,7 @@ class Audit:
             if not self.refusals:
                 await self._read_everywhere(keys)
             if not (self.refusals or self.anomalies):
-                await self._write_everywhere(keys)
+                await self._write_everywhere(self._keys_for_every_node(keys))
         finally:
             await self._close()
 
@@ -147,6 +147,11 @@ class Audit:
             await self._send_all([Request("write", self._registers.spare_key(), node=node) for node in unknown])
         finally:
             await self._close()
+
+    def _keys_for_every_node(self, keys: Sequence[str]) -> Sequence[str]:
+        """If one leader serves all keys, a few of them show that the other nodes pass requests on to it."""
+        has_one_server = self._workload.is_leader_only and not self._workload.needs_quiet and len(keys) <= KEYS_MIN
+        return keys[:SPARE_KEYS] if has_one_server and not self._registers.has_several_writers else keys
 
     def _spare_keys(self, count: int) -> list[str]:
         return [self._registers.spare_key() for _ in range(count)]
@@ -179,7 +184,9 @@ class Audit:
         self._report_writes(await self._repeat(next_writes))
 
     async def _read_everywhere(self, keys: Sequence[str], *, may_rewrite: bool = True) -> None:
-        reads = self._workload.reads_of(keys, self._endpoints)
+        everywhere = self._keys_for_every_node(keys)
+        reads = self._workload.reads_of(everywhere, self._endpoints)
+        reads += self._workload.one_read_of_each(keys[len(everywhere) :], self._endpoints)
         stale: Outcomes = {}
 
         def next_reads(outcomes: Outcomes) -> list[Request]:

@@ -6,7 +6,6 @@ the run directory, so that they are part of the verdict even if the run is cut s
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -14,10 +13,13 @@ import msgspec
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.status import majority_of
+from seatrial.harness.environments.exact.event_loop import doze
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.history import MalformedRecord
 
 POLL_S = 0.05
+EXACT_POLL_S = 0.25
+IDLE_POLL_S = 2.0
 
 
 class _StoredCrash(msgspec.Struct):
@@ -67,12 +69,15 @@ class CrashWatch:
         majority.
         """
         while (reason := self._hopeless()) is None:
-            await asyncio.sleep(POLL_S)
+            await self._pause()
             self.scan()
         give_up(reason)
         while True:
-            await asyncio.sleep(POLL_S)
+            await self._pause()
             self.scan()
+
+    async def _pause(self) -> None:
+        await doze(EXACT_POLL_S if self._cluster.has_engine else POLL_S, at_most_s=IDLE_POLL_S)
 
     def scan(self) -> None:
         """Handle the exits since the last call. Raises CannotRecord."""

@@ -14,12 +14,16 @@ from typing import BinaryIO, Final
 
 import msgspec
 
+from seatrial.harness.environments.exact.event_loop import doze
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
 INTERVAL_S: Final = 0.1
-LISTING_NS: Final = 2_000_000_000  # between two searches for new files
+IDLE_INTERVAL_S: Final = 0.5
+LISTING_NS: Final = 2_000_000_000  # between two searches for new files, or a share of the time so far if that is more
+LISTING_SHARE: Final = 0.25
+LISTING_NS_MAX: Final = 20_000_000_000
 
 
 class LogSizes:
@@ -39,7 +43,7 @@ class LogSizes:
     def sample(self, time_ns: int) -> None:
         """Record the current sizes. An I/O error costs only the log excerpt of the report, so it is ignored."""
         with suppress(OSError):
-            if time_ns - self._listed_ns >= LISTING_NS:
+            if time_ns - self._listed_ns >= min(max(LISTING_NS, LISTING_SHARE * time_ns), LISTING_NS_MAX):
                 self._listed_ns = time_ns
                 self._reopen()
             changed = []
@@ -80,7 +84,7 @@ async def sampling_logs(run: RunDirectory) -> AsyncIterator[Callable[[Callable[[
         with closing(LogSizes(run)) as sizes:
             while True:
                 sizes.sample(now_ns())
-                await asyncio.sleep(INTERVAL_S)
+                await doze(INTERVAL_S, at_most_s=IDLE_INTERVAL_S)
 
     try:
         yield lambda now_ns: tasks.append(asyncio.create_task(sample(now_ns), name="log sizes"))

@@ -19,6 +19,7 @@ from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.cluster.node import through_client_proxies
+from seatrial.harness.environments.exact.event_loop import EngineLoop, doze
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import parse_kinds, spare_faults
@@ -53,6 +54,7 @@ BLOCKED_S_MAX = 15.0
 WITHOUT_NODE_S = 4.0  # The time for all final reads if a node has crashed and cannot be restarted.
 PROGRESS_INTERVAL_S = 0.5
 MESSAGES_INTERVAL_S = 0.5
+IDLE_INTERVAL_S = 2.0  # for both, in a harness that has nothing else to do
 PULSE_S = 0.05
 STANDSTILL_NS_MIN = 250_000_000
 # A plan runs late on a slow host or system. Until every kind of fault has taken effect, a trial is extended by up to
@@ -417,18 +419,44 @@ async def _show_progress(trial: Trial, audience: Audience, collected: Collected,
                 leaders=poll.leaders(),
             )
         )
-        await asyncio.sleep(PROGRESS_INTERVAL_S)
+        await doze(PROGRESS_INTERVAL_S, at_most_s=IDLE_INTERVAL_S)
 
 
 async def _note_standstills(collected: Collected, sink: Callable[[Standstill], None]) -> None:
-    now_ns = 0
+    """Record each time for which the event loop did not turn, until cancelled."""
+    now_ns = collected.recorder.now_ns
+
+    def note(begin_ns: int, end_ns: int) -> None:
+        place = take_users_method()
+        if end_ns - begin_ns >= STANDSTILL_NS_MIN:
+            collected.standstills.append(Standstill(time_ns=begin_ns, end_ns=end_ns, place=place))
+            sink(collected.standstills[-1])
+
+    loop = asyncio.get_running_loop()
+    if isinstance(loop, EngineLoop):
+        await _note_long_turns(loop, now_ns, note)
+    end_ns = 0
     while True:
         await asyncio.sleep(PULSE_S)
-        before_ns, now_ns = now_ns, collected.recorder.now_ns()
-        place = take_users_method()
-        if now_ns - before_ns >= STANDSTILL_NS_MIN:
-            collected.standstills.append(Standstill(time_ns=before_ns, end_ns=now_ns, place=place))
-            sink(collected.standstills[-1])
+        begin_ns, end_ns = end_ns, now_ns()
+        note(begin_ns, end_ns)
+
+
+async def _note_long_turns(loop: EngineLoop, now_ns: Callable[[], int], note: Callable[[int, int], None]) -> None:
+    """In virtual time, a timer is late only after a callback has blocked. So no pulse is needed."""
+    turns: asyncio.Queue[tuple[int, int]] = asyncio.Queue()
+
+    def on_turn(seconds: float) -> None:
+        if seconds >= PULSE_S:
+            end_ns = now_ns()
+            turns.put_nowait((max(0, end_ns - int(seconds * 1e9)), end_ns))
+
+    loop.watch_turns(on_turn)
+    try:
+        while True:
+            note(*await turns.get())
+    finally:
+        loop.watch_turns(None)
 
 
 async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[MessageSeen], None]) -> None:
@@ -443,4 +471,4 @@ async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[
                 sent_ns = recorder.since_begin_ns(sent_us)
                 if sent_ns >= 0:
                     sink(MessageSeen(time_ns=sent_ns, source=source, target=target, arrived_ns=arrived_ns, bytes=size))
-        await asyncio.sleep(MESSAGES_INTERVAL_S)
+        await doze(MESSAGES_INTERVAL_S, at_most_s=IDLE_INTERVAL_S)

@@ -47,6 +47,7 @@ class StatusPoll:
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
         self._poll_often_until_ns: dict[int, float] = {}
         self._poll_now: defaultdict[int, asyncio.Event] = defaultdict(asyncio.Event)
+        self._stopped: set[int] = set()  # The nodes that are polled rarely until their fault ends.
         self._logging_nodes: set[int] = set()
         self._message_cue_ns: dict[int, int] = {}  # for a node that logs nothing: the time of its last unusual message
 
@@ -55,6 +56,9 @@ class StatusPoll:
         if event.has(Trait.STOPS_PROCESS):
             until_ns = math.inf if event.type == "inject" else event.time_ns + CLOSE_WATCH_NS
             self._poll_often_until_ns |= dict.fromkeys(event.targets, until_ns)
+        if event.type == "heal":
+            for node in self._stopped.intersection(event.targets):
+                self._poll_now[node].set()
 
     def _on_cue(self, cue: Cue) -> None:
         """Poll a node at once if a cue (an event that was observed at it) suggests that an election is in progress.
@@ -85,7 +89,11 @@ class StatusPoll:
             began_ns = self._now_ns()
             statuses = await self.ask(node)
             pause_s = INTERVAL_S if began_ns < self._poll_often_until_ns.get(node, 0) else interval_s
-            if node in self._message_cue_ns and any(status.leader is None for status in statuses):
+            self._stopped.discard(node)
+            if self._cluster.has_engine and self._cluster.node_state(node).state != "running":
+                self._stopped.add(node)
+                pause_s = interval_s
+            elif node in self._message_cue_ns and any(status.leader is None for status in statuses):
                 # The node may be about to win an election. The pauses begin short, and double.
                 pause_s = min(pause_s, (self._now_ns() - self._message_cue_ns[node]) / 1e9)
             # On an overloaded host, slow responses make the polls rarer, which leaves more time for the clients.
@@ -93,13 +101,19 @@ class StatusPoll:
 
     async def _pause(self, node: int, seconds: float) -> None:
         """Wait for `seconds`, or until `_on_cue` asks for a poll of the node, but at least for CUED_INTERVAL_S."""
-        await asyncio.sleep(CUED_INTERVAL_S)
+        loop = asyncio.get_running_loop()
+        earliest = loop.time() + CUED_INTERVAL_S
         poll_now = self._poll_now[node]
-        timer = asyncio.get_running_loop().call_later(max(0, seconds - CUED_INTERVAL_S), poll_now.set)
+        if not self._cluster.has_engine:  # The seeds of the simulator depend on this order of timers.
+            await asyncio.sleep(CUED_INTERVAL_S)
+            seconds = max(0, seconds - CUED_INTERVAL_S)
+        timer = loop.call_later(seconds, poll_now.set)
         try:
             await poll_now.wait()
         finally:
             timer.cancel()
+        if self._cluster.has_engine and loop.time() < earliest:
+            await asyncio.sleep(earliest - loop.time())
         poll_now.clear()
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:

@@ -229,3 +229,12 @@ void write_listeners(FILE *out, int node, int family) {
         count++;
     }
 }
+
+/* Return whether a process that does not belong to the node listens at one of its addresses. */
+bool has_foreign_listener(int node, Address address) {
+    for (const Socket *each = bound; each && !separate_hosts; each = each->next_bound) {
+        bool is_there = each->own.ip == address.ip && each->own.port == address.port;
+        if (each->listening && is_there && each->node != node && is_open(each)) return true;
+    }
+    return false;
+}

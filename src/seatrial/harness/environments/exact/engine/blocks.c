@@ -24,6 +24,16 @@ static const Code *code_at(const Process *process, u64 address) {
     return code;
 }
 
+/* Return the block that contains an address, if that is in the user's own code. */
+const Block *own_block_at(const Process *process, u64 address) {
+    const Code *code = code_at(process, address);
+    if (!code) return NULL;
+    size_t next = first_from(code->program, address - code->start + code->offset + 1);
+    if (!next) return NULL;
+    const Block *block = &code->program->blocks[next - 1];
+    return entry_of(block)->traits & OWN_CODE ? block : NULL;
+}
+
 static u64 address_in(const Code *code, const Entry *entry) {
     return code->start + entry->offset - code->offset;
 }
@@ -68,9 +78,9 @@ static Program *program_at(const char *source, const char *path) {
 }
 
 /* The blocks of an interpreter say little about the program that it runs, and it assumes that its code is unchanged. */
-static bool is_interpreter(const Thread *t, Program *program) {
+static bool is_interpreter(Program *program) {
     if (!*program->table->runtime) return false;
-    if (t->process->is_subreaper || program->is_announced) return true;
+    if (program->is_announced) return true;
     program->is_announced = true;
     report("interpreter %.15s", program->table->runtime);
     return true;
@@ -81,12 +91,12 @@ void instrument_image(Thread *t) {
     Process *process = t->process;
     process->code = NULL;
     process->image = NULL;
-    if (!process->node || !has_tables()) return;
+    if (!process->node || process->is_subreaper || !has_tables()) return;
     char link[64], path[PATH_BYTES] = {0};
     snprintf(link, sizeof link, "/proc/%d/exe", t->tid);
     MUST(readlink(link, path, sizeof path - 1) > 0);
     Program *image = program_at(link, path);
-    if (!image || is_interpreter(t, image)) return;
+    if (!image || is_interpreter(image)) return;
     process->image = image;
     FILE *maps = open_of_process(t->tid, "maps");
     for (Mapping each; next_mapping(maps, &each);) {

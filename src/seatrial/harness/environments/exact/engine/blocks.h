@@ -60,6 +60,7 @@ void report_reached_blocks(void);
 typedef enum { NO_BLOCK, PASSED_BLOCK, HELD_AT_BLOCK } Visit;
 void instrument_image(Thread *t);
 void instrument_mapping(Thread *t, u64 start);
+const Block *own_block_at(const Process *process, u64 address);
 void rearm(Block *block);
 Visit visit_block(Thread *t);
 void hide_breakpoints(const Process *process, u64 address, void *data, size_t size);

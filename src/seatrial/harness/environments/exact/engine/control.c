@@ -1,38 +1,8 @@
-/* The system call with which the harness injects faults. control.py is its other side. */
+/* The requests of control.h. */
 #include "blocks.h"
 #include "holds.h"
 #include "network.h"
 #include "template.h"
-
-enum {
-    ELAPSED,
-    SET_STALLS,
-    SET_NEXT_NODE,
-    SKEW_CLOCK,
-    CLOCK_READS,
-    SET_DISK_DIRECTORY,
-    SET_DISK,
-    DISK_COUNT,
-    SET_LINK,
-    LINK_COUNT,
-    RESET_CONNECTIONS,
-    TRACK_WRITES,
-    TAKE_UNSYNCED,
-    BEGIN_RECORDING,
-    SEPARATE_HOSTS,
-    ADD_RULE,
-    HELD_CALL,
-    REMOVE_RULE,
-    ARM_SITES,
-    HELD_SITE,
-    RELEASE_SITE,
-    SET_BLOCK_TABLES,
-    START_PREEMPTION,
-    WATCH_CUES,
-    FORWARD,
-    PREEMPT_DENSELY,
-    PARK,
-};
 
 static long control_link(u64 request, int from, const u64 *args) {
     if (args[0] >= NODES) return -EINVAL;
@@ -50,7 +20,8 @@ static Address unpack_address(u64 packed) {
 
 /* The arguments are the request, a node, and the request's own arguments. */
 long call_control(Thread *t) {
-    if (t->process->node) return -ENOSYS; /* For the system under test, the call does not exist. */
+    bool is_subreapers = t->process->is_subreaper && t->call.args[0] == LIST_MEMBERS;
+    if (t->process->node && !is_subreapers) return -ENOSYS; /* For the system under test, the call does not exist. */
     if (t->call.args[1] >= NODES) return -EINVAL;
     u64 request = t->call.args[0], *args = t->call.args + 2;
     int node = t->call.args[1];
@@ -81,6 +52,8 @@ long call_control(Thread *t) {
     case PREEMPT_DENSELY: return preempt_densely(node, args[0], args[1]);
     case WATCH_CUES: return watch_cues(t, args[0]);
     case FORWARD: add_forwarding(unpack_address(args[0]), unpack_address(args[1])); return 0;
+    case LIST_MEMBERS: return list_members(t, args[0], args[1], args[2]);
+    case HAS_FOREIGN_LISTENER: return has_foreign_listener(node, unpack_address(args[0]));
     case PARK: return park_template(t);
     case SET_LINK:
     case LINK_COUNT:

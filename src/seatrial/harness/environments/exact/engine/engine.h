@@ -28,6 +28,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "control.h"
 #include "shared.h"
 
 typedef uint64_t u64;
@@ -35,6 +36,7 @@ typedef uint64_t u64;
 #define WORK_DIRECTORY "/seatrial/run"
 #define VDSO_FILE "/seatrial/vdso"
 #define PRELOAD_FILE "/seatrial/preload.so"
+#define SUBREAPER_FILE "/seatrial/subreaper"
 #define OUTPUT_FILE "/seatrial/output"
 #define NEVER UINT64_MAX
 #define NOW (shared->now)
@@ -72,8 +74,21 @@ typedef struct {
     struct rlimit files, file_size;
 } Limits;
 
+/* Something that a process repeats (loops.c). */
+typedef struct {
+    u64 key;   /* The descriptor of the calls, or the address of a spin. */
+    long call; /* -1 for a spin. */
+    pid_t thread;
+    bool is_busy;
+    u64 began, seen; /* When it was first and last seen running. */
+    u64 last;        /* From this time on, it is expected to repeat. */
+    u64 count, counted_since;
+    const struct Block *place;
+} Loop;
+
 typedef struct {
     pid_t pid;
+    pid_t subreaper; /* The one that it descends from, or 0. */
     int pidfd, node;
     u64 cpu_time;
     int job_signal; /* The last SIGSTOP or SIGCONT, until the parent has waited for it. */
@@ -85,6 +100,7 @@ typedef struct {
     u64 hold_debt_until;
     u64 exec_time; /* When it began its current program, or 0 if it runs the harness's. */
     Limits limits;
+    Loop loops[8], spin;
 } Process;
 
 /* The end of a named pipe that a thread has opened. `inode` is 0 if there is none. */
@@ -224,6 +240,12 @@ void start_watchdog(void);
 void check_progress(Thread *t, u64 ticks);
 int probe(Thread *t, u64 *ticks);
 
+/* loops.c */
+const struct Block *innermost_own_block(const Thread *t);
+void watch_for_loop(Thread *t, long result, bool is_work);
+void pause_spinner(Thread *t);
+void report_loops(const Process *process);
+
 /* launch.c */
 void launch(void);
 void prepare_image(Thread *t);
@@ -248,7 +270,6 @@ void forget_duplicates(const Process *process);
 void forget_closed_duplicates(const Thread *t, long call, unsigned first, unsigned second);
 
 /* calls.c and control.c */
-#define SYS_control 1000
 const char *call_name(long number);
 long attempt_call(Thread *t);
 Handler call_control;
@@ -357,6 +378,7 @@ void note_input(const char *path, const struct stat *status);
 Inode *inode_of(dev_t device, ino_t number);
 void touch(const Thread *t, const struct stat *status);
 void touch_parent(const Thread *t, const char *path);
+long list_members(const Thread *t, pid_t subreaper, u64 address, u64 capacity);
 long open_proc(Thread *t, const char *path, int flags);
 bool disk_has_path(int node, const char *path);
 bool disk_has_file(int node, int fd);

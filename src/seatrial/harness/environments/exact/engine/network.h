@@ -85,6 +85,7 @@ Address with_fresh_port(const Socket *socket, Address address);
 bool is_address_taken(const Socket *socket, Address address);
 long bind_socket(Socket *socket, int fd, Address address);
 long bind_if_needed(Socket *socket, int fd);
+bool has_foreign_listener(int node, Address address);
 void write_listeners(FILE *out, int node, int family);
 Socket *find_receiver(const Socket *sender, Address source, Address target);
 

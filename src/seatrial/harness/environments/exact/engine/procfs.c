@@ -79,6 +79,23 @@ static bool write_status(FILE *out, pid_t pid) {
                    MAX(s.threads, 1)) > 0;
 }
 
+/* Store up to `capacity` descendants of a subreaper, parents first, and return how many there are. */
+long list_members(const Thread *t, pid_t subreaper, u64 address, u64 capacity) {
+    u64 count = 0;
+    EACH_THREAD(other) {
+        const Process *process = other->process;
+        Summary s;
+        if (other->dead || other->tid != process->pid || process->subreaper != subreaper) continue;
+        if (!subreaper || !summarize(process->pid, &s)) continue;
+        Member member = {process->pid, s.parent, start_time(process->pid) / TICK_NS, process->paused,
+                         (s.flags & PF_FORKNOEXEC) != 0, ""};
+        memcpy(member.name, s.name, sizeof member.name - 1);
+        if (count < capacity) TRY(give(t, address + count * sizeof member, &member, sizeof member));
+        count++;
+    }
+    return count;
+}
+
 static bool write_statm(FILE *out, pid_t pid) {
     (void)pid;
     return fputs("1000 1000 0 0 0 0 0\n", out) >= 0;

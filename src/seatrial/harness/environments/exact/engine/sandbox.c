@@ -15,9 +15,10 @@
 #define NOBODY 65534 /* Files of unmapped users show this owner too, so the caller's identity is invisible. */
 #define RECURSIVE 0x8000
 
-__asm__(".pushsection .rodata\nvdso_start: .incbin \"vdso.so\"\nvdso_end:\n.popsection");
-__asm__(".pushsection .rodata\npreload_start: .incbin \"preload.so\"\npreload_end:\n.popsection");
-extern const char vdso_start[], vdso_end[], preload_start[], preload_end[];
+__asm__(".pushsection .rodata\nvdso_start: .incbin \"vdso.bin\"\nvdso_end:\n.popsection");
+__asm__(".pushsection .rodata\npreload_start: .incbin \"preload.bin\"\npreload_end:\n.popsection");
+__asm__(".pushsection .rodata\nsubreaper_start: .incbin \"subreaper.bin\"\nsubreaper_end:\n.popsection");
+extern const char vdso_start[], vdso_end[], preload_start[], preload_end[], subreaper_start[], subreaper_end[];
 
 Shared *shared;
 dev_t private_device, proc_device;
@@ -221,6 +222,7 @@ void enter_sandbox(void) {
     configure_loopback();
     create_shared_page();
     close(create_library(PRELOAD_FILE, preload_start, preload_end));
+    close(create_library(SUBREAPER_FILE, subreaper_start, subreaper_end));
     int work = open_directory(WORK_DIRECTORY);
     if (options.import && !copy_tree(import_directory, work))
         fail("cannot copy %s: %s", options.import, strerror(errno));

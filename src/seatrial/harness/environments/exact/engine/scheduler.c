@@ -10,6 +10,7 @@
  *    windows of races, which instant computation would close.
  * 6. A rule or a watched site can hold a thread before a call (holds.h). Its process's other threads run on.
  * 7. A thread can also be held between two calls, at a basic block (preemption.c).
+ * 8. A thread that loops without progress pauses (loops.c).
  */
 #include "blocks.h"
 #include "holds.h"
@@ -73,6 +74,7 @@ static bool finish_call(Thread *t) {
     if (t->call.number != SYS_sched_yield) t->yields = 0;
     if (is_work(t->call.number)) t->naps = 0;
     slow_down_polling(t, result);
+    watch_for_loop(t, result, is_work(t->call.number));
     t->in_call = false;
     t->call.futex = 0;
     if (result == NO_RESULT || t->dead) return false;

@@ -67,6 +67,7 @@ static void wait_for_dying(void) {
 
 /* The parent, the children and the waiters on shared locks are in the same node, or in the harness. */
 static void announce_death(const Process *process) {
+    report_loops(process);
     drop_timers(process, false);
     drop_signalfds(process);
     forget_duplicates(process);

@@ -7,8 +7,6 @@
 #include "inspection.h"
 #include "portable.h"
 
-#define SPIN_SLEEP_NS (5 * MILLISECOND)
-
 static pid_t early_child; /* A new thread whose first stop was reported before its parent's. */
 
 static int event_of(int stop) {
@@ -143,7 +141,7 @@ static void run_quietly(Thread *t) {
 }
 
 static void park(Thread *t) {
-    t->stalled_until = NOW + SPIN_SLEEP_NS;
+    pause_spinner(t);
     end_preemptions(t->process->node);
 }
 
@@ -187,6 +185,7 @@ static void adopt_child(Thread *t, int event) {
     Thread *child = add_thread(tid, flags & CLONE_THREAD ? t->process : NULL, t->next_node ?: t->process->node);
     if (!(flags & CLONE_THREAD)) {
         child->process->is_subreaper = t->next_node;
+        child->process->subreaper = t->process->is_subreaper ? t->process->pid : t->process->subreaper;
         child->process->image = t->process->image;
         child->process->code = t->process->code;
         child->process->exec_time = t->process->exec_time;

@@ -21,6 +21,7 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.environments.exact.blocks.sources import Location, Sources
 from seatrial.harness.environments.exact.coverage import Block, Coverage, Hold, ProgramCoverage
 from seatrial.harness.environments.exact.execution import ErrorExit
+from seatrial.harness.environments.exact.loops import Place as Place
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.report.summary import AnomalySummary, Explanation, load_summary
 from seatrial.harness.output.rundir import RunDirectory
@@ -57,14 +58,6 @@ class Window(NamedTuple):
             return False
         hold_end_ns = hold.time_ns + hold.duration_ns
         return hold.time_ns <= self.end_ns and self.begin_ns <= hold_end_ns + BEFORE_NS
-
-
-class Place(NamedTuple):
-    """The function of a block, or else its address, and a description with the line."""
-
-    function: str
-    text: str
-    is_foreign: bool = False  # whether the line is a library's
 
 
 Places: TypeAlias = Mapping[Block, Place]

@@ -17,10 +17,12 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from seatrial.exit_status import explain
+from seatrial.harness.drivers.toml_schema import compile_schema
 from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.event_loop import new_event_loop
 from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY
 from seatrial.harness.environments.exact.links import unix_bypasses
+from seatrial.harness.environments.local.nodes import http_client
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
 from seatrial.harness.trial.judge.earned import Claims
@@ -29,6 +31,7 @@ from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.run import on_processes
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.history import Assertion
 from seatrial.lifetimes import cancellation
 
@@ -97,10 +100,20 @@ def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
     )
 
 
+def _warm_up() -> None:
+    """Fill the caches that every trial would otherwise fill. Nothing here may depend on a trial."""
+    msgspec.toml.decode("")
+    msgspec.json.Decoder(Order)
+    compile_schema()
+    http_client(timeout=1)
+    open_client()
+
+
 def main() -> None:
     """Become a template with the modules in the arguments. Each copy of it then carries out one order."""
     for module in sys.argv[1:]:
         importlib.import_module(module)
+    _warm_up()
     gc.freeze()  # A collection would copy all pages.
     control(Request.PARK)
     random.seed()

@@ -11,6 +11,7 @@ import os
 import shlex
 import shutil
 import tempfile
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -27,12 +28,13 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact import cluster as exact_cluster
 from seatrial.harness.environments.exact import messages
 from seatrial.harness.environments.exact.bundle import Bundle, can_trap_cpuid
-from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.environments.exact.coverage import Block, Coverage
 from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
+from seatrial.harness.environments.exact.loops import endless, verdict_of_loops
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial import inside as exact_inside
-from seatrial.harness.environments.exact.trial.holds import explanations_of
+from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
 from seatrial.harness.environments.exact.trial.stored import (
     changed_own_files,
@@ -146,10 +148,15 @@ class ExactRun:
             method, argument = msgspec.json.decode(encoded, type=Message)
             getattr(self._console, method)(argument)
 
+    def _places_of(self, blocks: Iterable[Block | None], execution: Execution) -> Places:
+        return describe_blocks(set(filter(None, blocks)), execution.coverage.programs, self.launcher.file)
+
     def _outcome(self, execution: Execution) -> InsideResults:
         path = self.run.root / OUTCOME
         if execution.ending == "failed":
-            raise CouldNotRun(f"--env exact: {execution.failure}")
+            places = self._places_of([execution.computing_at], execution)
+            where = "".join(f"; it was in {place.text}" for place in places.values())
+            raise CouldNotRun(f"--env exact: {execution.failure}{where}")
         if execution.ending == "until":
             raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
         if not path.exists():
@@ -175,6 +182,11 @@ class ExactRun:
             )
             validity = Validity.UNKNOWN if reason else Validity.VALID
             more.append(Verdict(checker="replay", validity=validity, reason=reason))
+        faults = self.run.load_faults()
+        healed_ns = outcome.origin_ns + max((event.time_ns for event in faults), default=0)
+        if loops := endless(execution.loops, healed_ns):
+            places = self._places_of([loop.block for loop in loops], execution)
+            more.append(verdict_of_loops(loops, places, outcome.origin_ns))
         if languages := " and ".join(execution.coverage.interpreters):
             self._console.notice(f"in {languages}, threads switch only at system calls, and coverage is not recorded")
         self._console.phase("checking")
@@ -182,7 +194,7 @@ class ExactRun:
         recorder.events = outcome.events
         collected = Collected(
             recorder=recorder,
-            faults=self.run.load_faults(),
+            faults=faults,
             unfinished=outcome.unfinished,
             crashes=load_crashes(self.run),
             observed=outcome.observed,

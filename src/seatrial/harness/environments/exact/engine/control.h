@@ -1,0 +1,43 @@
+/* The system call with which the harness injects faults. control.py is its other side. */
+#pragma once
+#include <stdint.h>
+
+#define SYS_control 1000
+
+enum {
+    ELAPSED,
+    SET_STALLS,
+    SET_NEXT_NODE,
+    SKEW_CLOCK,
+    CLOCK_READS,
+    SET_DISK_DIRECTORY,
+    SET_DISK,
+    DISK_COUNT,
+    SET_LINK,
+    LINK_COUNT,
+    RESET_CONNECTIONS,
+    TRACK_WRITES,
+    TAKE_UNSYNCED,
+    BEGIN_RECORDING,
+    SEPARATE_HOSTS,
+    ADD_RULE,
+    HELD_CALL,
+    REMOVE_RULE,
+    ARM_SITES,
+    HELD_SITE,
+    RELEASE_SITE,
+    SET_BLOCK_TABLES,
+    START_PREEMPTION,
+    WATCH_CUES,
+    FORWARD,
+    PREEMPT_DENSELY,
+    PARK,
+    LIST_MEMBERS,
+    HAS_FOREIGN_LISTENER,
+};
+
+/* A living descendant of a subreaper, as in node_tree.py. */
+typedef struct {
+    int32_t pid, parent, started, is_paused, is_forked;
+    char name[16];
+} Member;

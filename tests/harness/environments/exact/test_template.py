@@ -1,0 +1,67 @@
+"""A trial in a warm worker is the same as one that runs by itself."""
+
+import json
+import shutil
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.dispatch import complete_run
+from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
+from seatrial.harness.trial.settings.resolver import resolve
+
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.usefixtures("engine")]
+
+EXAMPLE = Path(__file__).parents[4] / "examples" / "raft"
+PLAN = ({"kind": "kill", "target": "leader", "at_us": 300_000, "duration_us": 100_000},)
+OBJECTS = "from seatrial.api import Anomaly\n\ndef judge(run):\n    yield Anomaly(name='mine', message='always')\n"
+
+
+@pytest.fixture(scope="module")
+def example(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("raft")
+    shutil.copy(EXAMPLE / "raftkv.toml", directory)
+    subprocess.run(["cc", "-w", "-o", directory / "raftkv", EXAMPLE / "raftkv.c"], check=True)
+    return directory
+
+
+def trial_in(directory, **more):
+    settings = {"system": str(directory / "raftkv.toml"), "environment": "exact", "duration_s": 1.0, "plan": PLAN}
+    return resolve({**settings, "seed": 1, **more})
+
+
+def history_of(run, summary):
+    return run.history.read_text()
+
+
+def test_a_seed_gives_one_history_after_any_trial_and_in_any_directory(example, tmp_path):
+    elsewhere = shutil.copytree(example, tmp_path / "a directory with a much longer name")
+    places_and_seeds = [(example, 1), (example, 2), (example, 1), (elsewhere, 1)]
+    root = tmp_path / "runs"
+    with closing(Runner(Repeats(runs=1))) as runner:
+        runs = [runner.run(Job(trial_in(place), seed, history_of), root) for place, seed in places_and_seeds]
+    assert [run.summary.validity for run in runs] == ["VALID"] * 4
+    first, other, again, moved = (run.examination for run in runs)
+    assert first == again == moved != other
+    assert not any(root.iterdir())
+
+
+def test_a_failure_gets_its_report_and_bundle_on_request_and_then_replays_by_itself(example, tmp_path):
+    (tmp_path / "mine.py").write_text(OBJECTS)
+    trial = trial_in(example, checkers=(f"{tmp_path}/mine.py:judge",))
+    with closing(Runner(Repeats(runs=2))) as runner:
+        for seed in (1, 2):
+            assert runner.run(Job(trial, seed, completes=False), tmp_path).summary.validity == "INVALID"
+    run = RunDirectory(tmp_path / "seed-2")
+    assert (run.report.exists(), (run.root / "bundle").exists()) == (False, False)
+    assert complete_run(run)["validity"] == "INVALID"
+    assert "always" in run.report.read_text()
+    command = [sys.executable, "-m", "seatrial", "run", run.trial, "--out", tmp_path / "again"]
+    replay = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    digest = json.loads((run.root / "exact.json").read_text())["digest"]
+    assert "replaying the programs in the bundle" in replay.stderr
+    assert f"digest {digest}" in replay.stderr
