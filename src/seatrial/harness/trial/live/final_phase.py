@@ -14,7 +14,6 @@ from seatrial.harness.trial.live.recovery import Part
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.runner import FinalOutcome, run_final
 from seatrial.inputs.plugins import BadExtension
-from seatrial.text.wording import plural
 
 # The timeout for final reads and statuses in a run that has already failed, whose cluster may never respond.
 AFTER_FAILURE_S: Final = 10.0
@@ -92,7 +91,7 @@ async def _read_finally(workload: Workload, quiet: QuietCheck) -> FinalOutcome:
     if outcome.missing:
         request, why = outcome.missing[0]
         quiet.collected.unanswered = (
-            f"{plural(len(outcome.missing), 'final read')} of {workload.name} got no response, e.g. {request.f} of "
+            f"{len(outcome.missing)} final reads of {workload.name} got no response, e.g. {request.f} of "
             f"{request.key} on node {request.node}: {why}"
         )
         unfinished.append(quiet.collected.unanswered)
