@@ -231,7 +231,7 @@ def test_a_search_recognizes_the_stored_finding_and_writes_the_stored_keys(with_
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.nightly
 @pytest.mark.timeout(660)
 @NEEDS_ENGINE
 @OF_0_5
@@ -282,7 +282,7 @@ def test_a_bundle_that_a_release_recorded_replays_exactly(release):
 
 
 @pytest.mark.slow
-@pytest.mark.full
+@pytest.mark.sampled
 @pytest.mark.timeout(660)
 @NEEDS_ENGINE
 @OF_0_5

@@ -1,0 +1,78 @@
+"""Every sound but unusual user in corpus/users.toml passes.
+
+With SEATRIAL_RELEASE=0.4.0, the users run on that release from the git history instead. Each script must then pass or
+fail as users.toml records, and each search must pass.
+"""
+
+import io
+import os
+import platform
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tarfile
+import tomllib
+import venv
+from pathlib import Path
+
+import pytest
+
+from seatrial.harness.environments.local.linux.disk_faults import unavailable as without_disk_faults
+from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+
+CORPUS = Path(__file__).with_name("corpus")
+USERS = tomllib.loads((CORPUS / "users.toml").read_text())
+COMMITS = {"0.4.0": "1268d4fa", "0.5.0": "6c81ff5d"}  # oldest first
+RELEASE = os.environ.get("SEATRIAL_RELEASE")
+COMMANDS = """
+seatrial() { python3 -m seatrial "$@"; }
+pytest() { python3 -m pytest -q "$@"; }
+"""
+DEADLINE_S = 600
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(DEADLINE_S + 30)]
+
+
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory):
+    """Return the directory of the interpreter that has the Seatrial to test. A release borrows our dependencies."""
+    if RELEASE is None:
+        return Path(sys.executable).parent
+    root = tmp_path_factory.mktemp("release")
+    archive = subprocess.check_output(["git", "archive", COMMITS[RELEASE], "src"], cwd=CORPUS.parents[2])
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        files.extractall(root, filter="data")
+    venv.create(root, symlinks=True)
+    (packages,) = root.glob("lib/python*/site-packages")
+    (packages / "release.pth").write_text(f"{root / 'src'}\n{sysconfig.get_path('purelib')}\n")
+    return root / "bin"
+
+
+def should_pass(since, broken_in):
+    releases = list(COMMITS)
+    return RELEASE is None or (RELEASE in releases[releases.index(since) :] and RELEASE not in broken_in)
+
+
+def cases():
+    for name, user in USERS.items():
+        since, broken_in = user["since"], user.get("broken_in", ())
+        marks = [pytest.mark.sampled] if user.get("sampled") else []
+        yield pytest.param(user["script"], should_pass(since, broken_in), id=name, marks=marks)
+        for key, mark in (("search", pytest.mark.sampled), ("nightly_search", pytest.mark.nightly)):
+            if key in user:
+                script = f"seatrial search --env local --repeat 1 --seed 1 --nodes 3 {user[key]}"
+                yield pytest.param(script, True, id=f"{name}-search", marks=mark)
+
+
+@pytest.mark.parametrize(("script", "passes"), list(cases()))
+def test_the_user_passes(script, passes, programs, tmp_path):
+    if "exact" in script and (platform.machine() != "x86_64" or without_namespaces()):
+        pytest.skip("the engine requires x86-64 and user namespaces")
+    if "explore" in script and (reason := without_disk_faults()):
+        pytest.skip(reason)
+    shutil.copytree(CORPUS, tmp_path, dirs_exist_ok=True)
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "COV"))}
+    environment["PATH"] = f"{programs}:{environment['PATH']}"
+    command = ["bash", "-ec", COMMANDS + script]
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert (done.returncode == 0) is passes, f"{script}\n{done.stdout[-4000:]}{done.stderr[-2000:]}"
