@@ -12,6 +12,7 @@ import functools
 import inspect
 import shutil
 import unittest
+import warnings
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
@@ -31,6 +32,7 @@ from seatrial.pytest_plugin.shared_cluster import SHARED, SharedCluster
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
 from seatrial.sim.sandbox import SimEscape
+from seatrial.text.terminal import printable_line
 
 FIXTURE_TIMEOUT_S: Final = 60.0
 
@@ -116,6 +118,16 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         item.obj = function
     if not is_given(item):  # Each example's cluster was checked when it stopped.
         executor.cluster.node_checks.demand_at_end()
+    for death in executor.cluster.node_checks.dead_threads:
+        _report_warning(item, printable_line(death.describe()))
+
+
+def _report_warning(item: pytest.Item, text: str) -> None:
+    """Add a warning to pytest's summary. Unlike `item.warn`, this does not fail the test under `-W error`."""
+    path, line, _ = item.location
+    message = warnings.WarningMessage(pytest.PytestWarning(text), pytest.PytestWarning, path, (line or 0) + 1)
+    recorded = {"warning_message": message, "when": "runtest", "nodeid": item.nodeid, "location": None}
+    item.ihook.pytest_warning_recorded.call_historic(kwargs=recorded)
 
 
 def _run_unittest(item: pytest.Function) -> None:

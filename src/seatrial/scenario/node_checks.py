@@ -12,6 +12,7 @@ from typing import Final
 
 from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.base import Checker, Validity, Verdict
+from seatrial.checkers.problems import THREAD_DIED, Problem
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.registry import ENVIRONMENTS
@@ -33,12 +34,14 @@ class NodeChecks:
 
     Attributes:
         expected: The nodes whose exits the test has announced.
+        dead_threads: The threads that have died in the nodes. As in a single run, they fail nothing.
         have_failed: Whether a check has failed in a way that would also fail every later test on this cluster.
     """
 
     def __init__(self, cluster: RecordedCluster, inner: Cluster) -> None:
         """`cluster` records what the test does, and `inner` is the cluster that it wraps."""
         self.expected: set[int] = set()
+        self.dead_threads: list[Problem] = []
         self.have_failed = False
         self._cluster = cluster
         self._inner = inner
@@ -113,7 +116,9 @@ class NodeChecks:
         inner = self._inner
         if not ENVIRONMENTS[self._cluster.env].is_simulated:  # The simulator itself reports a server that fails.
             record = replace(record, exits=inner.crashes(), observed=replace(record.observed, nodes=inner.nodes))
-        return judge_live(record, checks, inner.run if isinstance(inner, ProcessCluster) else None).verdicts
+        result = judge_live(record, checks, inner.run if isinstance(inner, ProcessCluster) else None)
+        self.dead_threads = [one for one in result.problems.values() if one.signature.anomaly == THREAD_DIED]
+        return result.verdicts
 
     def _failures(self, expected: Expectations) -> list[Verdict]:
         """Return the verdicts on the exits and the logs that are not VALID, and any on the system's own assertions."""

@@ -180,3 +180,14 @@ def test_up_ends_with_the_verdict_on_a_crash(tmp_path):
             assert process.wait(60) == 1
         finally:
             process.terminate()
+
+
+def test_a_test_names_a_dead_thread_and_still_passes(tmp_path):
+    write_system(tmp_path, "none")
+    dying = "import threading; threading.Thread(target=lambda: 1 / 0).start()\n"
+    (tmp_path / "store.py").write_text(dying + STORE.read_text())
+    (tmp_path / "store.toml").write_text((tmp_path / "store.toml").read_text().replace(str(STORE), "{here}/store.py"))
+    (tmp_path / "test_store.py").write_text("async def test_idle(cluster):\n    await cluster.statuses()\n")
+    options = "-p", "no:asyncio", "-W", "error", "--cluster-env=local", "--cluster-system=store.toml"
+    done = python(tmp_path, "pytest", *options, "test_store.py")
+    assert done.returncode == 0 and "a thread of node 1 died of ZeroDivisionError" in done.stdout, done.stdout
