@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.survival import objection_on_only_node
 from seatrial.harness.faults.catalogue import episode_named
 from seatrial.harness.faults.episodes import Scope, in_sequence
 from seatrial.harness.faults.plan import FaultPlan, build_fault, parse_kinds
@@ -22,9 +21,7 @@ def plan_of_episode(name: str, faults: str, cluster: Cluster, seed: int) -> Faul
     setting = replace(setting_of(trial, cluster.driver), has_engine=cluster.has_engine)
     episode = episode_named(name, Scope(parse_kinds(faults), setting), seed)
     for kind in (kind for fault in episode.faults for kind in fault.kinds):
-        fault = build_fault(kind, {})
-        objection = objection_on_only_node(cluster.driver, len(cluster.nodes), fault.traits)
-        if reason := fault.unavailable(cluster) or objection:
+        if reason := build_fault(kind, {}).unavailable(cluster):
             raise NotSupported(reason)
     # The test has asked for this episode, so a fault is not skipped even if it leaves no majority.
     asked_for = [replace(fault, assumes_survival=False) for fault in episode.faults]

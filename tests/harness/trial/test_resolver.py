@@ -130,8 +130,7 @@ def test_the_only_node_is_all_nodes(tmp_path):
     assert everything - faults(["kill"], "all") <= {"power-failure"}
     assert {"kill", "kill-all", "terminate", "restart", "memory"} <= everything - faults([], "all")
     assert "pause" in faults([], "all")
-    with pytest.raises(BadTrial, match="the only node is all nodes, and survives_on_all_nodes of slow lacks kill"):
-        faults([], "pause", "terminate:one")
+    assert faults([], "kill") == {"kill"}
     assert faults([], "kill:all") and faults([], "kill", nodes=3) and faults(["kill"], "kill")
 
 

@@ -130,3 +130,12 @@ def test_one_occurrence_that_is_not_documented_represents_its_problem():
     result = Result.of(failed(anomaly("lost", node=1), anomaly("lost", node=2)), History())
     (problem,) = result.with_documented(lambda one: "by design" * (one.node == 1), EVIDENCE).problems.values()
     assert (problem.node, problem.documented) == (2, "")
+
+
+@pytest.mark.parametrize(
+    ("name", "validity"), [("lost-write", Validity.UNKNOWN), ("process-crashed", Validity.INVALID)]
+)
+def test_a_crash_that_the_system_does_not_claim_to_survive_explains_only_wrong_data(name, validity):
+    environment = EnvironmentRecord(verdicts=failed(anomaly(name)))
+    observed = Observations(claims=Claims(disclaimed="the only node is all nodes"), environment=environment)
+    assert judge(RunRecord(EVIDENCE, [], observed), Checks()).validity is validity

@@ -18,7 +18,7 @@ from seatrial.checkers.invariants import Bank
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.multi_register import MultiRegister
 from seatrial.checkers.linear.string_kv import StringKv
-from seatrial.checkers.problems import NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Problem, Signature
+from seatrial.checkers.problems import NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Harm, Problem, Signature
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
@@ -30,7 +30,7 @@ from seatrial.harness.trial.judge.cross_check import (
     find_failed_undos,
 )
 from seatrial.harness.trial.judge.earned import Assessment, Claims, assess
-from seatrial.harness.trial.judge.result import Result, identity_of_crash
+from seatrial.harness.trial.judge.result import Result, identity_of_crash, signature_of
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
 from seatrial.harness.trial.live.convergence import with_wait_named
 from seatrial.harness.workloads.base import Workload
@@ -95,6 +95,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     skipped = [omission for _, omissions in (*of_history, *of_cluster) for omission in omissions]
     verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record)]
     verdicts = discount_harness_outages(verdicts, evidence)
+    if observed.claims is not None and observed.claims.disclaimed:
+        verdicts = [_without_wrong_data(verdict, observed.claims.disclaimed) for verdict in verdicts]
     if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
         verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
     assessment = _assess(record, _unproven_stores(checks.history, history_verdicts))
@@ -105,6 +107,16 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
     result = _result_of(observed.environment.departures.review(verdicts), assessment, record)
     return replace(result, not_tested=[*result.not_tested, *skipped])
+
+
+def _without_wrong_data(verdict: Verdict, reason: str) -> Verdict:
+    """Turn a verdict into UNKNOWN if a permitted loss of all data explains its anomalies."""
+    signatures = [signature_of(anomaly) for anomaly in verdict.anomalies]
+    is_explained = all(signature.harm is Harm.DATA and not signature.error for signature in signatures)
+    if verdict.validity is not Validity.INVALID or not is_explained:
+        return verdict
+    names = ", ".join(sorted({signature.anomaly for signature in signatures}))
+    return replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=f"the check failed ({names}), but {reason}")
 
 
 def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, record: RunRecord) -> Result:

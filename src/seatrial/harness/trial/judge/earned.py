@@ -49,6 +49,7 @@ class Claims:
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
         omitted: The obligations of a generated plan that the run did not meet.
         audit: The verdict of the audit of the recovery, which covers the workloads named in `audited`.
+        disclaimed: Why the system need not have kept its data through the faults of this run, or "".
         outage: A sentence on the writes that the healed cluster never accepted again, if there were such.
     """
 
@@ -61,6 +62,7 @@ class Claims:
     audit: Verdict | None = None
     audited: Sequence[str] = ()
     outage: str = ""
+    disclaimed: str = ""
 
 
 def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:

@@ -20,13 +20,15 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.cluster.survival import objection_on_only_node
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import with_diagnosis
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.registry import of_processes
 from seatrial.harness.faults.clients import CutClients, SlowClients
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
@@ -186,7 +188,9 @@ def conclude(
         events=collected.recorder.events,
         faults_ns=collected.faults_ns,
         statuses=StatusTraits.of(driver),
-        claims=replace(claims, omitted=_omitted(prepared, collected.faults)),
+        claims=replace(
+            claims, omitted=_omitted(prepared, collected.faults), disclaimed=_disclaimed(prepared, collected.faults)
+        ),
         unfinished=collected.unfinished,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
         environment=environment or EnvironmentRecord(),
@@ -230,6 +234,18 @@ def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evide
         duration_ns=collected.faults_ns,
         assertions=cluster.assertions(),
     )
+
+
+def _disclaimed(prepared: Prepared, events: Sequence[FaultEvent]) -> str:
+    """Return why the only node need not have survived one of its crashes, unless the user has asked to hit all."""
+    trial = prepared.trial
+    if any(choice.target is Target.ALL for choice in parse_kinds(",".join(trial.faults))):
+        return ""
+    for event in events:
+        objection = objection_on_only_node(prepared.driver, trial.nodes, event.traits or ())
+        if objection and event.type == "inject":
+            return f"{objection}: omit {event.fault}, or change that setting"
+    return ""
 
 
 def _omitted(prepared: Prepared, events: Sequence[FaultEvent]) -> list[str]:

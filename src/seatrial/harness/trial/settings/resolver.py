@@ -6,7 +6,7 @@ shape of its load, as long as the settings that they came from are unchanged.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +20,9 @@ from seatrial.harness.cluster.survival import objection_on_only_node
 from seatrial.harness.drivers import older_build
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
-from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind, parse_kinds
+from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.faults.registry import by_name as fault_by_name
-from seatrial.harness.faults.targets import Target, qualified
+from seatrial.harness.faults.targets import qualified
 from seatrial.harness.trial.settings.earlier_releases import upgraded
 from seatrial.harness.trial.settings.model import FORMAT, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -89,8 +89,6 @@ def _with_defaults(trial: Trial, request: Mapping[str, Any], from_file: Trial) -
     """
     driver = systems.by_name(trial.system, trial.version, trial.options)
     trial = _with_defaults_of(driver, trial, request)
-    if from_file.format is None or from_file.faults != trial.faults:  # A stored trial keeps its faults.
-        require_survivable(trial.faults, driver, trial.nodes)
     # `--env exact` (the engine) has its own default rate. A trial that such a run stored keeps its rate, even None.
     has_stored_rate = from_file.format is not None and from_file.runs_in.has_engine
     if trial.runs_in.has_engine and trial.rate is None and not has_stored_rate:
@@ -205,17 +203,6 @@ def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
         if objection_on_only_node(driver, trial.nodes, traits):
             left_out.append(fault)
     return tuple(kind for kind in kinds if fault_by_name(kind) not in left_out)
-
-
-def require_survivable(faults: Sequence[str], driver: Driver, nodes: int) -> None:
-    """Raise BadTrial if a fault would crash the only node against the driver's word, unless it names all nodes."""
-    if nodes > 1:
-        return
-    for choice in parse_kinds(",".join(faults)):
-        kind = fault_by_name(choice.kind)
-        is_meant_for_all = choice.target is Target.ALL or kind.over_budget
-        if not is_meant_for_all and (objection := objection_on_only_node(driver, nodes, kind.traits)):
-            raise BadTrial(f"{choice.kind}: {objection}; omit the fault, or use {choice.kind}:all to test it anyway")
 
 
 def describe_plan(prepared: Prepared) -> Iterator[str]:
