@@ -21,13 +21,13 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.rundir import RunDirectory, write_whole
-from seatrial.harness.search.campaign import Campaign, attempt_of, examination_of
+from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.directory import RESULT
 from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.findings import examine, is_worth_keeping
 from seatrial.harness.search.follow_up import FollowUp
 from seatrial.harness.search.memory import MEMORY, Memory, load_memory
-from seatrial.harness.search.schedule import Schedule
+from seatrial.harness.search.schedule import next_trial
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
 from seatrial.harness.search.trials import Space
@@ -72,9 +72,10 @@ def search_command(
     require_coverage(lcov, space.base.environment)
     resumed_findings = resume / FINDINGS if resume is not None and resume.is_dir() else None
     stored = _stored_findings(findings_file, resumed_findings, space.base)
-    # The memory is the state that a search has learned. `resume` is its file, or an earlier search's directory.
+    # `resume` is the file of the memory, or an earlier search's directory.
     memory_file = resume / MEMORY if resume is not None and resume.is_dir() else resume
-    memory = Memory(system=space.driver.name) if memory_file is None else load_memory(memory_file, space)
+    system = space.driver.name
+    memory = Memory(system=system) if memory_file is None else load_memory(memory_file, system)
     if memory_file is not None:
         _note(f"resuming {memory_file} after {plural(memory.trials, 'trial')}")
     with new_output(out, fresh_directory(space.base)) as root:
@@ -119,7 +120,6 @@ class _Search:
         self._campaign = Campaign(kinds=space.kinds, required=required, findings=FindingSet(stored))
         self._memory = memory
         self._memory_files = memory_files
-        self._schedule = Schedule(space, self._campaign, memory)
         self._clock = RealClock()
         self._following_up_us = 0
         benches = Benches(self._runner, root, _job_of, self._add_attempt)
@@ -170,7 +170,7 @@ class _Search:
         result = self._campaign.to_data(problem)
         result |= {"system": base.system, "environment": base.environment, "seed": base.seed}
         result |= {"why_not_exact": self._space.why_not_exact, "report": str(self._root / OVERVIEW)}
-        result |= {"varied_trials": self._schedule.varied, "kept_rounds": len(self._memory.rounds)}
+        result |= {"varied_trials": 0, "kept_rounds": len(self._memory.rounds)}  # These keys are released.
         return result | {"findings_file": ""}
 
     def save(self, problem: str) -> dict[str, Any]:
@@ -213,7 +213,7 @@ class _Search:
             left_s = self._left_s()
             if number > 0 and left_s is not None and left_s <= 0:
                 return
-            yield self._schedule.next_trial()
+            yield next_trial(self._space, self._campaign, self._memory)
 
     def _follow_up_failures(self) -> None:
         began_us = self._clock.now_us()
@@ -232,7 +232,6 @@ class _Search:
         """Run trials until one has a finding that may be new. Return why the search cannot continue, or ""."""
         campaign = self._campaign
         for job, run in self._runner.run_all(self._jobs(trials), self._root):
-            self._schedule.learn(job.trial, examination_of(run))
             for file in self._memory_files:
                 self._memory.save(file)
             self._add(job.trial, run)

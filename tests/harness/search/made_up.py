@@ -21,10 +21,10 @@ def problem(name="replica-divergence", error="", place="", **fields):
     return Problem(signature=Signature(name, error, place), message="the <b>message</b>", **fields)
 
 
-def run_of(*rounds):
-    """Return the plan and the injections of rounds such as "kill reset@write", where @ holds a thread."""
+def run_of(*episodes):
+    """Return the plan and the injections of episodes such as "kill reset@write", where @ holds a thread."""
     faults, events = [], []
-    for number, words in enumerate(rounds):
+    for number, words in enumerate(episodes):
         for kind, _, call in (word.partition("@") for word in words.split()):
             when = {"when": {"site": "file"}} if call else {}
             held = {"held_node": 2, "held_call": call, "held_site": f"file:{number:08x}"} if call else {}
@@ -35,9 +35,9 @@ def run_of(*rounds):
     return FaultPlan.from_data(faults), events
 
 
-def failure(*rounds, lines=(), explanation="", **fields):
+def failure(*episodes, lines=(), explanation="", **fields):
     logged = {line: LogLine(0, "2", "", line) for line in lines}
-    return structs.replace(failure_of(problem(**fields), *run_of(*rounds)), lines=logged, explanation=explanation)
+    return structs.replace(failure_of(problem(**fields), *run_of(*episodes)), lines=logged, explanation=explanation)
 
 
 def storm_failure(*storms, **fields):
@@ -79,8 +79,8 @@ def searched(*runs, stored=(), kinds=("kill",), required=(), passes=3):
     for entry in stored:
         campaign.add_verification(entry, Verification(before=entry.reproduction, variations_needed=0, passes=passes))
     for seed, run in enumerate(runs):
-        rounds = [episode for one in run.examination.failures[:1] for episode in one.rounds]
-        plan = [fault.to_data() for number, episode in enumerate(rounds) for fault in episode.planned(number, 0)]
+        episodes = [episode for one in run.examination.failures[:1] for episode in one.episodes]
+        plan = [fault.to_data() for number, episode in enumerate(episodes) for fault in episode.planned(number, 0)]
         campaign.add(structs.replace(BASE, seed=seed, plan=tuple(plan)), run)
     return campaign
 

@@ -25,9 +25,9 @@ def summary_of(campaign):
 def test_a_campaign_adds_up_its_runs():
     lost = failure("kill")
     result = searched(
-        finished(lost, situations=["site a"], rounds=2, cpu_s=1.26),
-        finished(lost, situations=["site a", "log b"], rounds=2, cpu_s=1.26),
-        finished(situations=["log b"], rounds=2, cpu_s=1.26),
+        finished(lost, situations=["site a"], episodes=2, cpu_s=1.26),
+        finished(lost, situations=["site a", "log b"], episodes=2, cpu_s=1.26),
+        finished(situations=["log b"], episodes=2, cpu_s=1.26),
         kinds=["kill", "cut"],
     ).to_data()
     assert [result[key] for key in ("trials", "rounds", "operations", "cpu_s")] == [3, 6, 15, 3.8]

@@ -45,7 +45,7 @@ def test_only_faults_that_were_injected_and_took_effect_are_situations(tmp_path)
     (run.node(1) / "stderr.log").write_text("elected in term 7\n")
     examination = examine(run, PASSED)
     assert examination.situations == ["log elected in term", "overlap kill", "overlap pause kill", "site file:1"]
-    assert examination.rounds == 2
+    assert examination.episodes == 2
     run = stored(tmp_path, [event(0, "inject"), event(0, "heal", bit=False)])
     assert examine(run, PASSED).situations == ["log elected in term"]
 
@@ -66,7 +66,7 @@ def test_only_a_random_target_is_replaced_by_the_node_that_was_hit(target, targe
     plan = FaultPlan.from_data([PLAN[0] | {"target": target}])
     events = [event(0, "inject", targets=targets, held_site="file:1")]
     failure = failure_of(problem(), plan, events)
-    assert [(fault.target, fault.when) for fault in failure.rounds[0].faults] == [(pinned, None)]
+    assert [(fault.target, fault.when) for fault in failure.episodes[0].faults] == [(pinned, None)]
 
 
 def test_a_fault_without_an_effect_is_the_only_reason_that_is_no_doubt():

@@ -28,7 +28,7 @@ def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
     for trial in trials:
         trial.save(tmp_path / "trial.toml")
         assert resolve({"seed": trial.seed}, Trial.read_fields(tmp_path / "trial.toml")) == trial
-        assert len(Prepared.of(trial).plan.episodes()) == EPISODES
+        assert len(Prepared.of(trial).plan.episodes()) == (EPISODES // 2 if trial.value_size else EPISODES)
     assert Space.of(ETCD | {"seed": 0}).trial(7) == trials[7]
     assert {trial.nodes for trial in trials} == {1, 3, 5}
     assert len({str(trial.tunables) for trial in trials}) > 3
@@ -102,10 +102,10 @@ def test_every_chain_is_a_valid_episode_of_the_requested_faults():
         durations_us = (1000, rng.choice((3000, 6_000_000)))
         setting = Setting(nodes=rng.integer(2, 5), duration_range_us=durations_us, has_engine=seed % 2 == 0)
         chains = Chains(list(map(Choice, kinds)), setting, rng)
-        rounds = [chains.draw() for _ in range(10)]
-        plan = FaultPlan.from_data(plan_of(rounds).to_data())
+        episodes = [chains.draw() for _ in range(10)]
+        plan = FaultPlan.from_data(plan_of(episodes).to_data())
         plan.require_nodes(setting.nodes)
-        assert len(plan.episodes()) == len(rounds)
+        assert len(plan.episodes()) == len(episodes)
         assert {fault.build().name for fault in plan.faults} <= set(kinds)
 
 

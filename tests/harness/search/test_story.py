@@ -35,6 +35,6 @@ def test_the_story_of_a_storm_has_each_kind_of_fault_and_those_nearest_to_the_lo
 
 @settings(max_examples=20)
 @given(st.lists(st.sampled_from(["kill", "kill@a", "cut@b kill@c"]), max_size=6), st.lists(st.text()), st.booleans())
-def test_a_story_is_short(rounds, lines, is_minimal):
-    story = story_of(failure(*rounds, lines=lines, explanation="why " * 99), (), is_minimal=is_minimal)
+def test_a_story_is_short(episodes, lines, is_minimal):
+    story = story_of(failure(*episodes, lines=lines, explanation="why " * 99), (), is_minimal=is_minimal)
     assert len(story_lines(story)) <= STORY_LINES and max(map(len, story_lines(story))) <= STORY_WIDTH

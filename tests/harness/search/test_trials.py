@@ -5,6 +5,7 @@ from contextlib import suppress
 
 import pytest
 
+from seatrial.env import Rng
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.catalogue import GENERATORS
 from seatrial.harness.faults.episodes import episodes_of
@@ -53,7 +54,7 @@ def test_the_first_trial_has_every_kind_of_episode_and_the_second_five_nodes_and
 
 def test_the_kinds_of_episode_follow_their_weights():
     cycle = sum(generator.search for generator in GENERATORS)
-    episodes = episodes_in(map(Space.of(ETCD | {"nodes": 3}).trial, range(cycle)))
+    episodes = episodes_in(map(Space.of(ETCD | {"nodes": 3, "workloads": ("watch",)}).trial, range(cycle)))
     turns = len(episodes) // cycle
     assert Counter(episode.purpose for episode in episodes) == {one.purpose: one.search * turns for one in GENERATORS}
 
@@ -76,6 +77,12 @@ def test_every_trial_has_each_named_fault_although_storms_lack_some():
         assert {fault["kind"] for fault in trial.plan} >= set(faults)
 
 
+def test_an_avoided_value_gives_way_to_another_one(trials):
+    avoided, *kept = trials[0].tunables.items()
+    other = Space.of(ETCD).without({avoided}, trials[0], Rng(0))
+    assert avoided not in other.tunables.items() and set(kept) <= set(other.tunables.items())
+
+
 def test_a_system_that_rejects_large_values_gets_none():
     assert Space.of(ETCD).trial(1, unusable=Unusable(large_values=True)).value_size is None
 
@@ -88,7 +95,7 @@ def test_no_trial_has_a_quota_that_its_backlog_or_its_values_would_fill(tmp_path
         ports = { peer = 7000, http = 8000 }
         endpoints = { http = "http://{http_address}" }
         tunables = { max_bytes = [0, "1MB"], snapshot_every = [1000, 50] }
-        explore_options = { max_bytes = 120_000 }
+        explore_options = { max_bytes = 250_000 }
     """)
     space = Space.of({"system": str(tmp_path / "store.toml"), "environment": "local", "seed": 0})
     trials = list(map(space.trial, range(40)))
@@ -96,7 +103,7 @@ def test_no_trial_has_a_quota_that_its_backlog_or_its_values_would_fill(tmp_path
         backlog = sum(fault.get("until", {}).get("writes", 0) for fault in trial.plan)
         if trial.value_size:
             assert trial.tunables.get("max_bytes", "0") == "0"
-        elif backlog > 1000:
-            assert trial.tunables.get("max_bytes") != "120000"
-    assert {trial.tunables.get("max_bytes") for trial in trials} >= {"0", "1MB", "120000"}
+        elif backlog > 1250:
+            assert trial.tunables.get("max_bytes") != "250000"
+    assert {trial.tunables.get("max_bytes") for trial in trials} >= {"0", "1MB", "250000"}
     assert {trial.tunables["snapshot_every"] for trial in trials if trial.value_size} == {"1000", "50"}

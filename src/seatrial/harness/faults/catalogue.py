@@ -50,7 +50,7 @@ MIXED: Final = Generator("mixed", draw_mixed, run=1, search=3)
 # A new weight for `run` changes the plan of every seed.
 GENERATORS: Final = (
     Generator("contention", draw_contention, run=0, search=2),
-    Generator("storm", draw_storm, run=3, search=7),
+    Generator("storm", draw_storm, run=3, search=9),
     Generator("chain", draw_chain, run=0, search=6),
     MIXED,
     Generator(OBLIGATION, draw_obligation, run=0, search=2),

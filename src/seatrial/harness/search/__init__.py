@@ -1,1 +1,1 @@
-"""`seatrial search`: looks for bugs without a plan, in trials that consist of short, checked rounds."""
+"""`seatrial search`: looks for bugs without a plan, in trials that consist of short, checked episodes."""

@@ -86,7 +86,7 @@ class Campaign:
     trials: int = 0
     passed: int = 0
     cut_short: int = 0  # the trials that a problem ended before their last check
-    rounds: int = 0
+    episodes: int = 0
     operations: int = 0
     elections: int = 0
     cpu_s: float = 0.0
@@ -94,7 +94,7 @@ class Campaign:
     situations: set[str] = field(default_factory=set)
     coverage: Coverage = field(default_factory=Coverage)
     progress: list[tuple[float, int]] = field(default_factory=list)  # the CPU time and situations after each trial
-    routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing rounds
+    routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing episodes
     effective: Counter[str] = field(default_factory=Counter)
     effective_until_end: set[str] = field(default_factory=set)  # the kinds of fault in trials that were not cut short
     checked: Counter[int] = field(default_factory=Counter)  # the trials that reached the checkers, by number of nodes
@@ -206,7 +206,7 @@ class Campaign:
     def _count(self, trial: Trial, run: Finished) -> None:
         summary, examination = run.summary, examination_of(run)
         self.trials += 1
-        self.rounds += examination.rounds
+        self.episodes += examination.episodes
         self.tunables.update(tunables_of(trial))
         self.cpu_s += run.cpu_s
         before = self._reached().total()
@@ -327,7 +327,7 @@ class Campaign:
             "documented": dict(self.documented),
             "not_tested": list(self._omitted()),
             "trials": self.trials,
-            "rounds": self.rounds,
+            "rounds": self.episodes,
             "operations": self.operations,
             "elections": self.elections,
             "cpu_s": round(self.cpu_s, 1),

@@ -16,12 +16,14 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.faults.catalogue import GENERATORS, MIXED, Generator
 from seatrial.harness.faults.episodes import Episode, Scope
+from seatrial.harness.faults.generators.storms import LEFT_US_MIN
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import Choice
 from seatrial.harness.faults.registry import built_in_of
 
 EPISODES: Final = 8  # in a trial. They pay for the start of its cluster and for its final checks.
+EPISODE_FAILOVERS: Final = 14  # More and shorter storms try more rules in the same time.
 # The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
 TRIAL_SHARES: Final = {PowerFailure: 0.4, Maintenance: 0.7}
 
@@ -33,7 +35,8 @@ def draw_episodes(scope: Scope, number: int, rng: Rng, *, needs_every_fault: boo
     because their cues may never occur. Otherwise some faults are omitted at random.
     """
     choices = scope.choices if needs_every_fault else _without_some(scope.choices, rng.child("omitted"))
-    scope = replace(scope, choices=choices, uses=Counter())
+    longest_us = EPISODE_FAILOVERS * scope.setting.failover_us
+    scope = replace(scope, choices=choices, uses=Counter(), left_us=max(LEFT_US_MIN, longest_us))
     episodes = []
     for place, generator in enumerate(_turns(scope, number)):
         if episode := generator.draw(scope, rng.child(f"episode {place}")):
@@ -50,7 +53,8 @@ def _turns(scope: Scope, number: int) -> list[Generator]:
     turns = [(turn / generator.search, generator) for generator in possible for turn in range(generator.search)]
     order = [generator for _, generator in sorted(turns, key=lambda turn: turn[0])]
     first = number * EPISODES % max(1, len(order))
-    return sorted(islice(cycle(order), first, first + EPISODES), key=GENERATORS.index)
+    count = EPISODES // 2 if scope.setting.has_large_values else EPISODES  # Such episodes cost more.
+    return sorted(islice(cycle(order), first, first + count), key=GENERATORS.index)
 
 
 def _without_some(choices: Sequence[Choice], rng: Rng) -> Sequence[Choice]:

@@ -19,9 +19,9 @@ STORY_LOG_LINES: Final = 2
 
 
 def suspected_faults(failure: Failure, *, is_minimal: bool) -> list[FaultEvent]:
-    """Return all faults of a minimal failure, and otherwise those of the round that showed it."""
-    rounds = failure.events if is_minimal else failure.events[-1:]
-    return [event for events in rounds for event in events if event.targets]  # A storm itself has no targets.
+    """Return all faults of a minimal failure, and otherwise those of the episode that showed it."""
+    episodes = failure.events if is_minimal else failure.events[-1:]
+    return [event for events in episodes for event in events if event.targets]  # A storm itself has no targets.
 
 
 def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) -> list[str]:
@@ -43,9 +43,9 @@ def story_of(failure: Failure, routine: Collection[str], *, is_minimal: bool) ->
 
 def _fault_lines_that_fit(suspected: Sequence[FaultEvent], failure: Failure, lines_max: int) -> list[str]:
     """Describe as many of the most relevant faults as fit into `lines_max` lines. The others are only counted."""
-    faults_of_all_rounds = suspected_faults(failure, is_minimal=True)
+    faults_of_all_episodes = suspected_faults(failure, is_minimal=True)
     shown = _most_relevant(suspected, failure, count=STORY_LINES)
-    omitted = len(faults_of_all_rounds) - len(shown)
+    omitted = len(faults_of_all_episodes) - len(shown)
     while len(_fault_lines(shown, omitted)) > lines_max:
         shown = _most_relevant(suspected, failure, count=len(shown) - 1)
         omitted += 1

@@ -119,11 +119,6 @@ def _coverage(result: Mapping[str, Any]) -> Iterator[str]:
         yield from _effort(result)
     for omission in result["not_tested"]:
         yield format_row("omitted", omission)
-    if result.get("varied_trials"):
-        kept = plural(result["kept_rounds"], "round")
-        yield format_row(
-            "learned", f"{kept} reached something rare; {plural(result['varied_trials'], 'trial')} varied such rounds"
-        )
     for nodes, why in result["unusable_nodes"].items():
         yield format_row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
     if result["large_values_refused"]:

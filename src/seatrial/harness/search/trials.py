@@ -12,8 +12,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Generic, Self, TypeVar
 
-import msgspec
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
@@ -76,18 +75,6 @@ class Unusable:
 
 
 NOTHING_UNUSABLE: Final = Unusable()
-
-
-class Setup(msgspec.Struct, frozen=True, kw_only=True):
-    """The settings of a trial on which the effect of its episodes depends."""
-
-    nodes: int
-    workloads: tuple[str, ...]
-    tunables: dict[str, str]
-
-    @classmethod
-    def of(cls, trial: Trial) -> Self:
-        return cls(nodes=trial.nodes, workloads=trial.workloads, tunables=trial.tunables or {})
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -163,22 +150,11 @@ class Space:
             return self
         return Space(base=replace(base, faults=tuple(faults)), driver=self.driver, fixed=self.fixed)
 
-    def trial(
-        self,
-        seed: int,
-        unusable: Unusable = NOTHING_UNUSABLE,
-        avoided: Collection[str] = (),
-        like: Setup | None = None,
-    ) -> Trial:
-        """Return the trial of a seed, without the `unusable` settings, and if possible without the `avoided` faults.
-
-        If `like` is given, the trial has its nodes, workloads and tunables instead of those of the seed.
-        """
+    def trial(self, seed: int, unusable: Unusable = NOTHING_UNUSABLE, avoided: Collection[str] = ()) -> Trial:
+        """Return the trial of a seed, without the `unusable` settings, and if possible without the `avoided` faults."""
         rng = Rng(seed).child("search")
         number = (seed - self.base.seed) % SEQUENCE
         settings = self._sequence[number]
-        if like is not None:
-            settings = Settings(**asdict(like), has_large_values=False, has_small_limits=False)
         trial = self._trial_without_plan(seed, settings, unusable, rng)
         possible = self._choices_for(trial.nodes)
         not_avoided = [choice for choice in possible if by_name(choice.kind).name not in avoided]
@@ -203,20 +179,17 @@ class Space:
             trial = replace(trial, fault_duration_s=(SHORTEST_S, longest_s))
         return trial
 
-    def allows(self, setup: Setup) -> bool:
-        """Return whether a trial of this search could have these settings."""
-        has_values = all(value in self._values_of(name) for name, value in setup.tunables.items())
-        return has_values and setup.nodes in self._sizes() and setup.workloads in self._workloads()
-
     def without(self, avoided: Collection[tuple[str, str]], trial: Trial, rng: Rng) -> Trial:
         """Return the trial with each `avoided` pair of tunable and value replaced by another value of that tunable.
 
         A tunable that has no other value gets its default.
         """
         tunables = dict(trial.tunables or {})
+        written = written_bytes(FaultPlan.from_data(trial.plan), RATE, trial.value_size) if avoided else 0
         for name, _ in sorted(set(tunables.items()).intersection(avoided)):
             del tunables[name]
-            if others := [value for value in self._values_of(name) if (name, value) not in avoided]:
+            others = [value for value in self._values_of(name) if (name, value) not in avoided]
+            if others := [value for value in others if within_quotas({name: value}, {}, written)]:
                 tunables[name] = rng.choice(others)
         return replace(trial, tunables=tunables)
 

@@ -156,4 +156,4 @@ def test_the_cpus_random_numbers_follow_the_seed_on_any_host(as_node, tmp_path):
 def test_an_interpreter_is_reported_and_gets_no_breakpoints(as_node):
     execution, output = as_node(sys.executable, "-I", "-S", "-c", "print(6 * 7)")
     assert (output, execution.coverage.interpreters) == ("42\n", ["Python"])
-    assert execution.coverage.first_visits() == {}
+    assert not any(program.reached for program in execution.coverage.programs)

@@ -64,14 +64,6 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
     def save(self, run: Path) -> None:
         (run / COVERAGE).write_bytes(msgspec.json.encode(self) + b"\n")
 
-    def first_visits(self) -> dict[Block, int]:
-        """Return the time at which each reached block was first reached."""
-        return {
-            Block(program.hash, offset): time_ns
-            for program in self.programs
-            for offset, time_ns in program.reached.items()
-        }
-
     def merged(self, other: Coverage) -> Coverage:
         """Return the blocks that either run has reached. The records of held (suspended) threads are dropped."""
         programs = {program.hash: program for program in self.programs}

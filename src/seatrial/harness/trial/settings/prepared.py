@@ -131,7 +131,7 @@ def _has_digests(driver: Driver) -> bool:
 
 
 def _sample_reads(workloads: tuple[Workload, ...]) -> None:
-    """Read less, because the digests are compared and the last writes are read back after each round."""
+    """Read less, because the digests are compared and the last writes are read back after each episode."""
     for workload in workloads:
         if isinstance(workload, KvWorkload):
             workload.samples = True
