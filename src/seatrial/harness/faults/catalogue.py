@@ -54,8 +54,8 @@ GENERATORS: Final = (
     Generator("chain", draw_chain, run=0, search=6),
     MIXED,
     Generator(OBLIGATION, draw_obligation, run=0, search=2),
-    Generator("tail", draw_tail, run=0, search=1),
-    Generator("absence", draw_absence, run=0, search=2),
+    Generator("tail", draw_tail, run=0, search=2),
+    Generator("absence", draw_absence, run=0, search=3),
 )
 
 
