@@ -144,6 +144,10 @@ def users_line(stack: traceback.StackSummary) -> str | None:
     return next((f"{names[at.filename]}:{at.lineno}" for at in reversed(stack) if at.filename in names), None)
 
 
+def has_users_code() -> bool:
+    return bool(_loaded)
+
+
 def users_method(frame: FrameType | None) -> str | None:
     """Return the innermost function of a stack that is in a user's file, such as "Mine.open (mine.py:31)", or None."""
     names = {str(path): path.name for path in list(_loaded)}

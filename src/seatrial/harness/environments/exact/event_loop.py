@@ -18,6 +18,7 @@ class _SparingSelector(selectors.EpollSelector):
         super().__init__()
         self.dozing: dict[asyncio.Future[None], float] = {}  # with the time from which each may be woken
         self.on_turn: Callable[[float], None] | None = None
+        self.is_waiting = False
         self._skipped = 0
         self._turn_began = time.monotonic()
 
@@ -33,7 +34,9 @@ class _SparingSelector(selectors.EpollSelector):
             self._skipped += 1
             return []
         self._skipped = 0
+        self.is_waiting = True
         events = super().select(timeout)
+        self.is_waiting = False
         self._turn_began = time.monotonic()
         return events
 
@@ -56,6 +59,11 @@ class EngineLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._sparing = _SparingSelector()
         super().__init__(self._sparing)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the loop waits for events, which another thread may ask."""
+        return self._sparing.is_waiting
 
     def watch_turns(self, on_turn: Callable[[float], None] | None) -> None:
         """After each turn of the loop, pass the seconds that its callbacks took to `on_turn`."""

@@ -20,10 +20,10 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
 INTERVAL_S: Final = 0.1
-IDLE_INTERVAL_S: Final = 0.5
+IDLE_INTERVAL_S: Final = 2.0
 LISTING_NS: Final = 2_000_000_000  # between two searches for new files, or a share of the time so far if that is more
 LISTING_SHARE: Final = 0.25
-LISTING_NS_MAX: Final = 20_000_000_000
+LISTING_NS_MAX: Final = 60_000_000_000
 
 
 class LogSizes:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from seatrial.exit_status import INTERRUPTED, print_error
+from seatrial.harness.environments.exact.event_loop import EngineLoop
 from seatrial.inputs import plugins
 
 T = TypeVar("T")
@@ -69,10 +70,13 @@ class _Watch(threading.Thread):
         self._reason = ""  # the first reason is kept, because the cleanup may block too
 
     def run(self) -> None:
+        loop = self._task.get_loop()
         while self._sample():
+            if isinstance(loop, EngineLoop) and loop.is_waiting:
+                continue
             looks, self._looks = self._looks, self._looks + 1
             try:
-                self._task.get_loop().call_soon_threadsafe(setattr, self, "_looks", 0)
+                loop.call_soon_threadsafe(setattr, self, "_looks", 0)
             except RuntimeError:  # the loop is closed
                 return
             if looks:
@@ -80,8 +84,9 @@ class _Watch(threading.Thread):
 
     def _sample(self) -> bool:
         """Sample the main thread's stack until the next check is due. Return False if the watch is over."""
-        for _ in range(SAMPLES_PER_LOOK):
-            if self.over.wait(LOOK_S / SAMPLES_PER_LOOK):
+        samples = SAMPLES_PER_LOOK if plugins.has_users_code() else 1
+        for _ in range(samples):
+            if self.over.wait(LOOK_S / samples):
                 return False
             if method := plugins.users_method(sys._current_frames().get(self._main)):
                 _seen[:] = [method]

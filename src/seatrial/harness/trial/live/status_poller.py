@@ -24,6 +24,9 @@ EXACT_INTERVAL_S = 0.5
 CLOSE_WATCH_NS = 500_000_000
 # In a storm, a log line after a silence may show an election, so the node is polled at once, but at most this often.
 CUED_INTERVAL_S = 0.005
+# Under the engine, a stopped node is looked at after this share of its outage so far, and when its fault ends.
+STOPPED_SHARE = 0.25
+STOPPED_INTERVAL_S_MAX = 8.0
 UNCHANGED_MAX_NS = 2_000_000_000
 ANSWER_TIMEOUT_S = 0.5
 LAST_ANSWER_S = 10.0  # longer, because there is no later poll
@@ -47,7 +50,7 @@ class StatusPoll:
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
         self._poll_often_until_ns: dict[int, float] = {}
         self._poll_now: defaultdict[int, asyncio.Event] = defaultdict(asyncio.Event)
-        self._stopped: set[int] = set()  # The nodes that are polled rarely until their fault ends.
+        self._stopped_since_ns: dict[int, int] = {}
         self._logging_nodes: set[int] = set()
         self._message_cue_ns: dict[int, int] = {}  # for a node that logs nothing: the time of its last unusual message
 
@@ -57,7 +60,7 @@ class StatusPoll:
             until_ns = math.inf if event.type == "inject" else event.time_ns + CLOSE_WATCH_NS
             self._poll_often_until_ns |= dict.fromkeys(event.targets, until_ns)
         if event.type == "heal":
-            for node in self._stopped.intersection(event.targets):
+            for node in sorted(self._stopped_since_ns.keys() & event.targets):
                 self._poll_now[node].set()
 
     def _on_cue(self, cue: Cue) -> None:
@@ -89,11 +92,12 @@ class StatusPoll:
             began_ns = self._now_ns()
             statuses = await self.ask(node)
             pause_s = INTERVAL_S if began_ns < self._poll_often_until_ns.get(node, 0) else interval_s
-            self._stopped.discard(node)
             if self._cluster.has_engine and self._cluster.node_state(node).state != "running":
-                self._stopped.add(node)
-                pause_s = interval_s
-            elif node in self._message_cue_ns and any(status.leader is None for status in statuses):
+                stopped_s = (began_ns - self._stopped_since_ns.setdefault(node, began_ns)) / 1e9
+                await self._pause(node, min(max(INTERVAL_S, stopped_s * STOPPED_SHARE), STOPPED_INTERVAL_S_MAX))
+                continue
+            self._stopped_since_ns.pop(node, None)
+            if node in self._message_cue_ns and any(status.leader is None for status in statuses):
                 # The node may be about to win an election. The pauses begin short, and double.
                 pause_s = min(pause_s, (self._now_ns() - self._message_cue_ns[node]) / 1e9)
             # On an overloaded host, slow responses make the polls rarer, which leaves more time for the clients.
