@@ -4,14 +4,13 @@ import json
 import shutil
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.dispatch import complete_run
-from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
+from seatrial.harness.trial.runners.repeat import Job, Repeats, run_jobs
 from seatrial.harness.trial.settings.resolver import resolve
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.usefixtures("engine")]
@@ -42,8 +41,8 @@ def test_a_seed_gives_one_history_after_any_trial_and_in_any_directory(example, 
     elsewhere = shutil.copytree(example, tmp_path / "a directory with a much longer name")
     places_and_seeds = [(example, 1), (example, 2), (example, 1), (elsewhere, 1)]
     root = tmp_path / "runs"
-    with closing(Runner(Repeats(runs=1))) as runner:
-        runs = [runner.run(Job(trial_in(place), seed, history_of), root) for place, seed in places_and_seeds]
+    jobs = [Job(trial_in(place), seed, history_of) for place, seed in places_and_seeds]
+    runs = [run for _, run in run_jobs(jobs, Repeats(runs=4), root)]
     assert [run.summary.validity for run in runs] == ["VALID"] * 4
     first, other, again, moved = (run.examination for run in runs)
     assert first == again == moved != other
@@ -53,9 +52,8 @@ def test_a_seed_gives_one_history_after_any_trial_and_in_any_directory(example, 
 def test_a_failure_gets_its_report_and_bundle_on_request_and_then_replays_by_itself(example, tmp_path):
     (tmp_path / "mine.py").write_text(OBJECTS)
     trial = trial_in(example, checkers=(f"{tmp_path}/mine.py:judge",))
-    with closing(Runner(Repeats(runs=2))) as runner:
-        for seed in (1, 2):
-            assert runner.run(Job(trial, seed, completes=False), tmp_path).summary.validity == "INVALID"
+    jobs = [Job(trial, seed, completes=False) for seed in (1, 2)]
+    assert [run.summary.validity for _, run in run_jobs(jobs, Repeats(runs=2), tmp_path)] == ["INVALID"] * 2
     run = RunDirectory(tmp_path / "seed-2")
     assert (run.report.exists(), (run.root / "bundle").exists()) == (False, False)
     assert complete_run(run)["validity"] == "INVALID"
