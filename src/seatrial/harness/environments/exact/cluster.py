@@ -18,6 +18,7 @@ from seatrial.harness.cluster.links import Links
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers import registry
+from seatrial.harness.drivers.toml_schema import compile_schema
 from seatrial.harness.environments.exact import preparation
 from seatrial.harness.environments.exact.blocks.cache import table_directory
 from seatrial.harness.environments.exact.control import Request, control
@@ -98,6 +99,12 @@ class ExactCluster(ProcessCluster):
             if os.strerror(number).lower() in exited.log_tail.lower() or errno.errorcode[number] in exited.log_tail:
                 return f"{exited.summary}; it may need {what}, so try --env local"
         return None
+
+
+def fill_caches() -> None:
+    """Do the part of a cluster's start that is the same for every system."""
+    compile_schema()
+    http_client(timeout=1)
 
 
 @asynccontextmanager

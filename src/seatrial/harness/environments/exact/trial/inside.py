@@ -17,12 +17,11 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from seatrial.exit_status import explain
-from seatrial.harness.drivers.toml_schema import compile_schema
+from seatrial.harness.environments.exact.cluster import fill_caches
 from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.event_loop import new_event_loop
 from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY
 from seatrial.harness.environments.exact.links import unix_bypasses
-from seatrial.harness.environments.local.nodes import http_client
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
 from seatrial.harness.trial.judge.earned import Claims
@@ -104,8 +103,7 @@ def _warm_up() -> None:
     """Fill the caches that every trial would otherwise fill. Nothing here may depend on a trial."""
     msgspec.toml.decode("")
     msgspec.json.Decoder(Order)
-    compile_schema()
-    http_client(timeout=1)
+    fill_caches()
     open_client()
 
 
