@@ -62,6 +62,7 @@ MAY_IMPORT = {
     "harness.drivers.registry harness.environments.spawn harness.drivers harness.workloads.lean_http "
     "checkers.base sim.shim",
     "harness.environments.exact.trial": "harness.environments.exact harness.trial harness.cluster harness.faults "
+    "harness.output.explain "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.workloads "
     "checkers",
     "harness.environments.local": "harness.output.assertion_files harness.cluster harness.proxy "
@@ -78,7 +79,8 @@ MAY_IMPORT = {
     "harness.drivers.registry harness.environments.spawn harness.trial harness.workloads checkers",
     "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
     "harness.output.assertion_files": "harness.output.rundir",
-    "harness.output.explain": "harness.cluster.status harness.faults.base harness.output.report.summary checkers",
+    "harness.output.explain": "harness.cluster.status harness.faults.base harness.faults.process "
+    "harness.output.report.summary checkers",
     "harness.output.record_file": "",
     "harness.output.report": "harness.environments.registry harness.output.record_file harness.output.rundir "
     "harness.workloads.kv_api checkers",
@@ -95,7 +97,7 @@ MAY_IMPORT = {
     "harness.environments.simulated harness.drivers harness.workloads checkers sim",
     "harness.trial.runners.repeat": "harness checkers",
     "harness.trial.runners.benches": "harness checkers",
-    "harness.trial.runners.dispatch": "harness.trial harness.environments.exact.trial "
+    "harness.trial.runners.dispatch": "checkers.problems harness.trial harness.environments.exact.trial "
     "harness.environments.simulated.trial harness.output.report harness.output.rundir",
     "harness.trial.runners.shrink_command": "harness checkers",
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",

@@ -79,6 +79,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
         time_ns: The time at which the problem was seen, if it has one.
         written_ns: The time at which the write that it misses was acknowledged.
         documented: The statement of the system's manual that permits every occurrence, or "".
+        threads: For a hang, a sentence for each place at which threads waited.
     """
 
     signature: Signature
@@ -88,6 +89,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     time_ns: int | None = None
     written_ns: int | None = None
     documented: str = ""
+    threads: tuple[str, ...] = ()
 
     def describe(self) -> str:
         """Return the message, followed by the place in the program if that is known."""

@@ -26,6 +26,7 @@ from seatrial.checkers.weak_registers import REGISTER_LEVELS, Convergence
 from seatrial.cli.check_progress import progress_bar
 from seatrial.exit_status import EXIT_STATUS, UNKNOWN, error_object, print_error
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.directory import Listing, only_run_in
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
@@ -56,6 +57,8 @@ def check_command(
 
     Returns the exit status. Raises BadTrial for bad input.
     """
+    if of_finding := only_run_in(path, "check"):
+        path = of_finding.root
     run = RunDirectory(path) if (path / "trial.toml").exists() and (path / "history.jsonl").exists() else None
     if run is not None and model is None and initial is None and not durability:
         return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes, verbose)
@@ -264,10 +267,12 @@ def _listed(numbers: Sequence[int | str]) -> str:
 def report_command(root: Path, *, json: bool = False, allow_code: bool = False) -> int:
     """Render a run directory's report, print its path, and return the exit status.
 
-    A run without a verdict is checked first.
+    A run without a verdict is checked first. For a search, the report of each finding is rendered.
     """
     if not root.is_dir():
         return print_error(f"{root} is not a run directory", "invalid-input")
+    if listing := Listing.of(root):
+        return _report_findings(root, listing, json=json)
     # Imported here because they pull in every client and fault, which would dominate the running time of `check`.
     from seatrial.harness.output.report.console import Console
     from seatrial.harness.output.report.html import render
@@ -284,4 +289,18 @@ def report_command(root: Path, *, json: bool = False, allow_code: bool = False) 
     print(json_library.dumps({"report": str(page)}) if json else page)
     if verdict is not None:
         Console(sys.stderr).verdict(verdict)
+    return 0
+
+
+def _report_findings(root: Path, listing: Listing, *, json: bool) -> int:
+    from seatrial.harness.output.report.html import render
+    from seatrial.history import MalformedRecord
+
+    try:
+        pages = [render(RunDirectory(run), may_have_moved=True) for run in listing.runs_in(root)]
+    except (MalformedRecord, OSError, ValueError) as error:
+        return print_error(f"cannot render {root}: {error}")
+    overview = RunDirectory(root).report
+    document = {"report": str(overview), "findings": [*map(str, pages)]}
+    print(json_library.dumps(document) if json else "\n".join(map(str, [overview, *pages])))
     return 0

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from seatrial.checkers.problems import PROCESS_CRASHED
 from seatrial.exit_status import print_error
 from seatrial.harness.environments.exact import messages
 from seatrial.harness.environments.exact.blocks.symbols import add_go_symbols
@@ -29,6 +30,7 @@ from seatrial.harness.environments.exact.trial.stored import read_trial
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.directory import only_run_in
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial, parse_duration
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
@@ -85,7 +87,7 @@ def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Seq
 
 def debug_command(path: Path, options: DebugOptions) -> int:
     """Run `seatrial debug`, and return the exit status. Raises BadTrial."""
-    stored = RunDirectory(path.parent if path.name == "trial.toml" else path)
+    stored = only_run_in(path, "debug") or RunDirectory(path.parent if path.name == "trial.toml" else path)
     if not (stored.root / RECORDING).is_file():
         raise BadTrial(f"{stored.root} has no {RECORDING}; give the directory of a finished run with --env exact")
     if options.node is not None and not stored.node(options.node).is_dir():
@@ -120,15 +122,28 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
         return _before_early_end(recorded)
     if at is not None:
         return _invocation(run, int(number))
-    for _, anomaly in load_summary(run.verdict).anomalies:
+    summary = load_summary(run.verdict)
+    story = summary.leading_story
+    if story is not None and story.op is not None:
+        return _invocation(run, story.op)
+    if story is not None and story.onset_ns is not None:
+        return Moment(story.onset_ns, story.node, f", before the {story.signature.anomaly}")
+    if story is not None and story.signature.anomaly == PROCESS_CRASHED and (moment := _before_first_crash(run)):
+        return moment
+    for _, anomaly in summary.anomalies:  # Earlier releases stored no story.
         if anomaly.ops:
             return _invocation(run, anomaly.ops[0])
         if anomaly.time_ns is not None:
             node = anomaly.node if isinstance(anomaly.node, int) else None
             return Moment(max(0, anomaly.time_ns - CALLS_BEFORE_NS), node, f", before the {anomaly.name}")
-    if crash := first_crash(run):
-        return Moment(max(crash.started_ns, crash.time_ns - CALLS_BEFORE_NS), crash.node, ", before the first crash")
-    return Moment(0)
+    return _before_first_crash(run) or Moment(0, story.node if story else None)
+
+
+def _before_first_crash(run: RunDirectory) -> Moment | None:
+    crash = first_crash(run)
+    if crash is None:
+        return None
+    return Moment(max(crash.started_ns, crash.time_ns - CALLS_BEFORE_NS), crash.node, ", before the first crash")
 
 
 def _recording_of(run: RunDirectory) -> Recording | None:

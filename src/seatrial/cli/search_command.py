@@ -15,11 +15,14 @@ from itertools import count, islice
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import structs
+
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output.report.html import render_search
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.directory import RESULT
@@ -143,9 +146,9 @@ class _Search:
         except OSError as error:
             problem = self._describe_os_error(error)
         try:
-            result = self.save(problem)  # The findings are safe before the coverage is examined, which can take long.
+            self.save(problem)  # The findings are safe before they and the coverage are examined, which can take long.
             self._complete_kept_runs()
-            result = self._with_coverage(result, lcov, ended_early=bool(problem))
+            result = self._with_coverage(self.save(problem), lcov, ended_early=bool(problem))
             self._write(result)
         except OSError as error:
             problem = self._describe_os_error(error)
@@ -169,6 +172,7 @@ class _Search:
         base = self._space.base
         result = self._campaign.to_data(problem)
         result |= {"system": base.system, "environment": base.environment, "seed": base.seed}
+        result |= {"options": dict(base.options)}
         result |= {"why_not_exact": self._space.why_not_exact, "report": str(self._root / OVERVIEW)}
         result |= {"varied_trials": 0, "kept_rounds": len(self._memory.rounds)}  # These keys are released.
         return result | {"findings_file": ""}
@@ -225,8 +229,13 @@ class _Search:
 
     def _complete_kept_runs(self) -> None:
         """Write their reports and bundles. Most failed runs are soon replaced by smaller ones, and never get these."""
+        findings = self._campaign.findings
         for directory in self._campaign.directories:
-            complete_run(RunDirectory(directory))
+            shown = [one for one in (*findings.reported(), *findings.accepted()) if one.example.directory == directory]
+            verdict = complete_run(RunDirectory(directory), shown[0].signature if shown else None)
+            for finding in shown if verdict else ():
+                story = RunSummary.of(verdict).story_of(finding.signature)
+                finding.failure = structs.replace(finding.failure, story=story)
 
     def _run_until_finding(self, trials: Iterator[Trial]) -> str:
         """Run trials until one has a finding that may be new. Return why the search cannot continue, or ""."""

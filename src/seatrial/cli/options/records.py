@@ -45,10 +45,10 @@ def view(
 
 
 def debug(
-    run_directory: Annotated[Path, Argument(help="The directory of a finished run with --env exact.")],
+    run_directory: Annotated[Path, Argument(help="The directory of a search, or of a run with --env exact.")],
     gdb_arguments: Annotated[list[str] | None, Argument(help="Arguments for gdb, after --.")] = None,
     *,
-    node: Annotated[int | None, Option(help="The node to debug. Default: the one that served the operation.")] = None,
+    node: Annotated[int | None, Option(help="The node to debug. Default: the one that went wrong.")] = None,
     at: Annotated[
         str | None, Option(help="A time such as 4.2s, or an operation's number. Default: the first anomaly.")
     ] = None,
@@ -154,7 +154,7 @@ def check(
 
 
 def report(
-    run_directory: Annotated[Path, Argument(help="The directory of a finished or interrupted run.")],
+    run_directory: Annotated[Path, Argument(help="The directory of a search, or of a finished or interrupted run.")],
     *,
     coverage: Annotated[
         bool,

@@ -182,6 +182,9 @@ class Cluster(NodeGroup):
         """Return what the nodes have reported through an Antithesis SDK since the cluster started."""
         return ()
 
+    def record_stacks(self) -> None:
+        """Record where the nodes' threads wait, if the environment can see that."""
+
     def omits_fault(self, number: int) -> bool:
         """Return whether this run is a variation of a replay that leaves out the fault with this number."""
         return False

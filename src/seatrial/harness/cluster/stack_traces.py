@@ -61,6 +61,39 @@ class Frame(NamedTuple):
         return bool(_RUNTIME_FILE.search(self.file) or _RUNTIME_FUNCTION.match(self.function))
 
 
+class CrashSite(NamedTuple):
+    """The innermost frame of the program's own code when a signal ended a node's process."""
+
+    node: int
+    exit_status: int
+    frame: Frame
+
+
+class Waiters(NamedTuple):
+    """The threads of a node that were at one place during an outage.
+
+    Attributes:
+        frames: The calls in the program's own code, the innermost first.
+        waits_for: "a lock" or the like, or "" for input, a timer or anything else.
+        is_stuck: Whether an idle node has no such threads.
+        is_blamed: Whether the other stuck threads may be waiting for these.
+    """
+
+    node: int
+    frames: tuple[Frame, ...]
+    waits_for: str = ""
+    count_of_threads: int = 1
+    is_stuck: bool = False
+    is_blamed: bool = False
+
+    def describe(self) -> str:
+        threads = "a thread" if self.count_of_threads == 1 else f"{self.count_of_threads} threads"
+        verb = "waits" if self.count_of_threads == 1 else "wait"
+        what = f" for {self.waits_for}" if self.waits_for else ""
+        calls = [f"{one.function} ({one.location})" if one.file else one.function for one in self.frames]
+        return f"{threads} of node {self.node} {verb}{what} in {', called from '.join(calls)}"
+
+
 def error_template(message: str) -> str:
     """Return the words of an error message, without the numbers and directories in which its occurrences differ."""
     return " ".join(_WORD.findall(_ABSOLUTE_PATH.sub("", message[:LINE_MAX]))[:ERROR_WORDS_MAX])

@@ -285,7 +285,7 @@ class Campaign:
         example, failure, signature = finding.example, finding.failure, finding.signature
         group = self._group(signature.anomaly, failure.problem.message, example)
         group.seeds, group.first_cpu_s = finding.seeds, finding.first_cpu_s
-        can_debug = example.summary.is_invalid and example.trial.runs_in.has_engine
+        can_debug = example.trial.runs_in.has_engine
         return group.to_data() | {
             "title": finding.title,
             "harm": str(signature.harm),
@@ -297,7 +297,7 @@ class Campaign:
             "accepted": accepted,
             "also": [other.signature.anomaly for other in related],
             "related": [self._described(other) for other in related],
-            "story": story_of(failure, self.routine, is_minimal=finding.is_minimal),
+            "story": story_of(failure, self.routine),
             "debug": shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
             "reproduction": msgspec.to_builtins(finding.reproduction),
             "verify": shlex.join(["seatrial", "verify", str(example.directory)]),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path, PurePath
 from typing import Final
 
@@ -61,3 +62,29 @@ class Listing(msgspec.Struct, frozen=True):
     @property
     def reported(self) -> list[ListedFinding]:
         return [finding for first in self.findings for finding in (first, *first.related)]
+
+    def runs_in(self, root: Path) -> dict[Path, ListedFinding]:
+        """Return the directory of each run that shows a reported finding, with the most harmful such finding."""
+        runs: dict[Path, ListedFinding] = {}
+        for finding in self.reported:
+            runs.setdefault(finding.run_in(root).root, finding)
+        return runs
+
+
+def only_run_in(root: Path, command: str) -> RunDirectory | None:
+    """Return the run of a search's finding, or None unless the directory is that of a search.
+
+    Raises BadTrial if it has no finding, or several. The message then has the `command` for each.
+    """
+    listing = Listing.of(root)
+    if listing is None:
+        return None
+    if not listing.findings:
+        raise BadTrial(f"the search in {root} has no finding")
+    if len(listing.findings) == 1:
+        return listing.findings[0].run_in(root)
+    choices = [
+        f"  {shlex.join(['seatrial', command, str(run)])}  # {finding.title or finding.anomaly}"
+        for run, finding in listing.runs_in(root).items()
+    ]
+    raise BadTrial("\n".join([f"the search in {root} has {len(listing.findings)} findings; choose one:", *choices]))

@@ -16,7 +16,7 @@ from seatrial.harness.faults.episodes import Episode
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.record_file import FileHistory, RecordFile
-from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.log_lines import (
     LoggedError,
@@ -48,6 +48,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     events: Sequence[Sequence[FaultEvent]] = ()
     lines: Mapping[str, LogLine] = {}
     explanation: str = ""
+    story: Story | None = None
 
     @property
     def faults(self) -> list[FaultEvent]:
@@ -188,6 +189,7 @@ def _with_context(failure: Failure, lines: Mapping[str, LogLine], summary: RunSu
         failure,
         lines={template: _with_short_text(lines[template]) for template in new_templates[:NEW_LINES_MAX]},
         explanation=_explanation_of(failure, summary),
+        story=summary.story_of(failure.problem.signature),
     )
 
 
@@ -197,9 +199,12 @@ def _with_short_text(line: LogLine) -> LogLine:
 
 
 def _explanation_of(failure: Failure, summary: RunSummary) -> str:
-    """Return the run's first explanation of the failure's anomaly, or ""."""
-    anomaly = failure.problem.signature.anomaly
-    return next((one.sentence for one in summary.explanations if one.anomaly == anomaly), "")
+    """Return the run's first explanation of the failure's anomaly that names no fault beyond its story, or ""."""
+    signature = failure.problem.signature
+    story = summary.story_of(signature)
+    told = {step.fault for step in story.steps} if story else set()
+    fitting = [one for one in summary.explanations if one.anomaly == signature.anomaly and told.issuperset(one.faults)]
+    return fitting[0].sentence if fitting else ""
 
 
 def fault_situations(events: Sequence[FaultEvent]) -> Iterator[str]:

@@ -44,8 +44,9 @@ def as_node(engine, tmp_path_factory):
     numbers = [f"-D{request.name}={request.value}" for request in Request]
     subprocess.run(["cc", *numbers, "-o", starter, PROGRAMS / "as_node.c"], check=True)
 
-    def run(*command, preempt=True, seed=1, engine=engine, **more):
-        arguments = list(map(str, [starter, table_directory(), "preempt" if preempt else "watch", *command]))
+    def run(*command, preempt=True, stacks=False, seed=1, engine=engine, **more):
+        mode = "stacks" if stacks else "preempt" if preempt else "watch"
+        arguments = list(map(str, [starter, table_directory(), mode, *command]))
         lines = []
         with disassembling() as channel:
             environment = {"PATH": "/usr/bin:/bin"}

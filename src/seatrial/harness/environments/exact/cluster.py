@@ -77,6 +77,9 @@ class ExactCluster(ProcessCluster):
     def watching_nodes(self, silence_s: float) -> AbstractAsyncContextManager[None]:  # type: ignore[override]
         return watching_nodes(self.cues, silence_s)
 
+    def record_stacks(self) -> None:
+        control(Request.REPORT_STACKS)
+
     def omits_fault(self, number: int) -> bool:
         # The scheduler and the digest do not see `access`, so the past stays the recorded one.
         return os.access(f"{OMITTED_FAULTS}/{number}", os.F_OK)

@@ -14,6 +14,7 @@ from seatrial.harness.environments.exact.build import built
 from seatrial.harness.environments.exact.coverage import Block, Coverage
 from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.environments.exact.loops import Loop
+from seatrial.harness.environments.exact.stacks import Stack
 
 WORK_DIRECTORY: Final = Path("/seatrial/run")
 ORDER: Final = "order.json"  # These two files are given to a harness in the work directory.
@@ -38,6 +39,7 @@ class Settings:
         until_ns: The time at which the run is stopped.
         branch_ns: The time from which `branch_seed` changes all random choices.
         trace: A file that receives the nodes' system calls from `trace_from_ns` on, timed from `trace_origin_ns`.
+        follow_node: A node whose visits to blocks are reported, from `follow_from_ns` on.
         capture: A file that receives the network's messages, each cut to `capture_bytes` (see `messages`).
         inspector: The descriptor of a socket on which the engine takes requests at `until_ns` (see `inspector`).
         disassembler: The descriptor of a socket on which the engine asks for tables of blocks (see `blocks.cache`).
@@ -59,6 +61,8 @@ class Settings:
     trace: Path | None = None
     trace_from_ns: int = 0
     trace_origin_ns: int = 0
+    follow_node: int | None = None
+    follow_from_ns: int | None = None
     capture: Path | None = None
     capture_bytes: int = 1 << 16
     inspector: int | None = None
@@ -106,6 +110,8 @@ class Execution:
     paths: list[tuple[str, str]] = field(default_factory=list)
     coverage: Coverage = field(default_factory=Coverage)
     loops: list[Loop] = field(default_factory=list)
+    visits: list[tuple[int, Block]] = field(default_factory=list)  # with their times
+    stacks: list[Stack] = field(default_factory=list)
     computing_at: Block | None = None
 
 
@@ -203,6 +209,11 @@ def _parse(lines: Iterable[str]) -> Execution:
             node, began_ns, seen_ns, call, program, offset = rest.split()
             block = execution.coverage.block_at(int(program), int(offset))
             execution.loops.append(Loop(int(node), int(began_ns), int(seen_ns), call.strip("-"), block))
+        elif kind == "visit":
+            number, position, time_ns = map(int, rest.split())
+            execution.visits.append((time_ns, Block(execution.coverage.programs[number].hash, position)))
+        elif kind == "stack":
+            execution.stacks.append(Stack.parse(rest, execution.coverage.programs))
         elif kind == "computing":
             execution.computing_at = execution.coverage.block_at(*map(int, rest.split()))
         elif kind == "refused":

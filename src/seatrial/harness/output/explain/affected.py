@@ -78,7 +78,7 @@ def affected_groups(verdict: Verdict, history: History) -> Iterator[AffectedOper
     for anomaly in verdict.anomalies:
         if "caused_by" not in anomaly.detail:
             by_name[anomaly.name].append(anomaly)
-    operations = _cited_operations(verdict.anomalies, history)
+    operations = cited_operations(verdict.anomalies, history)
     for name, anomalies in by_name.items():
         found: dict[Fate, dict[int, Affected]] = defaultdict(dict)
         for anomaly in anomalies:
@@ -107,7 +107,7 @@ def _events(anomaly: Anomaly) -> Sequence[int]:
     return _acknowledgements(anomaly) or anomaly.ops
 
 
-def _cited_operations(anomalies: Sequence[Anomaly], history: History) -> dict[int, Affected]:
+def cited_operations(anomalies: Sequence[Anomaly], history: History) -> dict[int, Affected]:
     """Return the completed operations that anomalies cite, by the index of each of their events."""
     wanted = {index for anomaly in anomalies for index in _events(anomaly)}
     found: dict[int, Affected] = {}

@@ -6,14 +6,14 @@ Invariant: a sentence states only what the records show, and claims no cause. Wi
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import LOSSES
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.affected import Affected, AffectedOperations, Fate, affected_groups
+from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
 from seatrial.harness.output.explain.patterns import ENCLOSED_SHARE, pattern_of
 from seatrial.harness.output.explain.roles import DEPOSED, Roles
 from seatrial.harness.output.explain.stale_reads import common_node
@@ -50,7 +50,7 @@ def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultSpan]
         is_unexplained = group.symptom is Fate.LOST and group.anomaly not in strongest
         if is_unexplained and Roles(evidence.statuses).common_to(group.operations) == DEPOSED:
             yield _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
-    divergences = [one for one in verdict.anomalies if one.name == "replica-divergence"]
+    divergences = [one for one in verdict.anomalies if one.name == REPLICA_DIVERGENCE]
     if divergences:
         yield from _of_divergence(min(divergences, key=lambda one: one.time_ns or 0), evidence.statuses, spans)
 
@@ -136,7 +136,7 @@ def _when(linked: Sequence[tuple[Affected, FaultTiming]], faults: Sequence[Fault
     if relation == "during" and all(_completed_as_fault_ended(one, link.fault) for one, link in linked):
         return f"as {_name(faults)} ended"
     if relation == "during":
-        return f"during {_name(faults)}"
+        return _relative_to_end(linked, _name(faults))
     farthest_ns = max(abs(link.fault.begin_ns - one.response.time_ns) for one, link in linked)
     interval = f"in the {max(1, math.ceil(farthest_ns / 1e8)) / 10:g} s {relation}"
     first = faults[0]
@@ -146,6 +146,16 @@ def _when(linked: Sequence[tuple[Affected, FaultTiming]], faults: Sequence[Fault
     if first.injected.targets == nodes:
         victims = "it" if len(nodes) == 1 else "they"
     return f"{interval} {victims} lost power at {first.begin_ns / 1e9:.1f} s"
+
+
+def _relative_to_end(linked: Sequence[tuple[Affected, FaultTiming]], name: str) -> str:
+    """Say when the responses came to requests that were in flight during a fault."""
+    late = [one for one, link in linked if one.response.time_ns > link.fault.end_ns]
+    if len(late) < len(linked):
+        return f"during or after {name}" if late else f"during {name}"
+    were_sent_during = all(one.request.time_ns >= link.fault.begin_ns for one, link in linked)
+    subject = "it was" if len(linked) == 1 else "they were"
+    return f"after {name} had ended; {subject} {'sent' if were_sent_during else 'in flight'} during it"
 
 
 def _completed_as_fault_ended(operation: Affected, fault: FaultSpan) -> bool:
@@ -167,18 +177,10 @@ def _of_divergence(
     anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[FaultSpan]
 ) -> Iterator[Explanation]:
     """Name the replicas whose state no other has, and the faults on them since they last agreed with the others."""
-    by_index: dict[int | None, dict[int, StatusSample]] = defaultdict(dict)
-    for sample in statuses:
-        if sample.group == anomaly.key and sample.digest is not None:
-            by_index[sample.last_applied][sample.node] = sample
-    compared = by_index[anomaly.detail.get("last_applied")].values()
-    votes = Counter(sample.digest for sample in compared)
-    alone = [sample for sample in compared if votes[sample.digest] == 1]
-    if not alone or len(votes) < 2:
+    divergence = divergence_of(anomaly, statuses)
+    if divergence is None:
         return
-    nodes = tuple(sorted(sample.node for sample in alone))
-    differed_ns = anomaly.time_ns or alone[0].time_ns
-    agreed_ns = min(_last_agreement_ns(node, by_index.values(), differed_ns) for node in nodes)
+    nodes, agreed_ns, differed_ns = divergence
     faults = [span for span in spans if any(map(span.hits, nodes)) and span.overlaps(agreed_ns, differed_ns)]
     kinds = {span.kind for span in faults}
     if len(kinds) != 1 and len(faults) != 2:
@@ -193,12 +195,3 @@ def _of_divergence(
         begin_ns=agreed_ns,
         end_ns=differed_ns,
     )
-
-
-def _last_agreement_ns(node: int, comparisons: Iterable[Mapping[int, StatusSample]], before_ns: int) -> int:
-    agreed_ns = 0
-    for by_node in comparisons:
-        is_compared = node in by_node and len(by_node) > 1 and by_node[node].time_ns < before_ns
-        if is_compared and len({sample.digest for sample in by_node.values()}) == 1:
-            agreed_ns = max(agreed_ns, by_node[node].time_ns)
-    return agreed_ns

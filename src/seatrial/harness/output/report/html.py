@@ -35,6 +35,7 @@ from seatrial.harness.output.report.charts import (
 )
 from seatrial.harness.output.report.cycles import cycle_graphs
 from seatrial.harness.output.report.incident import explained, first_incident, setup_files
+from seatrial.harness.output.report.indexes import HEIGHT, draw_indexes
 from seatrial.harness.output.report.loading import Operation, RunRecords, load_run
 from seatrial.harness.output.report.spacetime import draw_messages
 from seatrial.harness.output.report.summary import (
@@ -154,6 +155,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
     acknowledged = sum(operation.outcome is OpType.OK for operation in records.operations)
     anomalies = _anomalies(records, faults)
     incident = first_incident(records, faults)
+    groups, focus = group_names(records.statuses), _focus(records, faults)
     context = {
         "summary": summary,
         "validity": summary.validity,
@@ -166,7 +168,11 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "fault_kinds": _fault_kinds(summary, faults),
         "nodes": nodes,
         "name_characters": max((len(short_name(lane.group)) for lanes in nodes.values() for lane in lanes), default=0),
-        "groups": group_names(records.statuses),
+        "groups": groups,
+        "story": summary.leading_story,
+        "indexes": draw_indexes(records.statuses, groups[0], end_ns, focus) if len(groups) == 1 else None,
+        "index_height": HEIGHT,
+        "faults_by_node": {node: levels([one for one in faults if one.acts and node in one.targets]) for node in nodes},
         "throughput": draw_throughput(bins.all, bins, end_ns, CHART_HEIGHT),
         "latencies": [
             (name, draw_latency(ms, bins.width_ns, end_ns, LATENCY_HEIGHT)) for name, ms in bins.latencies.items()
@@ -178,7 +184,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "chart_height": CHART_HEIGHT,
         "strip_height": STRIP_HEIGHT,
         "anomalies": anomalies,
-        "focus": _focus(records, faults),
+        "focus": focus,
         "commands": _commands(records),
         "first_anomaly": next((anomaly for _, anomaly in summary.anomalies), None),
         "listed_max": LISTED_MAX,
@@ -204,6 +210,7 @@ def _sections(context: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the id and the title of each section to which the page's navigation links."""
     sections = [
         ("timeline-card", "Timeline", context["has_times"]),
+        ("story", "Story", context["story"]),
         ("anomalies", "Anomalies", context["anomalies"]),
         ("bug-report", "Bug report", context["incident"]),
         ("faults", "Faults", context["is_run"]),
@@ -220,7 +227,7 @@ def _commands(records: RunRecords) -> list[tuple[str, str]]:
     """Return the commands of the page's header, each after its label."""
     summary = records.summary
     commands = [("Replay", replay_command(summary))] if summary.replay else []
-    if summary.environment == EXACT.name and summary.anomalies and summary.run_directory:
+    if summary.environment == EXACT.name and (summary.anomalies or summary.problems) and summary.run_directory:
         commands.insert(0, ("Debug", shlex.join(["seatrial", "debug", summary.run_directory])))
     return commands
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from seatrial.checkers import verdict_text
-from seatrial.checkers.problems import THREAD_DIED, Doubt, DoubtKind, Omission, Problem
+from seatrial.checkers.problems import THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.history import Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.wording import plural as plural
@@ -171,6 +171,49 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     ops: tuple[int, ...] = ()  # the first of those operations
 
 
+class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One event of a story. It may state a fault, or the response to an operation that `label` names."""
+
+    time_ns: int
+    text: str
+    fault: int | None = None
+    op: int | None = None
+    node: int | None = None
+    label: str | None = None
+
+
+class Story(msgspec.Struct, frozen=True, kw_only=True):
+    """The events that led to a problem, in order.
+
+    Attributes:
+        node: The node that went wrong, if the records show it.
+        onset_ns: A time shortly before it did.
+        op: The operation that began at that time, if any.
+        seen_ns: The time at which the problem was seen, unless that is the end of the run.
+        omitted_faults: The number of earlier faults that have no step, because there are too many.
+        suspects: The functions that may have caused it, each with its source line.
+    """
+
+    signature: Signature
+    node: int | None = None
+    onset_ns: int | None = None
+    op: int | None = None
+    seen_ns: int | None = None
+    steps: tuple[Step, ...] = ()
+    omitted_faults: int = 0
+    suspects: tuple[str, ...] = ()
+
+    def describe_steps(self) -> list[str]:
+        omitted = [f"({plural(self.omitted_faults, 'other fault')})"] if self.omitted_faults else []
+        return [*omitted, *(f"{step.time_ns / 1e9:.3f} s: {step.text}" for step in self.steps)]
+
+    def describe_end(self, problem: Problem) -> list[str]:
+        """Return the problem, and the places in the code that it points to."""
+        when = "" if self.seen_ns is None else f"{self.seen_ns / 1e9:.3f} s: "
+        suspects = [f"suspects: {', '.join(self.suspects)}"] if self.suspects else []
+        return [when + problem.describe(), *problem.threads, *suspects]
+
+
 class CoverageSummary(msgspec.Struct, frozen=True, kw_only=True):
     """How much of the user's source ran, its largest functions that never ran, and the code that was not counted."""
 
@@ -208,6 +251,9 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     reached: Reached = Reached()
     tunables: dict[str, str] = {}
     explanations: tuple[Explanation, ...] = ()
+    stories: tuple[Story, ...] = ()
+    finding: Signature | None = None  # the problem for which a search has kept the run
+    options: dict[str, str] = {}
     documented: tuple[Documented, ...] = ()
     source_coverage: CoverageSummary | None = None  # The key `coverage` belongs to explorations.
     report_errors: tuple[str, ...] = ()  # the explanations and reports that could not be produced
@@ -267,9 +313,31 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def anomalies(self) -> tuple[tuple[CheckerSummary, AnomalySummary], ...]:
-        """Every anomaly with the checker that found it, in time order. Anomalies without a time come last."""
+        """Every anomaly with its checker: those of `finding`, those with a time in order, and then the others."""
         found = [(checker, anomaly) for checker in self.checkers for anomaly in checker.defects]
-        return tuple(sorted(found, key=lambda pair: (pair[1].time_ns is None, pair[1].time_ns or 0)))
+        found.sort(key=lambda pair: (pair[1].time_ns is None, pair[1].time_ns or 0))
+        if self.finding is not None:
+            name = self.finding.anomaly
+            found.sort(key=lambda pair: pair[1].name != name)
+        return tuple(found)
+
+    def story_of(self, signature: Signature) -> Story | None:
+        return next((story for story in self.stories if story.signature == signature), None)
+
+    @property
+    def leading_problem(self) -> Problem | None:
+        """The problem that the report and the debugger begin with."""
+        first = next((anomaly.name for _, anomaly in self.anomalies), None)
+
+        def rank(problem: Problem) -> tuple[bool, bool]:
+            return problem.signature != self.finding, problem.signature.anomaly != first
+
+        return min(self.problems, key=rank, default=None)
+
+    @property
+    def leading_story(self) -> Story | None:
+        problem = self.leading_problem
+        return None if problem is None else self.story_of(problem.signature)
 
     @property
     def anomaly_count(self) -> int:

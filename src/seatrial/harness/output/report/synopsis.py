@@ -87,6 +87,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         undecided.sort(key=lambda one: one.checker != "assumptions")  # An incomplete run explains the other reasons.
         reasons = dict.fromkeys(one.brief_reason for one in undecided)
         why = [Paragraph("why", explanation.sentence, "bold") for explanation in summary.explanations[:1]]
+        why += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
         return [*(Paragraph("", reason) for reason in reasons), *why, Paragraph("", "This is not a pass.")]
     if not found:
         return [Paragraph("", one_sentence(summary))]

@@ -23,6 +23,7 @@ from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
 from seatrial.harness.trial.judge.cross_check import (
     causes_of_harness_outages,
     discount_harness_outages,
@@ -40,6 +41,7 @@ from seatrial.history import StatusSample
 
 PROCESSES = "processes"
 HOST = "host"
+WAITERS_LISTED = 4  # observations.json has all of them.
 # An exit by one of these signals was caused from outside the process.
 FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 # These checkers pass a history in which no read returns a written value.
@@ -153,7 +155,17 @@ def _outage(record: RunRecord, problems: Collection[Signature], doubts: Sequence
     if any(doubt.kind is DoubtKind.HOST for doubt in doubts):
         return
     if not any(signature.anomaly == PROCESS_CRASHED for signature in problems):
-        yield Problem(signature=Signature(NO_RECOVERY), message=observed.claims.outage)
+        yield _hang(observed.claims.outage, observed.environment.waiters)
+
+
+def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:
+    """Return the problem of an outage. If threads are stuck, the likeliest cause is its place."""
+    threads = tuple(group.describe() for group in waiters if group.is_stuck)[:WAITERS_LISTED]
+    if not threads:
+        return Problem(signature=Signature(NO_RECOVERY), message=message)
+    frame = waiters[0].frames[0]
+    signature = Signature(NO_RECOVERY, place=frame.place)
+    return Problem(signature=signature, message=message, location=frame.location, node=waiters[0].node, threads=threads)
 
 
 def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
@@ -161,7 +173,7 @@ def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
     if record.evidence.assertions:
         yield from run_checkers([Assertions()], record.evidence)
     if record.exits is not None:
-        yield verdict_of_exits(record.crashes)
+        yield verdict_of_exits(record.crashes, record.observed.environment.crash_sites)
     yield from record.observed.environment.verdicts
     claims = record.observed.claims
     if claims is not None and claims.audit is not None:
@@ -226,20 +238,23 @@ def raft_invariants(traits: StatusTraits) -> RaftInvariants:
     )
 
 
-def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:
+def verdict_of_exits(exits: Sequence[NodeExited], sites: Sequence[CrashSite] = ()) -> Verdict:
     """Return a verdict in which each unexpected process exit is a violation.
 
     An exit that the host caused, for example through a full disk, gives UNKNOWN instead.
     """
     causes = [cause_outside(exit) for exit in exits]
-    anomalies = tuple(_anomaly_of(exit) for exit, cause in zip(exits, causes, strict=True) if cause is None)
+    anomalies = tuple(_anomaly_of(exit, sites) for exit, cause in zip(exits, causes, strict=True) if cause is None)
     reason = "; ".join(cause for cause in causes if cause is not None)
     validity = Validity.INVALID if anomalies else Validity.UNKNOWN if reason else Validity.VALID
     return Verdict(checker=PROCESSES, validity=validity, anomalies=anomalies, reason=reason)
 
 
-def _anomaly_of(crash: NodeExited) -> Anomaly:
+def _anomaly_of(crash: NodeExited, sites: Sequence[CrashSite]) -> Anomaly:
     detail = {"log_tail": crash.log_tail, **identity_of_crash(crash)}
+    frames = [site.frame for site in sites if (site.node, site.exit_status) == (crash.node, crash.exit_status)]
+    if frames and "place" not in detail:
+        detail |= {"place": frames[0].place, "location": frames[0].location}
     return Anomaly(name=PROCESS_CRASHED, message=crash.summary, node=crash.node, detail=detail)
 
 

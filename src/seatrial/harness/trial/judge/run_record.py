@@ -15,6 +15,7 @@ from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.problems import Problem
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
 from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.earned import Claims
@@ -58,10 +59,13 @@ class EnvironmentRecord:
     Attributes:
         verdicts: The results of its checks, such as the simulator's invariants or the comparison with a recording.
         departures: The system calls that the exact engine did not carry out.
+        waiters: Where the nodes' threads were during an outage, the likeliest cause first.
     """
 
     verdicts: Sequence[Verdict] = ()
     departures: Departures = field(default_factory=Departures)
+    waiters: Sequence[Waiters] = ()
+    crash_sites: Sequence[CrashSite] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

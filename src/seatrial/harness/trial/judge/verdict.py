@@ -21,6 +21,7 @@ import msgspec
 
 from seatrial import __version__
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.problems import Problem
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.environments.local.free_space import ROOM_MIN
@@ -28,6 +29,7 @@ from seatrial.harness.environments.local.projects import unreached_services
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.explain.sentence import explanations
+from seatrial.harness.output.explain.story import stories_of
 from seatrial.harness.output.explain.timing import crashes_within, kinds_at
 from seatrial.harness.output.report.client_errors import most_common_errors
 from seatrial.harness.output.rundir import RunDirectory, write_whole
@@ -91,6 +93,7 @@ def decided(result: Result, evidence: Evidence) -> dict[str, Json]:
         "node_ids": list(evidence.nodes),
         "stats": stats_of(evidence),
         "explanations": [],
+        "stories": [],
         "client_errors": [],
         "faults": {"injected": injected, "bit": bit},
         "reached": {},
@@ -158,6 +161,7 @@ def described(verdict: dict[str, Json], verdicts: Sequence[Verdict], evidence: E
     """
     compute_by_field: dict[str, Callable[[], object]] = {
         "explanations": lambda: explanations(verdicts, evidence),
+        "stories": lambda: stories_of(msgspec.convert(verdict["problems"], list[Problem]), verdicts, evidence),
         "client_errors": lambda: most_common_errors(evidence.history),
         "reached": lambda: reached(evidence, verdicts),
     }
@@ -188,6 +192,7 @@ def document(*, trial: Trial, run: RunDirectory, result: Result, evidence: Evide
         "started": started,
         "duration_s": trial.duration_s,
         "workloads": list(trial.workloads),
+        "options": dict(trial.options),
         "tunables": trial.tunables or {},
         **decided(result, evidence),
         "run_directory": str(run.root),

@@ -106,10 +106,14 @@ def _has_served_reads(quiet: QuietCheck, workload: Workload) -> bool:
 
 
 def _seconds_since_heal(quiet: QuietCheck) -> float:
-    """Return for how long the cluster has been healed and all nodes have run, or 0 if it is not or had no fault."""
+    """Return for how long the cluster has been healed and all nodes have run, or 0 if it is not.
+
+    Without any fault, that time counts only once final reads have gone unanswered.
+    """
     collected = quiet.collected
     is_left_faulty = any((event.evidence or {}).get("undo_failed") for event in collected.faults)
-    if is_left_faulty or not (collected.recovery.since_ns and quiet.is_healed()):
+    has_cause_to_look = collected.recovery.since_ns or collected.unanswered
+    if is_left_faulty or not (has_cause_to_look and quiet.is_healed()):
         return 0
     return (collected.recorder.now_ns() - collected.recovery.since_ns) / 1e9
 

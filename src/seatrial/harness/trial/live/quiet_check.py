@@ -134,6 +134,7 @@ class QuietCheck:
         has_written = any(workload.registers.writers for workload in auditable(self.workloads))
         if has_written or self.collected.activity.has_written:
             self.collected.observe(outage=outage)
+            self.cluster.record_stacks()
 
     def stop_at_outage(self, outage: str) -> None:
         """End the run early, because the healed cluster does not serve requests. `outage` describes that."""
@@ -356,7 +357,7 @@ class QuietCheck:
 
     def last_fault(self) -> str:
         healed = [event.description for event in self.collected.faults if event.type == "heal"]
-        return f"the fault '{healed[-1]}'" if healed else "the faults"
+        return f"the fault '{healed[-1]}'" if healed else "the start of the load"
 
 
 def _narrowed(read: Request, keys: Sequence[str]) -> Request:

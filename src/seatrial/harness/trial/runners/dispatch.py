@@ -5,6 +5,9 @@ from __future__ import annotations
 import json
 import sys
 
+import msgspec
+
+from seatrial.checkers.problems import Signature
 from seatrial.exit_status import INTERRUPTED, explain
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
@@ -32,17 +35,21 @@ def run_in_environment(
     return run_trial(prepared, run, console=console, keep_going=keep_going)
 
 
-def complete_run(run: RunDirectory) -> dict[str, Json]:
+def complete_run(run: RunDirectory, finding: Signature | None = None) -> dict[str, Json]:
     """Write the report and the bundle that a run has postponed, and return its verdict, which is empty if it has none.
 
-    Both cost more than a short trial does.
+    Both cost more than a short trial does. The report leads with `finding`, for which the run is kept.
     """
     from seatrial.harness.environments.exact.trial.run import complete_exact, has_postponed
 
     verdict: dict[str, Json] = json.loads(run.verdict.read_bytes()) if run.verdict.exists() else {}
+    stored = verdict
+    if verdict and finding is not None:
+        verdict = verdict | {"finding": msgspec.to_builtins(finding)}
     if has_postponed(run):
         return complete_exact(run, verdict, Console(sys.stderr, quiet=True))
-    return write_with_report(run, verdict) if verdict and not run.report.exists() else verdict
+    is_complete = run.report.exists() and verdict == stored
+    return write_with_report(run, verdict) if verdict and not is_complete else verdict
 
 
 def describe_failure(error: BaseException, run: RunDirectory) -> str:

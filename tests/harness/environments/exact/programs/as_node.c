@@ -1,4 +1,5 @@
-/* Runs a command as node 1 under the engine: as_node TABLES preempt|watch PROGRAM [ARGUMENT]... */
+/* Runs a command as node 1 under the engine: as_node TABLES preempt|watch|stacks PROGRAM [ARGUMENT]...
+ * With `stacks`, the run ends after two seconds with a report of the stacks. */
 #define _GNU_SOURCE
 #include <string.h>
 #include <sys/wait.h>
@@ -16,6 +17,7 @@ int main(int argc, char **argv) {
     syscall(1000, SET_BLOCK_TABLES, 0, argv[1]);
     if (!strcmp(argv[2], "preempt")) syscall(1000, START_PREEMPTION, 0);
     syscall(1000, SET_NEXT_NODE, 1);
+    if (!strcmp(argv[2], "stacks") && fork()) return sleep(2), syscall(1000, REPORT_STACKS, 0);
     if (in_child() && in_child()) execvp(argv[3], argv + 3);
     return 127;
 }

@@ -18,7 +18,7 @@ static size_t first_from(const Program *program, u64 offset) {
     return low;
 }
 
-static const Code *code_at(const Process *process, u64 address) {
+const Code *code_at(const Process *process, u64 address) {
     const Code *code = process->code;
     while (code && (address < code->start || address >= code->end)) code = code->next;
     return code;
@@ -121,7 +121,7 @@ void instrument_mapping(Thread *t, u64 start) {
 }
 
 /* Replace the first byte of a block, unless the program has unmapped or changed the code there. */
-static bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned char before, unsigned char after) {
+bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned char before, unsigned char after) {
     union {
         long word;
         unsigned char bytes[sizeof(long)];
@@ -147,6 +147,7 @@ void rearm(Block *block) {
             u64 address = address_in(code, entry);
             if (code->program != block->program || code_at(t->process, address) != code) continue;
             replace_byte(t, address, entry, *entry->code, INT3);
+            hand_over_breakpoint(t->process, address);
         }
     }
 }
@@ -187,6 +188,7 @@ Visit visit_block(Thread *t) {
         return PASSED_BLOCK;
     }
     ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, address);
+    if (note_visit(t->process, block, address)) return PASSED_BLOCK;
     if (!block->disarmed) { /* Otherwise another process was first. */
         block->disarmed = true;
         count_visit(block);

@@ -2,6 +2,7 @@
 #include "blocks.h"
 #include "holds.h"
 #include "network.h"
+#include "stacks.h"
 #include "template.h"
 
 static long control_link(u64 request, int from, const u64 *args) {
@@ -48,7 +49,11 @@ long call_control(Thread *t) {
     case HELD_SITE: return describe_held_site(t, args[0], args[1], args[2]);
     case RELEASE_SITE: return release_site(args[0], args[1]);
     case SET_BLOCK_TABLES: return set_table_directory(t, args[0]);
-    case START_PREEMPTION: start_preemption(); return 0;
+    case START_PREEMPTION:
+        report_stacks("start");
+        start_preemption();
+        return 0;
+    case REPORT_STACKS: report_stacks("outage"); return 0;
     case PREEMPT_DENSELY: return preempt_densely(node, args[0], args[1]);
     case WATCH_CUES: return watch_cues(t, args[0]);
     case FORWARD: add_forwarding(unpack_address(args[0]), unpack_address(args[1])); return 0;

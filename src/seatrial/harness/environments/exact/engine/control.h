@@ -34,6 +34,7 @@ enum {
     PARK,
     LIST_MEMBERS,
     HAS_FOREIGN_LISTENER,
+    REPORT_STACKS,
 };
 
 /* A living descendant of a subreaper, as in node_tree.py. */

@@ -116,7 +116,7 @@ typedef struct {
     bool retrying; /* It has blocked before. */
     bool executed; /* The thread has left the stop before the call. */
     OnSignal on_signal;
-    u64 deadline;
+    u64 began, deadline;
     u64 mask_address;      /* The signal mask that applies during the call. */
     u64 remainder_address; /* Where an interrupted sleep stores the time that was left. */
     u64 transferred, retries;
@@ -159,6 +159,7 @@ typedef long Handler(Thread *t);
 /* main.c */
 typedef struct {
     u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, capture_bytes;
+    u64 follow_node, follow_from;
     u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
     const char *report, *trace, *capture, *import, *export;

@@ -45,6 +45,8 @@ static void parse(int argc, char **argv) {
         {"trace", 1, NULL, 't'},
         {"trace_from_ns", 1, NULL, 'T'},
         {"trace_origin_ns", 1, NULL, 'O'},
+        {"follow_node", 1, NULL, 'f'},
+        {"follow_from_ns", 1, NULL, 'F'},
         {"spin_s", 1, NULL, 'S'},
         {"report", 1, NULL, 'r'},
         {"files_in", 1, NULL, 'i'},
@@ -72,6 +74,8 @@ static void parse(int argc, char **argv) {
         case 't': options.trace = optarg; break;
         case 'T': options.trace_from = number(optarg); break;
         case 'O': options.trace_origin = number(optarg); break;
+        case 'f': options.follow_node = number(optarg); break;
+        case 'F': options.follow_from = number(optarg); break;
         case 'S': options.spin_seconds = number(optarg); break;
         case 'r': options.report = optarg; break;
         case 'i': options.import = optarg; break;

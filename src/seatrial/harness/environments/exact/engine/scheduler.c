@@ -104,6 +104,7 @@ static void take_turn(Thread *t) {
     show_clock(node);
     shared->clock_sites = stops_at_clock(node);
     choose_blocks(t);
+    follow_code(t);
     u64 began = NOW;
     resume(t);
     t->cpu_time += CALL_NS + NOW - began;

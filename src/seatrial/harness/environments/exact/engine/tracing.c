@@ -6,6 +6,7 @@
 #include "debugger.h"
 #include "inspection.h"
 #include "portable.h"
+#include "stacks.h"
 
 static pid_t early_child; /* A new thread whose first stop was reported before its parent's. */
 
@@ -97,6 +98,7 @@ void rewind_call(Thread *t) {
 static int signal_to_deliver(Thread *t, int stop) {
     if (!stop || event_of(stop)) return 0;
     show_signal(t, stop);
+    report_fatal_signal(t, stop);
     siginfo_t info;
     if (stop == SIGCHLD && !ptrace(PTRACE_GETSIGINFO, t->tid, 0, &info)) {
         hide_cpu_times(&info);
@@ -109,6 +111,7 @@ static void begin_call(Thread *t) {
     const struct user_regs_struct *r = &t->regs;
     ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
     t->call = (Call){.number = r->orig_rax, .args = {r->rdi, r->rsi, r->rdx, r->r10, r->r8, r->r9}, .deadline = NEVER};
+    t->call.began = NOW;
     t->in_call = true;
 }
 

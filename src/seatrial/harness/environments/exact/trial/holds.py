@@ -13,7 +13,6 @@ from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from seatrial.checkers.access import access_of
 from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.checkers.raft_invariants import RaftInvariants
@@ -22,11 +21,11 @@ from seatrial.harness.environments.exact.blocks.sources import Location, Sources
 from seatrial.harness.environments.exact.coverage import Block, Coverage, Hold, ProgramCoverage
 from seatrial.harness.environments.exact.execution import ErrorExit
 from seatrial.harness.environments.exact.loops import Place as Place
-from seatrial.harness.faults.process import Preempt
+from seatrial.harness.output.explain.hangs import HANG_NS, first_hung_request
 from seatrial.harness.output.report.summary import AnomalySummary, Explanation, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import Observations
-from seatrial.history import FaultEvent, History, Json, Op, OpType
+from seatrial.history import History, Json, Op
 
 SHARE_MIN: Final = 0.75  # Without the fault `preempt`, threads are held for at most a third of the time.
 BEFORE_NS: Final = 5_000_000  # A hold that ends this soon before an event counts as active.
@@ -35,7 +34,6 @@ HOLD_NS_MAX: Final = 50_000_000
 FUNCTIONS_NAMED: Final = 2
 PLACES_NAMED: Final = 2
 OPERATIONS_LISTED: Final = 20
-HANG_NS: Final = 1_000_000_000  # A request that has had no response for this long hangs.
 ONSET_NS: Final = 500_000_000  # By this time after such a request began, its threads have stopped.
 HANG_PLACES_NAMED: Final = 3
 # Their anomalies have the time of a status request, so the holds at that time are in the code that answered it.
@@ -122,27 +120,6 @@ def _explain_hang(run: RunDirectory, coverage: Coverage, find_file: Callable[[st
         end_ns=max(hold.time_ns + hold.duration_ns for hold in holds),
         ops=(request.index,),
     )
-
-
-def first_hung_request(history: History, faults: Sequence[FaultEvent]) -> Op | None:
-    """Return the first request that hung after the system had recovered from its last fault other than `preempt`.
-
-    The system has recovered once a write that began after that fault succeeds. A request has hung if it got no
-    response, or if it ended without success after at least `HANG_NS`.
-    """
-    healed_ns = max((event.time_ns for event in faults if event.fault != Preempt.name), default=0)
-    has_recovered = False
-    possibly_hung: dict[int, Op] = {}  # by index, in the order of the history
-    for event, request in history.answered():  # For a response, `request` is its invocation. Otherwise it is None.
-        if event.type is OpType.INVOKE and has_recovered:
-            possibly_hung[event.index] = event
-        elif request is not None:
-            succeeded = event.type is OpType.OK
-            if succeeded and request.time_ns >= healed_ns and access_of(request) == "write":
-                has_recovered = True
-            if succeeded or event.time_ns - request.time_ns < HANG_NS:
-                possibly_hung.pop(request.index, None)
-    return next(iter(possibly_hung.values()), None)
 
 
 def holds_before_stop(request: Op, holds: Sequence[Hold]) -> list[Hold]:

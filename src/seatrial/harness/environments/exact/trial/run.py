@@ -33,6 +33,7 @@ from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, ErrorE
 from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
 from seatrial.harness.environments.exact.loops import endless, verdict_of_loops
 from seatrial.harness.environments.exact.recording import Recording
+from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crash_site, waiters_of
 from seatrial.harness.environments.exact.trial import inside as exact_inside
 from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
@@ -202,8 +203,17 @@ class ExactRun:
             faults_ns=outcome.faults_ns,
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
-        environment = EnvironmentRecord(verdicts=more, departures=execution.departures)
+        environment = self._with_stacks(EnvironmentRecord(verdicts=more, departures=execution.departures), execution)
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
+
+    def _with_stacks(self, record: EnvironmentRecord, execution: Execution) -> EnvironmentRecord:
+        """Add the places at which threads waited during an outage, and at which processes crashed."""
+        stacks = execution.stacks
+        if all(stack.occasion is Occasion.START for stack in stacks):
+            return record
+        symbols = Symbols(stacks, execution.coverage.programs, self.launcher.file)
+        sites = [crash_site(stacks, symbols, one.node, one.status, one.time_ns) for one in execution.error_exits]
+        return replace(record, waiters=waiters_of(stacks, symbols), crash_sites=[*filter(None, sites)])
 
     def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
         """Add to a verdict, and to its report, where the engine had suspended a thread during an anomaly or a hang."""

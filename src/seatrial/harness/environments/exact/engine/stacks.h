@@ -1,0 +1,27 @@
+/* The call stacks of the nodes' threads. Reading them does not change an execution. */
+#pragma once
+#include "engine.h"
+
+typedef struct {
+    u64 pc, sp, bp;
+} Registers;
+
+/* A mapping of code. `index` is the address of its file's .eh_frame_hdr, or 0. */
+typedef struct {
+    u64 start, end, index;
+} Module;
+
+typedef struct {
+    Module code[256];
+    size_t count;
+    u64 data; /* The start of the program's variables. */
+} Modules;
+
+/* unwinding.c */
+typedef enum { NO_CALLER, BY_TABLE, BY_FRAME_POINTER } Unwound;
+Modules list_modules(const Thread *t);
+Unwound unwind(const Thread *t, const Modules *modules, Registers *frame);
+
+/* stacks.c */
+void report_stacks(const char *occasion);
+void report_fatal_signal(const Thread *t, int signal);

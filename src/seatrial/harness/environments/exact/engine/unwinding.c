@@ -1,0 +1,165 @@
+/* Finds the caller of a function, from the call frame information (.eh_frame) in a process's memory.
+ *
+ * Only rsp and rbp are followed, because compilers base frames on no other register. See DWARF 5, section 6.4.
+ */
+#include "portable.h"
+#include "stacks.h"
+
+#include <elf.h>
+
+#define ENTRY_BYTES 4096
+#define STATES_MAX 8
+#define SORTED_TABLE 0x3b031b01 /* The version and the encodings that linkers give .eh_frame_hdr. */
+
+enum { RBP = 6, RSP = 7 };
+
+/* The caller's stack pointer is a register plus `offset`. If `saved_bp` is not 0, its rbp is that far from there. */
+typedef struct {
+    u64 base;
+    int64_t offset, saved_bp;
+} FrameRule;
+
+typedef struct {
+    const unsigned char *at, *end;
+} Reader;
+
+static u64 read_fixed(Reader *reader, size_t size) {
+    u64 value = 0;
+    if (reader->at + size <= reader->end) memcpy(&value, reader->at, size);
+    reader->at += size;
+    return value;
+}
+
+static int64_t read_varint(Reader *reader, bool is_signed) {
+    u64 value = 0, byte, shift = 0;
+    do {
+        byte = read_fixed(reader, 1);
+        value |= (byte & 0x7f) << shift;
+        shift += 7;
+    } while (byte & 0x80 && shift < 63);
+    return is_signed && byte & 0x40 ? value | ~0ul << shift : value;
+}
+
+static void skip_block(Reader *reader) {
+    size_t size = read_varint(reader, false);
+    reader->at += MIN(size, ENTRY_BYTES);
+}
+
+/* Apply the instructions up to `distance` bytes into the function. Saved registers are counted in words of 8 bytes. */
+static void interpret(Reader *code, u64 distance, FrameRule *rule) {
+    FrameRule remembered[STATES_MAX];
+    size_t depth = 0;
+    for (u64 position = 0; code->at < code->end && position <= distance;) {
+        unsigned opcode = read_fixed(code, 1), operand = opcode & 0x3f;
+        switch (opcode & 0xc0 ?: opcode) {
+        case 0x40: position += operand; break;
+        case 0x02 ... 0x04: position += read_fixed(code, 1 << (opcode - 2)); break;
+        case 0x05:
+        case 0x11: operand = read_varint(code, false); /* fall through */
+        case 0x80: {
+            int64_t words = read_varint(code, opcode == 0x11);
+            if (operand == RBP) rule->saved_bp = -8 * words;
+            break;
+        }
+        case 0x06 ... 0x08: operand = read_varint(code, false); /* fall through */
+        case 0xc0: rule->saved_bp = operand == RBP ? 0 : rule->saved_bp; break;
+        case 0x0a: remembered[depth++ % STATES_MAX] = *rule; break;
+        case 0x0b: *rule = depth ? remembered[--depth % STATES_MAX] : *rule; break;
+        case 0x0c: rule->base = read_varint(code, false); /* fall through */
+        case 0x0e: rule->offset = read_varint(code, false); break;
+        case 0x0d: rule->base = read_varint(code, false); break;
+        case 0x09: read_varint(code, false); /* fall through */
+        case 0x2e: read_varint(code, false); break;
+        case 0x10: read_varint(code, false), skip_block(code); break;
+        case 0x0f: skip_block(code), rule->base = 0; break; /* An expression is not evaluated. */
+        case 0x00: break;
+        default: rule->base = 0; return;
+        }
+    }
+}
+
+static Reader read_entry(const Thread *t, u64 address, unsigned char *buffer) {
+    uint32_t size = 0;
+    peek(t, address, &size, sizeof size);
+    size = MIN(size, ENTRY_BYTES);
+    return (Reader){buffer, buffer + (peek(t, address + sizeof size, buffer, size) ? size : 0)};
+}
+
+/* Return the address of .eh_frame_hdr in the file that is mapped from `base` on, or 0. */
+static u64 find_index(const Thread *t, u64 base) {
+    Elf64_Ehdr file;
+    Elf64_Phdr segment;
+    if (!peek(t, base, &file, sizeof file) || memcmp(file.e_ident, ELFMAG, SELFMAG)) return 0;
+    for (size_t i = 0; i < file.e_phnum && peek(t, base + file.e_phoff + i * sizeof segment, &segment, sizeof segment); i++)
+        if (segment.p_type == PT_GNU_EH_FRAME) return segment.p_vaddr + (file.e_type == ET_DYN ? base : 0);
+    return 0;
+}
+
+Modules list_modules(const Thread *t) {
+    Modules modules = {0};
+    u64 base = 0;
+    FILE *maps = open_of_process(t->tid, "maps");
+    for (Mapping each; next_mapping(maps, &each);) {
+        if (*each.name && !each.offset) base = each.start;
+        if (*each.name && each.access[1] == 'w' && !modules.data) modules.data = each.start;
+        if (!*each.name || each.access[2] != 'x' || modules.count == LENGTH(modules.code)) continue;
+        modules.code[modules.count++] = (Module){each.start, each.end, find_index(t, base)};
+    }
+    fclose(maps);
+    return modules;
+}
+
+/* Return the address of the last entry that starts at or before `address`, and store that start. */
+static u64 find_entry(const Thread *t, u64 index, u64 address, u64 *start) {
+    uint32_t header[3];
+    if (!index || !peek(t, index, header, sizeof header) || *header != SORTED_TABLE) return 0;
+    u64 entry = 0;
+    for (size_t low = 0, high = header[2]; low < high;) {
+        size_t middle = (low + high) / 2;
+        int32_t pair[2];
+        if (!peek(t, index + sizeof header + middle * sizeof pair, pair, sizeof pair)) return 0;
+        if (index + pair[0] > address) {
+            high = middle;
+            continue;
+        }
+        *start = index + pair[0];
+        entry = index + pair[1];
+        low = middle + 1;
+    }
+    return entry;
+}
+
+static bool find_rule(const Thread *t, u64 index, u64 address, FrameRule *rule) {
+    unsigned char own_bytes[ENTRY_BYTES], common_bytes[ENTRY_BYTES];
+    u64 start = 0, entry = find_entry(t, index, address, &start);
+    if (!entry) return false;
+    Reader own = read_entry(t, entry, own_bytes);
+    Reader common = read_entry(t, entry + 4 - read_fixed(&own, 4), common_bytes);
+    read_fixed(&own, 4);
+    if (address - start >= read_fixed(&own, 4)) return false;
+    read_fixed(&common, 5); /* The ID and the version. */
+    if (read_fixed(&common, 1) != 'z') return false;
+    while (read_fixed(&common, 1)) continue;
+    for (int field = 0; field < 3; field++) read_varint(&common, false); /* Two alignments and the return register. */
+    skip_block(&common);
+    skip_block(&own);
+    interpret(&common, 0, rule);
+    interpret(&own, address - start, rule);
+    return rule->base == RSP || rule->base == RBP;
+}
+
+/* Replace the registers with those of the caller. Code without call frame information must have a frame pointer. */
+Unwound unwind(const Thread *t, const Modules *modules, Registers *frame) {
+    u64 index = 0;
+    for (const Module *module = modules->code; module < modules->code + modules->count; module++)
+        if (module->start <= frame->pc && frame->pc < module->end) index = module->index;
+    FrameRule rule = {0};
+    bool is_described = find_rule(t, index, frame->pc, &rule);
+    if (!is_described) rule = (FrameRule){.base = RBP, .offset = 16, .saved_bp = -16};
+    u64 sp = (rule.base == RSP ? frame->sp : frame->bp) + rule.offset;
+    if (sp <= frame->sp || !peek(t, sp - 8, &frame->pc, 8) || !frame->pc) return NO_CALLER;
+    if (rule.saved_bp && !peek(t, sp + rule.saved_bp, &frame->bp, 8)) return NO_CALLER;
+    frame->sp = sp;
+    frame->pc--; /* Within the call, which may be the last instruction of a function or a line. */
+    return is_described ? BY_TABLE : BY_FRAME_POINTER;
+}

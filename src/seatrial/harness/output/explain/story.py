@@ -1,0 +1,180 @@
+"""Tells how each problem of a run came about: the faults and elections before it, and the node that went wrong.
+
+Invariant: each step states one record of the run, at that record's time. No step is later than the problem.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.problems import LOSSES, NO_RECOVERY, Problem
+from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
+from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
+from seatrial.harness.output.explain.hangs import first_hung_request
+from seatrial.harness.output.explain.roles import LEADER
+from seatrial.harness.output.explain.timing import FaultSpan, spans_of
+from seatrial.harness.output.report.summary import Step, Story
+from seatrial.history import OpType, StatusSample
+from seatrial.text.wording import plural
+
+FAULTS_MAX: Final = 12
+STATUSES_MAX: Final = 8
+VALUE_CHARACTERS: Final = 24
+BEFORE_STATUS_NS: Final = 1_000_000_000  # A status shows an event at most this late.
+# The operation at which a node went wrong, by preference.
+FATES: Final = (Fate.LOST, Fate.DIVERGED, Fate.STALE, Fate.DUPLICATED)
+
+
+class Onset(NamedTuple):
+    """The node that went wrong, a time shortly before it did, and the operations that show it."""
+
+    node: int | None = None
+    time_ns: int | None = None
+    operations: Sequence[tuple[Fate | None, Affected]] = ()
+    op: int | None = None
+
+
+def stories_of(problems: Sequence[Problem], verdicts: Sequence[Verdict], evidence: Evidence) -> list[Story]:
+    """Return a story for each problem."""
+    spans = [span for span in spans_of(evidence.faults) if span.injected.targets]  # A storm itself has no targets.
+    return [_story_of(problem, problems, verdicts, evidence, spans) for problem in problems]
+
+
+def _story_of(
+    problem: Problem,
+    problems: Sequence[Problem],
+    verdicts: Sequence[Verdict],
+    evidence: Evidence,
+    spans: Sequence[FaultSpan],
+) -> Story:
+    onset = _onset_of(problem, verdicts, evidence, spans)
+    responses_ns = [operation.response.time_ns for _, operation in onset.operations]
+    end_ns = max([_seen_ns(problem), *responses_ns])
+    earlier = [span for span in spans if span.begin_ns <= end_ns]
+    focus_ns = evidence.duration_ns if onset.time_ns is None else onset.time_ns
+    told = sorted(earlier, key=lambda span: abs(span.begin_ns - focus_ns))[:FAULTS_MAX]
+    changes = [*_elections(evidence.statuses), *_truncations(evidence.statuses)] if told else []
+    changes = [step for step in changes if step.time_ns <= end_ns]
+    steps = [
+        *(_step_of_fault(span, end_ns) for span in told),
+        *sorted(changes, key=lambda step: abs(step.time_ns - focus_ns))[:STATUSES_MAX],
+        *(_step_of_operation(fate, operation) for fate, operation in onset.operations),
+        *(_step_of_problem(other) for other in problems if other is not problem and _seen_ns(other) < end_ns),
+    ]
+    return Story(
+        signature=problem.signature,
+        node=onset.node,
+        onset_ns=onset.time_ns,
+        op=onset.op,
+        steps=tuple(sorted(steps, key=lambda step: step.time_ns)),
+        omitted_faults=len(earlier) - len(told),
+        seen_ns=None if end_ns == math.inf else int(end_ns),
+    )
+
+
+def _seen_ns(problem: Problem) -> float:
+    """Return the time of the observation. That of a loss is the end of the run, whose final reads show it."""
+    if problem.time_ns is None or problem.signature.anomaly in LOSSES:
+        return math.inf
+    return problem.time_ns
+
+
+def _onset_of(problem: Problem, verdicts: Sequence[Verdict], evidence: Evidence, spans: Sequence[FaultSpan]) -> Onset:
+    if problem.signature.anomaly == NO_RECOVERY:
+        request = first_hung_request(evidence.history, evidence.faults)
+        return Onset(problem.node, request.time_ns if request else None)
+    for verdict in verdicts:
+        for anomaly in verdict.anomalies:
+            if (str(anomaly.name), str(anomaly.message)) == (problem.signature.anomaly, problem.message):
+                in_history = _onset_in_history(anomaly, verdict, evidence)
+                return in_history or _onset_on_node(problem, anomaly, evidence, spans)
+    return Onset(problem.node, problem.time_ns)
+
+
+def _onset_in_history(anomaly: Anomaly, verdict: Verdict, evidence: Evidence) -> Onset | None:
+    """Return the start of the operation that went wrong, or else of the last one that the anomaly cites."""
+    alone = Verdict(checker=verdict.checker, validity=verdict.validity, anomalies=(anomaly,))
+    groups = affected_groups(alone, evidence.history)
+    firsts = {group.symptom: group.operations[0] for group in groups if group.operations}
+    if wrong := next((firsts[fate] for fate in FATES if fate in firsts), None):
+        return Onset(wrong.node, wrong.request.time_ns, [*firsts.items()], wrong.request.index)
+    cited = sorted(cited_operations([anomaly], evidence.history).values(), key=lambda one: one.response.index)
+    if not cited:
+        return None
+    wrong = next((one for one in cited if one.response.time_ns == anomaly.time_ns), cited[-1])
+    return Onset(wrong.node, wrong.request.time_ns, [(None, wrong)], wrong.request.index)
+
+
+def _onset_on_node(problem: Problem, anomaly: Anomaly, evidence: Evidence, spans: Sequence[FaultSpan]) -> Onset:
+    """Return the last time at which the node seemed right, or else the time of a later crash that it recovered from."""
+    if problem.time_ns is None:
+        return Onset(problem.node)
+    nodes, since_ns = [problem.node], max(0, problem.time_ns - BEFORE_STATUS_NS)
+    if anomaly.name == REPLICA_DIVERGENCE and (divergence := divergence_of(anomaly, evidence.statuses)):
+        nodes, since_ns = list(divergence.nodes), divergence.agreed_ns
+    for span in reversed(spans):
+        stopped = [node for node in nodes if node in span.injected.targets]
+        if span.is_crash and stopped and since_ns <= span.end_ns <= problem.time_ns:
+            return Onset(stopped[0], span.begin_ns)
+    return Onset(problem.node if problem.node in nodes else nodes[0], since_ns)
+
+
+def _step_of_fault(span: FaultSpan, end_ns: float) -> Step:
+    event = span.injected
+    text = event.description
+    if span.healed is not None and span.end_ns <= end_ns:
+        text += f", until {span.end_ns / 1e9:.3f} s"
+    if event.held_call:
+        text += f", while a thread of node {event.held_node} is held at {event.held_call}"
+    elif trigger := (event.evidence or {}).get("trigger"):
+        text += f", after {trigger}"
+    return Step(time_ns=event.time_ns, text=text, fault=event.id)
+
+
+def _elections(statuses: Iterable[StatusSample]) -> Iterator[Step]:
+    """Yield the first status of each leader in the first group that has one."""
+    group = None
+    known: set[tuple[int, int | None]] = set()
+    for sample in statuses:
+        if sample.role != LEADER or group not in (None, sample.group) or (sample.node, sample.term) in known:
+            continue
+        group = sample.group
+        known.add((sample.node, sample.term))
+        term = "" if sample.term is None else f" of term {sample.term}"
+        log = "" if sample.last_index is None else f", with {plural(sample.last_index, 'entry', 'entries')}"
+        log += "" if sample.commit_index is None else f", {sample.commit_index:,} committed"
+        yield Step(time_ns=sample.time_ns, text=f"node {sample.node} reports that it is the leader{term}{log}")
+
+
+def _truncations(statuses: Iterable[StatusSample]) -> Iterator[Step]:
+    """Yield each status in which a node's log is shorter than in its previous one."""
+    lengths: dict[tuple[int, str], int] = {}
+    for sample in statuses:
+        if sample.last_index is None:
+            continue
+        before = lengths.get((sample.node, sample.group), 0)
+        lengths[sample.node, sample.group] = sample.last_index
+        if sample.last_index < before:
+            text = f"node {sample.node} reports that its last index is {sample.last_index:,}, down from {before:,}"
+            yield Step(time_ns=sample.time_ns, text=text)
+
+
+def _step_of_operation(fate: Fate | None, operation: Affected) -> Step:
+    request, response = operation.request, operation.response
+    subject = "the cluster" if operation.node is None else f"node {operation.node}"
+    verb = "acknowledges" if operation.is_acknowledged_write else "answers"
+    action = f"{subject} {verb}" if response.type is OpType.OK else f"a client gets the outcome `{response.type}` for"
+    value = json.dumps(response.value, default=repr)
+    value = value if len(value) <= VALUE_CHARACTERS else f"{value[: VALUE_CHARACTERS - 1]}…"
+    what = " ".join(filter(None, (request.f, request.key, value)))
+    named = f"the {fate.value} " if fate else ""
+    text = f"{action} {named}({what}), sent at {request.time_ns / 1e9:.3f} s"
+    return Step(time_ns=response.time_ns, text=text, op=response.index, node=operation.node, label=fate and fate.value)
+
+
+def _step_of_problem(problem: Problem) -> Step:
+    return Step(time_ns=problem.time_ns or 0, text=f"{problem.signature.anomaly}: {problem.describe()}")

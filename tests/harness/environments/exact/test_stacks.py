@@ -1,0 +1,76 @@
+"""A hang and a silent crash are given their place in the program, which is the one that gdb shows."""
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from seatrial.harness.environments.exact.stacks import Symbols, crash_site, waiters_of
+
+pytestmark = pytest.mark.slow
+PROGRAMS = Path(__file__).with_name("programs")
+
+
+@pytest.fixture(scope="module", params=["-O0", "-O2"])
+def program(request, tmp_path_factory):
+    path = tmp_path_factory.mktemp("stuck") / "stuck"
+    subprocess.run(["cc", "-w", "-g", request.param, "-pthread", "-o", path, PROGRAMS / "stuck.c"], check=True)
+    return path
+
+
+def symbols_of(execution):
+    return Symbols(execution.stacks, execution.coverage.programs, Path)
+
+
+def waiters_in(execution):
+    return waiters_of(execution.stacks, symbols_of(execution))
+
+
+@pytest.mark.parametrize(("idle", "queued"), [(0, 0), (3, 5)])
+def test_a_deadlock_is_blamed_on_the_threads_that_hold_the_locks(idle, queued, program, as_node):
+    execution, _ = as_node(program, "deadlock", idle, queued, stacks=True, seed=idle)
+    waiters = waiters_in(execution)
+    assert {(one.frames[0].place, one.frames[0].location) for one in waiters if one.is_blamed} == {
+        ("transfer", "stuck.c:16")
+    }
+    assert waiters[0].is_blamed
+    assert sum(one.count_of_threads for one in waiters if one.is_stuck) == 2 + queued
+
+
+def test_idle_threads_are_not_stuck(program, as_node):
+    waiters = waiters_in(as_node(program, "sound", 2, 0, stacks=True)[0])
+    assert {one.frames[0].function: one.is_stuck for one in waiters} == {"idle": False, "main": False}
+
+
+@pytest.mark.full
+@pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
+def test_the_goroutine_that_locks_twice_is_blamed_even_in_a_stripped_program(as_node, tmp_path):
+    subprocess.run(["go", "build", "-ldflags=-s -w", "-o", tmp_path / "stuck", PROGRAMS / "stuck.go"], check=True)
+    waiters = waiters_in(as_node(tmp_path / "stuck", stacks=True)[0])
+    assert [one.describe() for one in waiters if one.is_stuck] == [
+        "a thread of node 1 waits for a lock in main.size (stuck.go:12), called from main.handle (stuck.go:20)",
+        "a thread of node 1 waits for a lock in main.handle (stuck.go:17)",
+    ]
+
+
+def frame_of_crash(program, mode, as_node):
+    execution, _ = as_node(program, mode, 0, 0, preempt=False)
+    crash = execution.error_exits[0]
+    return crash_site(execution.stacks, symbols_of(execution), crash.node, crash.status, crash.time_ns).frame
+
+
+@pytest.mark.parametrize(("mode", "line"), [("segv", 27), ("segv-in-libc", 28), ("abort", 29)])
+def test_a_silent_crash_names_its_function_and_line(mode, line, program, as_node):
+    frame = frame_of_crash(program, mode, as_node)
+    assert (frame.place, frame.location) == ("crash", f"stuck.c:{line}")
+
+
+@pytest.mark.full
+@pytest.mark.skipif(not shutil.which("gdb"), reason="needs gdb")
+def test_the_place_of_a_crash_is_the_one_in_gdbs_backtrace(program, as_node):
+    command = ["gdb", "-nx", "-batch", "-ex", "run", "-ex", "backtrace", "--args", program, "segv-in-libc", "0", "0"]
+    shown = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+    frame = frame_of_crash(program, "segv-in-libc", as_node)
+    assert re.search(r"^#\d.* (\w+) \(.*/(stuck.c:\d+)", shown, re.MULTILINE).groups() == (frame.place, frame.location)
