@@ -21,7 +21,7 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
 from seatrial.harness.output.report.summary import MalformedVerdict, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.directory import Listing
+from seatrial.harness.search.directory import ListedFinding, Listing
 from seatrial.harness.search.summary import format_row
 from seatrial.harness.search.trials import similar_trials
 from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
@@ -94,15 +94,20 @@ def verify_command(
 def _subjects(directory: Path, changes: Mapping[str, Any], binary: Path | None) -> list[_Subject]:
     """Return the failures in a directory, the most harmful first. Raises BadTrial."""
     if listing := Listing.of(directory):
-        runs = [(finding.run_in(directory), finding.signature, finding.title) for finding in listing.reported]
-        if not runs:
+        by_run: dict[Path, list[ListedFinding]] = {}  # Findings that share a run share its script.
+        for finding in listing.reported:
+            by_run.setdefault(finding.run_in(directory).root, []).append(finding)
+        if not by_run:
             raise BadTrial(f"the search in {directory} has no finding")
-        return [_subject(run, signature, title, changes, binary) for run, signature, title in runs]
+        return [
+            _subject(RunDirectory(root), [one.signature for one in findings], findings[0].title, changes, binary)
+            for root, findings in by_run.items()
+        ]
     run = RunDirectory(directory.parent if directory.name == "trial.toml" else directory)
     if (run.root / SMALLEST).is_dir():
         run = RunDirectory(run.root / SMALLEST)
     signatures = [*load_reproductions(run)] or _signatures_of(run)[:1]
-    return [_subject(run, signature, "", changes, binary) for signature in signatures]
+    return [_subject(run, signatures, "", changes, binary)]
 
 
 def _signatures_of(run: RunDirectory) -> list[Signature]:
@@ -121,11 +126,14 @@ def _signatures_of(run: RunDirectory) -> list[Signature]:
 
 
 def _subject(
-    run: RunDirectory, signature: Signature, title: str, changes: Mapping[str, Any], binary: Path | None
+    run: RunDirectory, signatures: Sequence[Signature], title: str, changes: Mapping[str, Any], binary: Path | None
 ) -> _Subject:
+    """Describe a run by the signature that its script has shown most often."""
     trial = with_stored_plan(run.trial, changes, binary)
+    measured = load_reproductions(run)
+    signature = min(signatures, key=lambda one: measured.get(one, Reproduction()).passes_needed or math.inf)
     kinds = dict.fromkeys(kind for fault in Prepared.of(trial).plan.faults for kind in fault.kinds)
-    return _Subject(title=title or signature.describe(), signature=signature, run=run, trial=trial, kinds=kinds)
+    return _Subject(title=title or signatures[0].describe(), signature=signature, run=run, trial=trial, kinds=kinds)
 
 
 def _verify(subject: _Subject, benches: Benches, accepted: Collection[Signature], seconds: float) -> Verification:

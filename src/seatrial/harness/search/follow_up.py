@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final
 
+import msgspec
 from msgspec import structs
 
 from seatrial.harness.output.rundir import RunDirectory
@@ -14,7 +16,8 @@ from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.stored_findings import StoredFinding
 from seatrial.harness.search.trials import Space, similar_trials
 from seatrial.harness.trial.runners.benches import Benches, Budget
-from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, measure, store_reproductions
 from seatrial.harness.trial.shrinking.script import Script, without_kinds
 from seatrial.harness.trial.shrinking.shrink import shrink
@@ -22,7 +25,7 @@ from seatrial.harness.trial.shrinking.verification import verify
 from seatrial.text.wording import plural
 
 # These times are for each finding, and come on top of the search's budget. A long search gives each a share of that.
-SHRINKING_S: Final = 30.0
+SHRINKING_S: Final = 45.0
 MEASURING_S: Final = 15.0
 VERIFYING_S: Final = 60.0
 SHARE_OF_BUDGET: Final = 0.1
@@ -46,6 +49,7 @@ class FollowUp:
         self._budget_s = budget_s
         self._note = note
         self._unclear: list[tuple[Attempt, Failure]] = []
+        self._attempts: dict[bytes, Attempt] = {}  # by their encoded trials
 
     def add(self, attempt: Attempt, failure: Failure) -> None:
         """Take note of a failure in a drawn trial."""
@@ -66,6 +70,8 @@ class FollowUp:
         elif finding := self._unshrunk():
             self._shrink(finding)
             self._measure(finding)
+        if not self.is_due:
+            self._attempts.clear()
         self._benches.remove_empty_directories()
 
     def retry(self, entry: StoredFinding) -> None:
@@ -90,6 +96,19 @@ class FollowUp:
             seeds = range(trial.seed, trial.seed + RUNS_WITHOUT_ACCEPTED_FAULTS)
             self._benches.bench(Budget(0)).run([structs.replace(trial, seed=seed) for seed in seeds])
 
+    def _bench(self, budget: Budget, is_wanted: Callable[[], bool]) -> Bench:
+        """Return a bench that runs no trial twice. The signatures of one run get many of the same trials."""
+        bench = self._benches.bench(budget, is_wanted)
+
+        def run(trials: Sequence[Trial]) -> list[Attempt]:
+            keys = [msgspec.json.encode(trial) for trial in trials]
+            new = {key: trial for key, trial in zip(keys, trials, strict=True) if key not in self._attempts}
+            if new:
+                self._attempts.update(zip(new, bench.run(list(new.values())), strict=True))
+            return [self._attempts[key] for key in keys]
+
+        return replace(bench, run=run)
+
     def _budget(self, seconds: float) -> Budget:
         if self._benches.spent_s > max(TOTAL_S, self._budget_s / 2):
             return Budget(seconds / 4, RUNS_MIN)
@@ -97,7 +116,7 @@ class FollowUp:
 
     def _shrink(self, finding: Finding) -> None:
         self._note(f"shrinking {finding.signature.describe()} from {plural(finding.example.faults, 'fault')}")
-        bench = self._benches.bench(self._budget(SHRINKING_S), lambda: finding in self._findings.reported())
+        bench = self._bench(self._budget(SHRINKING_S), lambda: finding in self._findings.reported())
         shrunk = shrink(finding.example, finding.signature, bench, self._announce)
         finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size
 
@@ -107,7 +126,7 @@ class FollowUp:
     def _measure(self, finding: Finding) -> None:
         """Measure how often the finding's script fails. If one of these runs is smaller, the finding is due again."""
         example = finding.example
-        bench = self._benches.bench(self._budget(MEASURING_S), lambda: finding.example is example)
+        bench = self._bench(self._budget(MEASURING_S), lambda: finding.example is example)
         is_reported = finding in self._findings.reported()
         reproduction = measure(example.trial, finding.signature, bench) if is_reported else Reproduction()
         if finding.example is example:

@@ -21,6 +21,7 @@ class Size(NamedTuple):
 
     faults: int
     random_storms: int
+    unused: int  # the planned faults after the last one that began
     power_failures: int
     triggers: int
     workloads: int
@@ -53,9 +54,11 @@ class Attempt:
     @property
     def size(self) -> Size:
         injections = [event for event in self.events if event.type == "inject"]
+        planned = [event.id for event in injections if event.id < len(self.trial.plan)]
         return Size(
             faults=self.faults,
             random_storms=sum(bool(fault.get("settings", {}).get("reactions")) for fault in self.trial.plan),
+            unused=len(self.trial.plan) - 1 - max(planned, default=-1),
             power_failures=sum(event.has(Trait.LOSES_UNSYNCED_DATA) for event in injections),
             triggers=sum("when" in fault for fault in self.trial.plan),
             workloads=len(self.trial.workloads),

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import structs
 
 from seatrial.harness.cluster.cues import CueKind
-from seatrial.harness.faults.episodes import FAILOVERS
+from seatrial.harness.faults.episodes import FAILOVERS, PAUSE_US
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.faults.targets import Target
@@ -28,7 +28,7 @@ PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
 STEADY_RATE: Final = 50.0
 # These times are in failover times.
 SHORT_GAP: Final = 1.0
-GAP_MAX: Final = 8.0
+GAP_MAX: Final = 3.0
 EXTRA_WAIT: Final = 1.5  # A step waits this much longer for its cue than it did in the run.
 
 
@@ -118,6 +118,15 @@ class Script:
         warm_up_us = int(fidelity.warm_up * longest_s / FAILOVERS * 1e6)
         later = FaultPlan(tuple(replace(fault, at_us=fault.at_us + warm_up_us) for fault in faults))
         return with_plan(structs.replace(self.trial, load_shape="steady", rate=STEADY_RATE), later)
+
+    def brief_storm(self, fault: Injected, failovers: float) -> Trial | None:
+        """Return a trial with the rules that injected this fault, for a few failover times, or None if it had none."""
+        planned = FaultPlan.from_data(self.trial.plan).faults[fault.number]
+        storm = planned.build()
+        if not isinstance(storm, Storm) or not storm.reactions or len(self.removable) < len(self.faults):
+            return None
+        brief = replace(planned, at_us=PAUSE_US, duration_us=int(failovers * storm.failover_ms * 1000))
+        return with_plan(self.trial, FaultPlan((brief,)))
 
 
 def with_steps_changed(fault: PlannedFault, change: Callable[[Step], Step]) -> PlannedFault:

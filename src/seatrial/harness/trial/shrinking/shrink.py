@@ -1,5 +1,8 @@
 """Looks for a run with the same signature and fewer faults, by trying parts of a failure's script under many seeds.
 
+Starting and finishing a cluster costs more than a short part does. So one trial tries several parts, as consecutive
+episodes. The part that fails there is a lead: it is shrunk further, and tried at the start of later trials.
+
 Invariant: the result has the signature, and is no larger than the failure.
 """
 
@@ -8,15 +11,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import count
+from itertools import count, islice, repeat, tee
 from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.problems import Problem, Signature
+from seatrial.checkers.problems import Harm, Problem, Signature
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import log_uniform
+from seatrial.harness.faults.episodes import episodes_of, plan_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
@@ -28,13 +32,20 @@ from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, with_steps_changed
 
 FEW_FAULTS: Final = 5  # A script of this size is tried without each of its faults, and the search for parts then ends.
-TRIES_WITHOUT_EACH: Final = 3
-PART_FAULTS_MAX: Final = 14
+TRIES_WITHOUT_EACH: Final = 4
+PARTS_IN_A_TRIAL: Final = 4
+TRIES_OF_A_LEAD: Final = 6  # at the start of a trial. It may only have failed because of the episodes before it.
+TRIES_OF_A_LONG_LEAD: Final = 20
+SINGLY_MAX: Final = 3  # The parts of a script of this size get a trial each, because there are few.
+BRIEF_STORM: Final = (2.0, 4.5)  # in failover times
+FALSE_LEADS_MAX: Final = 2  # After these, each trial has a single part.
+PART_FAULTS_MAX: Final = 10
 SEEDS: Final = 1_000_000
-WARM_UPS: Final = (0.5, 1.0, 1.0, 3.0, 8.0)  # in failover times
+WARM_UPS: Final = (0.3, 0.3, 0.3, 1.0, 1.0, 4.0)  # in failover times
 # A run without faults sends as many requests as the failure did, within these limits.
 LOAD_S: Final = (2.0, 10.0)
 RATES: Final = (20.0, 2000.0)
+REQUESTS_FOR_WRONG_DATA: Final = 200  # Only a crash or a hang is likely to depend on the amount of data.
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,60 +56,163 @@ class Shrunk:
     is_minimal: bool
 
 
+@dataclass(frozen=True, slots=True)
+class _Lead:
+    """Some faults of a run, after which it failed. `suspect` is the index of the one that most likely did the harm."""
+
+    script: Script
+    faults: Sequence[Injected]
+    suspect: int
+
+    @classmethod
+    def of_run(cls, run: Attempt, problem: Problem) -> _Lead:
+        """Return the faults up to the problem. The suspect is the one after a damaged write, or else the last."""
+        script = Script.of(run.trial, run.events, until_ns=problem.time_ns)
+        faults = script.removable
+        writes_ns = [one.written_ns for one in (problem, *run.summary.problems) if one.written_ns is not None]
+        later = (index for index, fault in enumerate(faults) if writes_ns and fault.event.time_ns >= writes_ns[0])
+        return cls(script, faults, suspect=next(later, len(faults) - 1))
+
+    def last_episode(self) -> _Lead:
+        """Return only the faults of the last episode. A check follows each, so the earlier ones seem to be harmless."""
+        episodes = [self.script.trial.plan[fault.number].get("episode") for fault in self.faults]
+        first = episodes.index(episodes[-1]) if episodes else 0
+        return _Lead(self.script, self.faults[first:], suspect=max(0, self.suspect - first))
+
+
 def shrink(
     failure: Attempt, signature: Signature, bench: Bench, on_smaller: Callable[[Attempt], None] = lambda _: None
 ) -> Shrunk:
     """Return the smallest run with the signature that is found while the bench has time."""
-    best = failure
+    of_failure = _Lead.of_run(failure, failure.problem(signature))
+    progress = _Progress(signature, failure, of_failure).with_lead(of_failure.last_episode())
     for generation in count():
         rng = Rng(failure.trial.seed).child(f"shrink {generation}")
-        attempts = bench.attempts(_candidates(best, best.problem(signature), rng, is_first=generation == 0))
-        smaller = next((one for one in attempts if signature in one.signatures and one.size < best.size), None)
-        if smaller is None:
+        for_bench, for_results = tee(progress.tries(rng, is_first=generation == 0))
+        attempts = bench.attempts(trial for trial, _ in for_bench)
+        advanced = (before.after(attempt) for attempt, (_, before) in zip(attempts, for_results, strict=False))
+        further = next(filter(None, advanced), None)
+        if further is None:
             break
-        best = smaller
-        on_smaller(best)
-    return Shrunk(best, is_minimal=bench.has_time() or not best.faults)
+        if further.best is not progress.best:
+            on_smaller(further.best)
+        progress = further
+    return Shrunk(progress.best, is_minimal=bench.has_time() or not progress.best.faults)
 
 
-def _candidates(best: Attempt, problem: Problem, rng: Rng, *, is_first: bool) -> Iterator[Trial]:
-    """Yield smaller trials, the most promising first. They end only once the script is short."""
-    script = Script.of(best.trial, best.events, until_ns=problem.time_ns)
-    faults = script.removable
-    suspect = _last_suspect(faults, best, problem)
-    if best.faults and (is_first or len(faults) <= 1):
-        yield _without_faults(best)
-    if 0 < len(faults) <= PART_FAULTS_MAX and (len(script.faults) < best.faults or best.size.random_storms):
-        yield script.part(faults, Fidelity())
-    for length in range(1, min(len(faults), 4)):  # A run ends at its first failure, so the last faults are suspects.
-        yield script.part(faults[max(0, suspect + 1 - length) : suspect + 1], Fidelity())
-    if len(faults) > FEW_FAULTS:
-        while True:
-            yield _by_chance(script, _random_part(faults, suspect, rng), rng)
-    for turn in range(TRIES_WITHOUT_EACH):
-        for omitted in faults if len(faults) > 1 else ():
+@dataclass(frozen=True, slots=True)
+class _Progress:
+    """The smallest failing run so far, and ever shorter leads that may give a smaller one."""
+
+    signature: Signature
+    best: Attempt
+    of_best: _Lead
+    leads: tuple[_Lead, ...] = ()
+    false_leads: int = 0
+
+    def after(self, attempt: Attempt) -> _Progress | None:
+        """Return the progress with an attempt that is a smaller run or gives a shorter lead, or else None."""
+        if self.signature not in attempt.signatures:
+            return None
+        lead = _Lead.of_run(attempt, attempt.problem(self.signature))
+        progress = self
+        if attempt.size < self.best.size:
+            shorter = tuple(other for other in self.leads if len(other.faults) < len(lead.faults))
+            progress = replace(self, best=attempt, of_best=lead, leads=shorter)
+        progress = progress.with_lead(lead.last_episode())
+        return None if progress is self else progress
+
+    def with_lead(self, lead: _Lead) -> _Progress:
+        shortest = self.leads[-1] if self.leads else self.of_best
+        is_useful = 0 < len(lead.faults) < len(shortest.faults) and self.false_leads < FALSE_LEADS_MAX
+        return replace(self, leads=(*self.leads, lead)) if is_useful else self
+
+    def tries(self, rng: Rng, *, is_first: bool) -> Iterator[tuple[Trial, _Progress]]:
+        """Yield smaller trials, the most promising first, each with the progress if all earlier ones have passed."""
+        if self.best.size.unused and self.best.faults <= PART_FAULTS_MAX:
+            yield _without_unused(self.best), self
+        if self.best.faults and (is_first or len(self.of_best.faults) <= 1):
+            yield _without_faults(self.best, self.signature), self
+        progress = self
+        while progress.leads:
+            yield from zip(_trials_of_lead(progress.leads[-1], rng), repeat(progress))
+            progress = replace(progress, leads=progress.leads[:-1], false_leads=progress.false_leads + 1)
+        yield from zip(progress._trials_of_best(rng), repeat(progress))
+
+    def _trials_of_best(self, rng: Rng) -> Iterator[Trial]:
+        """Yield smaller versions of the smallest run. They end only if its script is short."""
+        lead, size = self.of_best, self.best.size
+        has_more_than_its_script = len(lead.script.faults) < size.faults or size.random_storms or size.unused
+        can_be_tidied = has_more_than_its_script and 0 < len(lead.faults) <= PART_FAULTS_MAX
+        if can_be_tidied:
+            yield lead.script.part(lead.faults, Fidelity())
+        parts = _parts(lead, rng)
+        is_combining = self.false_leads < FALSE_LEADS_MAX and len(lead.faults) > SINGLY_MAX
+        while trials := list(islice(parts, PARTS_IN_A_TRIAL if is_combining else 1)):
+            yield from _combined(trials)
+        for _ in range(TRIES_WITHOUT_EACH if can_be_tidied else 0):
+            yield _by_chance(lead.script, lead.faults, rng)
+        yield from _plainer(self.best.trial)
+
+
+def _trials_of_lead(lead: _Lead, rng: Rng) -> Iterator[Trial]:
+    """Yield trials that begin with the lead, unless it is long, and continue with parts of it."""
+    parts = _parts(lead, rng)
+    if len(lead.faults) > PART_FAULTS_MAX:
+        for _ in range(TRIES_OF_A_LONG_LEAD):
+            yield from _combined(list(islice(parts, PARTS_IN_A_TRIAL)))
+        return
+    more = 0 if len(lead.faults) <= SINGLY_MAX else PARTS_IN_A_TRIAL - 1
+    for turn in range(TRIES_OF_A_LEAD):
+        whole = _by_chance(lead.script, lead.faults, rng) if turn else lead.script.part(lead.faults, Fidelity())
+        yield from _combined([whole, *islice(parts, more)])
+
+
+def _parts(lead: _Lead, rng: Rng) -> Iterator[Trial]:
+    """Yield trials with some of a lead's faults. They end if it is short, and has been tried without each."""
+    script, faults = lead.script, lead.faults
+    for length in range(1, min(len(faults), 3)):
+        yield script.part(faults[max(0, lead.suspect + 1 - length) : lead.suspect + 1], Fidelity())
+    while len(faults) > FEW_FAULTS:
+        # A stretch from the middle of a storm may lack its preconditions. The rules can make a short one that has them.
+        by_rules = script.brief_storm(faults[lead.suspect], rng.uniform(*BRIEF_STORM)) if rng.chance(0.5) else None
+        part = by_rules or _by_chance(script, _random_part(faults, lead.suspect, rng), rng)
+        yield structs.replace(part, seed=rng.integer(0, SEEDS))
+    for turn in range(TRIES_WITHOUT_EACH if len(faults) > 1 else 0):
+        for omitted in faults:
             others = [fault for fault in faults if fault is not omitted]
             yield _by_chance(script, others, rng) if turn else script.part(others, Fidelity())
-        if faults and (len(script.faults) < best.faults or best.size.random_storms):
-            yield _by_chance(script, faults, rng)
-    yield from _plainer(best.trial)
 
 
-def _last_suspect(faults: Sequence[Injected], failure: Attempt, problem: Problem) -> int:
-    """Return the index of the fault that followed the damaged write, if the run shows one, or else of the last."""
-    writes_ns = [one.written_ns for one in (problem, *failure.summary.problems) if one.written_ns is not None]
-    later = (index for index, fault in enumerate(faults) if writes_ns and fault.event.time_ns >= writes_ns[0])
-    return next(later, len(faults) - 1)
+def _without_unused(run: Attempt) -> Trial:
+    """Return the run's trial without the planned faults that never began. It probably has the same execution."""
+    faults = FaultPlan.from_data(run.trial.plan).faults
+    return with_plan(run.trial, FaultPlan(faults[: len(faults) - run.size.unused]))
+
+
+def _combined(trials: Sequence[Trial]) -> Iterator[Trial]:
+    """Yield the first trial with the episodes of the others after its own, or each trial if they are not episodes."""
+    episodes = [episodes_of(FaultPlan.from_data(trial.plan)) for trial in trials]
+    if len(trials) == 1 or not all(episodes) or any(episode.is_upgrade for episode in episodes[0]):
+        yield from trials
+        return
+    first_us = trials[0].plan[0]["at_us"]
+    plan = plan_of([episode for of_trial in episodes for episode in of_trial])
+    shift_us = max(0, first_us - plan.faults[0].at_us)
+    yield with_plan(trials[0], FaultPlan(tuple(replace(fault, at_us=fault.at_us + shift_us) for fault in plan.faults)))
 
 
 def _random_part(faults: Sequence[Injected], suspect: int, rng: Rng) -> list[Injected]:
-    """Return most of the faults of a random stretch of the script, which usually includes the suspect."""
+    """Return most of the faults that are active in a random stretch of the script, which usually has the suspect."""
     length = round(log_uniform((2, min(len(faults), PART_FAULTS_MAX) + 0.49), rng))
-    first = rng.integer(suspect - length, suspect) if rng.chance(0.6) else rng.integer(-1, len(faults) - length + 1)
+    first = rng.integer(suspect - length, suspect) if rng.chance(0.75) else rng.integer(-1, len(faults) - length + 1)
     first = max(0, min(first, len(faults) - length))
     share = rng.choice((0.7, 0.85, 1))
     part = [fault for fault in faults[first : first + length] if rng.chance(share)]
-    if rng.chance(0.2):  # The faults that a failure needs may be far apart.
+    began_ns = faults[first].event.time_ns
+    ongoing = [fault for fault in faults[:first] if fault.end_ns > began_ns]
+    part = [fault for fault in ongoing if rng.chance(0.6)] + part
+    if rng.chance(0.1):  # The faults that a failure needs may be far apart.
         part = rng.sample(faults, max(length, math.ceil(len(faults) * rng.uniform(0.4, 0.8))))
     if len(part) == len(faults):
         part.remove(rng.choice(part))
@@ -119,11 +233,14 @@ def _by_chance(script: Script, part: Sequence[Injected], rng: Rng) -> Trial:
     return structs.replace(script.part(part, fidelity), seed=rng.integer(0, SEEDS))
 
 
-def _without_faults(failure: Attempt) -> Trial:
+def _without_faults(failure: Attempt, signature: Signature) -> Trial:
     """Return a trial in which the clients only send requests. It keeps the upgrades, if there are any."""
     trial = Script.of(failure.trial, failure.events).part([], Fidelity())
     seconds = _within(LOAD_S, float(failure.summary.stats.get("faults_s", 0)))
-    rate = _within(RATES, failure.summary.acknowledged / seconds)
+    requests = failure.summary.acknowledged
+    if signature.harm is Harm.DATA:
+        seconds, requests = LOAD_S[0], min(requests, REQUESTS_FOR_WRONG_DATA)
+    rate = _within(RATES, requests / seconds)
     if failure.trial.load_shape == "bursts":  # Its own rate applies only between the bursts.
         trial = structs.replace(trial, load_shape="steady", rate=float(math.ceil(rate)))
     return structs.replace(trial, duration_s=max(trial.duration_s, seconds))
