@@ -55,7 +55,7 @@ runs:
         key: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-${{ github.run_id }}
         restore-keys: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-
     - id: learned
-      name: Restore what earlier searches have learned
+      name: Restore the number of earlier trials, to continue with new seeds
       uses: actions/cache/restore@v4
       with:
         path: ${{ runner.temp }}/seatrial-learned-${{ inputs.artifact }}.json
@@ -85,7 +85,7 @@ runs:
         cat "$results.txt"
         sed 's/^/    /' "$results.txt" >> "$GITHUB_STEP_SUMMARY"
         exit "$status"
-    - name: Save what the search has learned, even if it has a finding
+    - name: Save the number of trials, even if the search has a finding
       if: always() && steps.learned.outputs.cache-primary-key
       uses: actions/cache/save@v4
       with:

@@ -36,14 +36,15 @@ nav:
   - Home: index.md
   - Get started:
       - start/install.md
-      - start/first-run.md
-      - start/report.md
-      - start/choose.md
-      - start/rust.md
-  - Connect your system:
       - guides/your-own-system.md
+      - guides/search-and-ci.md
+      - start/report.md
+      - start/verify.md
+      - start/ci.md
+  - Connect your system:
       - guides/connect-a-client.md
       - guides/write-a-driver.md
+      - start/rust.md
   - Other systems:
       - guides/named-systems.md
       - guides/sql-databases.md
@@ -51,7 +52,8 @@ nav:
       - guides/compose.md
       - guides/maelstrom.md
   - Test a cluster:
-      - guides/search-and-ci.md
+      - start/choose.md
+      - start/first-run.md
       - guides/exact-replay.md
       - guides/inject-faults.md
       - guides/load.md
@@ -84,7 +86,6 @@ nav:
       - reference/histories.md
       - reference/outcomes.md
       - reference/files.md
-      - reference/case-files.md
       - reference/pytest-plugin.md
       - reference/pytest-examples.md
       - reference/python-api.md
@@ -94,6 +95,9 @@ nav:
       - reference/applications.md
       - reference/proxy.md
       - reference/known-bugs.md
+  - Project:
+      - project/performance.md
+      - project/compatibility.md
   - Built-in server:
       - server/running.md
       - server/kafka.md
@@ -105,6 +109,4 @@ nav:
       - server/members.md
       - server/limits.md
       - server/responses.md
-  - Project:
-      - project/performance.md
-      - project/compatibility.md
+      - reference/case-files.md

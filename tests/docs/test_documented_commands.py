@@ -211,7 +211,7 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...], 
     if words[0] in ("go", "cc"):
         subprocess.run(words, cwd=directory, timeout=300, check=True)
         return
-    if words[0] == "pip":
+    if words[0] in ("pip", "pipx", "uv"):
         return  # the package is not published from here
     if words[0] in ("pytest", "python"):
         check_python(shortened(words), directory)

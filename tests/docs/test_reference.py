@@ -11,6 +11,7 @@ import inspect
 import os
 import re
 import textwrap
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from pathlib import Path
@@ -63,6 +64,8 @@ from seatrial.sim.zygote import Zygote
 
 REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"
 REGENERATE = "SEATRIAL_REWRITE=1 pytest tests/docs/test_reference.py"
+COMMON_USES = 3  # A page states a description once if at least this many commands or methods have it.
+ARGUMENT_LIST = re.compile(r"\*\*Args:\*\*\n\n((?:- .*\n?| {4}- .*\n?)+)")
 TARGETS = {
     Target.ONE: "One random node.",
     Target.LEADER: "The leader. The driver must report the nodes' status.",
@@ -84,7 +87,7 @@ VERDICT_KEYS = {
     "versions": "The versions of Seatrial, Python, the host and the system, as its program reports it.",
     "program": "The path of the system's program, if it is known.",
     "checkers": "Each checker's [verdict](python-api.md#verdict), with its anomalies.",
-    "problems": "The first occurrence of each [signature](../guides/search-and-ci.md#read-a-finding), even if it "
+    "problems": "The first occurrence of each [signature](../concepts/glossary.md), even if it "
     "does not affect `validity`.",
     "doubts": "The reasons why the run is not a pass, such as a fault that had no effect.",
     "not_tested": "The things that the run omitted.",
@@ -170,16 +173,19 @@ def argparse_options(parser: argparse.ArgumentParser) -> dict[str, str]:
 
 def cli() -> Iterator[str]:
     yield "# Command line"
-    yield "Every command accepts `--help`. See also the [exit statuses](../project/compatibility.md#exit-statuses)."
     yield (
-        "If you repeat `--faults`, `--workload` or `--checker`, the lists are joined. A repeated number or duration "
-        "replaces the earlier one, with a notice. Any other option that is not repeatable takes only one value."
+        "Every command accepts `--help`. See also the [exit statuses](../project/compatibility.md#exit-statuses) and "
+        "[repeated options](../project/compatibility.md#repeated-options)."
     )
     commands = command_line().commands
     yield table(
         ("Command", "Purpose"),
         [(f"[`{name}`](#seatrial-{name})", first_line(command.help)) for name, command in commands.items()],
     )
+    uses = Counter(option for command in commands.values() for option in click_options(command).items())
+    common = [option for option, count in uses.items() if count >= COMMON_USES]
+    yield "## Common options"
+    yield descriptions("Option", dict(common))
     for name, command in commands.items():
         yield f"## `seatrial {name}`"
         if name == "serve":
@@ -193,7 +199,11 @@ def cli() -> Iterator[str]:
             yield descriptions("Option", argparse_options(proxy_parser()))
         else:
             yield inspect.cleandoc(command.help).replace("\b\n", "")
-            yield descriptions("Argument or option", click_options(command))
+            options = click_options(command)
+            if own := {name: text for name, text in options.items() if (name, text) not in common}:
+                yield descriptions("Argument or option", own)
+            if shared := [name for name in options if name not in own]:
+                yield f"[Common options](#common-options): {codes(shared)}."
 
 
 def first_line(text: str) -> str:
@@ -574,7 +584,30 @@ def python_api_scenario() -> Iterator[str]:
     )
     clients = {"cluster.kv": KeyValue, "cluster.log()": Log, "cluster.members": Members, "cluster.traffic()": Traffic}
     history = {"history": HistoryHandle, "history.record()": Operation}
-    return describe_module("Python API: test clusters", scenario, introduction, **clients, **history)
+    title, introduction, *blocks = describe_module(
+        "Python API: test clusters", scenario, introduction, **clients, **history
+    )
+    yield from (title, introduction)
+    yield from with_common_arguments(blocks)
+
+
+def with_common_arguments(blocks: list[str]) -> Iterator[str]:
+    """Yield the descriptions of arguments that recur, and then the blocks without them."""
+    lists = [found for block in blocks for found in ARGUMENT_LIST.findall(block)]
+    uses = Counter(line for lines in lists for line in lines.splitlines())
+    common: dict[str, str] = {}
+    for line, count in uses.most_common():
+        if count >= COMMON_USES:
+            common.setdefault(line.partition(":")[0], line)
+
+    def without_common(found: re.Match[str]) -> str:
+        own = [line for line in found[1].splitlines() if line not in common.values()]
+        return "**Args:**\n\n" + "\n".join(own) + "\n" if own else ""
+
+    yield "These arguments have the same meaning in every method that does not describe them:"
+    yield "\n".join(sorted(common.values()))
+    for block in blocks:
+        yield re.sub(r"\n{3,}", "\n\n", ARGUMENT_LIST.sub(without_common, block)).strip()
 
 
 def python_api_sim() -> Iterator[str]:

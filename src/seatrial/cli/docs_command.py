@@ -20,7 +20,7 @@ FORMER_PAGES: Final = {
     "drivers": "guides/write-a-driver",
     "examples": "reference/pytest-examples",
     "how-to": "guides/inject-faults guides/machine-faults guides/search-and-ci guides/named-systems "
-    "guides/check-history start/choose server/running",
+    "start/ci guides/check-history start/choose server/running",
     "process-faults": "concepts/fault-reach",
     "reading-from-followers": "server/follower-reads",
     "reference": "reference/cli reference/pytest-plugin reference/systems reference/workloads reference/outcomes "
@@ -48,7 +48,7 @@ SOURCE_PAGES: Final = {
     "server/simulation": "simtest/README.md",
     "server/transport": "server/transport/README.md",
 }
-PARTS: Final = (".", "start", "concepts", "guides", "reference", "server", "project")
+PARTS: Final = (".", "start", "concepts", "guides", "reference", "project", "server")
 
 
 def _pages() -> dict[str, Path]:

@@ -29,7 +29,7 @@ def storm(cue, kind="kill", **more):
 @pytest.mark.parametrize(
     ("planned", "options", "reason"),
     [
-        (storm("sync"), "", "the cue sync can never start a kill: it requires --env exact"),
+        (storm("sync"), "", "the event sync can never start a kill: it requires --env exact"),
         (storm("message"), "--env sim", "requires --env exact"),
         (storm("rare-log"), "--env sim", "requires real processes"),
         (storm("election"), "--system plain.toml", "does not report its leader"),

@@ -40,7 +40,7 @@ def search(
     ] = None,
     resume: Annotated[
         Path | None,
-        Option(help="Continue with this learned.json, or that of this directory. It is updated, or created."),
+        Option(help="Continue the search in this directory with its next seeds, or count the trials in this file."),
     ] = None,
     junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
     lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,

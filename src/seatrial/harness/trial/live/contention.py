@@ -79,7 +79,7 @@ class Contention:
                 else:
                     self._collected.shape.burst_for(planned.duration_us / 1e6)
             except Exception as error:  # If this task died, `wait_for_volleys` would block forever in a later episode.
-                self._collected.give_up(f"the volleys failed: {plugins.where(error)}")
+                self._collected.give_up(f"the simultaneous requests failed: {plugins.where(error)}")
             finally:
                 self._injections.task_done()
 

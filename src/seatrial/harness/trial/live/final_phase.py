@@ -32,7 +32,7 @@ async def finish(quiet: QuietCheck) -> None:
         quiet.announce("final reads")
         outcomes = {workload.name: await _read_finally(workload, quiet) for workload in quiet.workloads}
         if is_settled and _can_audit(quiet, outcomes):
-            quiet.announce("auditing the recovery")
+            quiet.announce("checking the recovery")
             await _audit(quiet)
     if is_settled:
         await _await_convergence(quiet)

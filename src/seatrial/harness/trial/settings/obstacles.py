@@ -97,7 +97,7 @@ def _silent_cues(storm: Storm, prepared: Prepared) -> Iterator[str]:
     """Yield a reason for each reaction of a storm whose cue can never occur."""
     environment = prepared.trial.runs_in
     for reaction in storm.reactions:
-        where = f"storm: the cue {reaction.on} can never start a {reaction.kind}"
+        where = f"storm: the event {reaction.on} can never start a {reaction.kind}"
         if reaction.on in ENGINE_CUES and not environment.has_engine:
             yield f"{where}: it requires --env exact"
         if reaction.on in CUE_NEEDS and (reason := environment.lacks(prepared.driver, CUE_NEEDS[reaction.on])):
