@@ -66,6 +66,10 @@ REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"
 REGENERATE = "SEATRIAL_REWRITE=1 pytest tests/docs/test_reference.py"
 COMMON_USES = 3  # A page states a description once if at least this many commands or methods have it.
 ARGUMENT_LIST = re.compile(r"\*\*Args:\*\*\n\n((?:- .*\n?| {4}- .*\n?)+)")
+IN_INTRODUCTION = re.compile(
+    r"\*\*Returns:\*\* A context manager that keeps the fault active during its block\.\n?"
+    r"|\*\*Raises:\*\*\n\n- `NotSupported`: This cluster does not support the fault\.\s*\Z"
+)
 TARGETS = {
     Target.ONE: "One random node.",
     Target.LEADER: "The leader. The driver must report the nodes' status.",
@@ -178,10 +182,6 @@ def cli() -> Iterator[str]:
         "[repeated options](../project/compatibility.md#repeated-options)."
     )
     commands = command_line().commands
-    yield table(
-        ("Command", "Purpose"),
-        [(f"[`{name}`](#seatrial-{name})", first_line(command.help)) for name, command in commands.items()],
-    )
     uses = Counter(option for command in commands.values() for option in click_options(command).items())
     common = [option for option, count in uses.items() if count >= COMMON_USES]
     yield "## Common options"
@@ -204,10 +204,6 @@ def cli() -> Iterator[str]:
                 yield descriptions("Argument or option", own)
             if shared := [name for name in options if name not in own]:
                 yield f"[Common options](#common-options): {codes(shared)}."
-
-
-def first_line(text: str) -> str:
-    return " ".join(inspect.cleandoc(text).partition("\n\n")[0].split())
 
 
 def pytest_plugin_page() -> Iterator[str]:
@@ -535,7 +531,10 @@ def describe_class(name: str, cls: type) -> Iterator[str]:
     definition = f"class {cls.__name__}" + (f"({', '.join(bases)})" if bases else "")
     attributes = declarations(cls)
     yield f"## `{name}`"
-    yield f"```python\n{definition}:\n{attributes}\n```" if attributes else f"```python\n{definition}\n```"
+    if attributes:
+        yield f"```python\n{definition}:\n{attributes}\n```"
+    elif definition != f"class {name}":
+        yield f"```python\n{definition}\n```"
     yield markdown(inspect.getdoc(cls) or "")
     own = [base for base in reversed(cls.__mro__) if base.__module__.startswith("seatrial")]
     members = {key: value for base in own for key, value in vars(base).items() if not key.startswith("_")}
@@ -580,7 +579,8 @@ def python_api() -> Iterator[str]:
 def python_api_scenario() -> Iterator[str]:
     introduction = (
         "Import these names from `seatrial.scenario`. [A pytest test](../guides/pytest.md) receives the "
-        "[`cluster`](#cluster) object as a fixture. Use `async with` for methods that return a context manager."
+        "[`cluster`](#cluster) object as a fixture. Use `async with` for methods that return a context manager. "
+        "Such a fault is active during the block, and raises `NotSupported` if the cluster does not support it."
     )
     clients = {"cluster.kv": KeyValue, "cluster.log()": Log, "cluster.members": Members, "cluster.traffic()": Traffic}
     history = {"history": HistoryHandle, "history.record()": Operation}
@@ -588,7 +588,7 @@ def python_api_scenario() -> Iterator[str]:
         "Python API: test clusters", scenario, introduction, **clients, **history
     )
     yield from (title, introduction)
-    yield from with_common_arguments(blocks)
+    yield from with_common_arguments([IN_INTRODUCTION.sub("", block) for block in blocks])
 
 
 def with_common_arguments(blocks: list[str]) -> Iterator[str]:

@@ -77,7 +77,7 @@ class Thread(NamedTuple):
     is_event_loop: bool  # whether it is a goroutine that waits for work in its first function
 
 
-_sources: dict[str, Sources] = {}  # by hash. A worker of a search examines the same programs again and again.
+_sources: dict[str, Sources] = {}  # by hash. A worker of a search examines the same programs repeatedly.
 
 
 class Symbols:
