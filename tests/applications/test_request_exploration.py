@@ -41,7 +41,7 @@ def free_port():
         ([*REQUEST, "--system", "own"], "requires PostgreSQL, MySQL or Redis"),
         ([*REQUEST, "--system", "postgres"], "also sets DATABASE_URL"),
         ([*REQUEST, "--results", "exec: "], "must not be empty"),
-        (["--system", "own", "--system", "etcd"], "only with --request"),
+        (["--system", "own", "--system", "tanker"], "--system was given more than once; using tanker"),
     ],
 )
 def test_bad_options_are_rejected_before_anything_starts(arguments, error, capsys):

@@ -228,7 +228,8 @@ def systems_page() -> Iterator[str]:
     yield "# Systems and the system file"
     yield "## Systems"
     yield "`--system` accepts these values."
-    yield descriptions("System", {shown_name(entry.name): entry.summary for entry in systems.systems()})
+    summaries = {shown_name(entry.name): entry.summary for entry in systems.systems()}
+    yield descriptions("System", summaries | {"own": "Another name of `builtin`, which stored files and JSON use."})
     yield "## Environments"
     yield "`--env` selects [the environment](../start/choose.md#environments)."
     yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})

@@ -227,7 +227,7 @@ def run(
     no_bundle: Annotated[
         bool, Option("--no-bundle", help="With --env exact, neither pack a failure's programs nor replay packed ones.")
     ] = False,
-    # This option is internal. A search passes it to its trials, because it maps their merged coverage to the source.
+    one_of_many: Annotated[bool, Option("--one-of-many", help="", hidden=True)] = False,  # It has no effect.
     allow_code: AllowBundle = False,
     verbose: Verbose = False,
     json: Json = False,

@@ -203,7 +203,9 @@ def test_options_and_versions_that_a_file_cannot_have_are_refused() -> None:
         by_name(str(DUMMY), "1.0", {})
     with pytest.raises(ValueError, match="does not accept options"):
         by_name(str(DUMMY), None, {"a": 1})
-    with pytest.raises(ValueError, match=r"no system 'tanker'; there are: etcd, .*, or FILE.toml or FILE.py:NAME"):
+    with pytest.raises(
+        ValueError, match=r"no system 'tanker'; there are: builtin, etcd, .*, or FILE.toml or FILE.py:NAME"
+    ):
         by_name("tanker", None, {})
 
 

@@ -53,6 +53,7 @@ def test_a_seed_of_run_has_the_plan_that_it_had_in_release_0_5():
     for fault in plan:
         del fault["purpose"]
         fault["settings"].pop("restart_share", None)
+        assert not fault["settings"].pop("script", None)
     assert {"storm", "disk-full"} <= {fault["kind"] for fault in plan}
     assert hashlib.sha256(json.dumps(plan).encode()).hexdigest()[:16] == "68d3cfadf20ffbc1"
 

@@ -50,6 +50,7 @@ class Bench:
 
     nodes = (1, 2, 3)
     answers_at_once = False
+    stacks_recorded = 0
 
     def __init__(self, *, stops_load=True, **workload):
         self.values, self.requests, self.phases, self.overdue, self.tracked = {}, [], [], {}, []
@@ -93,6 +94,9 @@ class Bench:
         self.digests += digest
         applied, content = self.state(node)
         return (NodeStatus(node=node, group="g", role=UP, last_applied=applied, digest=content if digest else None),)
+
+    def record_stacks(self):
+        self.stacks_recorded += 1
 
     def overdue_nodes(self):
         return self.overdue
@@ -232,7 +236,7 @@ async def test_a_key_or_node_that_refuses_ends_the_run(behavior, reason):
         assert TIMEOUT <= await seconds_of(bench.live.check()) < 2 * TIMEOUT
         (found,) = bench.collected.unfinished
         assert found.startswith(f"after the fault 'last', {reason}") and bench.outage() == found
-        assert bench.collected.enough.is_set()
+        assert bench.collected.enough.is_set() and bench.stacks_recorded == 1
 
 
 @in_virtual_time

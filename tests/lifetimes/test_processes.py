@@ -28,4 +28,4 @@ def test_a_process_is_watched_and_signalled_without_os_pidfd_open(monkeypatch):
 def test_no_other_module_depends_on_the_optional_functions():
     sources = [(path.name, path.read_text()) for path in Path(seatrial.__file__).parent.rglob("*.py")]
     users = [name for name, text in sources if "os.pidfd_open(" in text or "signal.pidfd_send_signal(" in text]
-    assert users == ["process_lifetime.py"]
+    assert users == ["processes.py"]
