@@ -62,15 +62,15 @@ fuzz: $(STAMP)   ## damaged inputs against the Kafka listener, the Raft listener
 	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
 	$(BIN)/python tests/checkers/damaged_histories.py
 
-nightly: lint    ## every test, all known bugs, and long simulator searches; resumes after a failure
-	scripts/nightly.sh
+nightly: $(STAMP) ## every test, all known bugs, and long simulator searches, in shards; SHARDS selects some
+	scripts/nightly.sh $(SHARDS)
 
 mutation: $(STAMP) ## plant one-line bugs in the code that decides verdicts; the quick tests must detect 90 % of them
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements.lock -e '.[dev,mutation]'
 	$(BIN)/python scripts/mutation.py $(ARGS)
 
 bench: $(STAMP)  ## all benchmarks but those of whole searches, which take hours
-	for b in $(filter-out %/bugs.py %/first_findings.py %/learning.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
+	for b in $(filter-out %/bugs.py %/first_findings.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
 
 bench-kafka: $(STAMP) ## our server and Apache Kafka side by side (needs java, and mvn the first time; over an hour)
 	$(BIN)/python benchmarks/kafka/run.py

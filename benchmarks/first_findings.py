@@ -1,6 +1,7 @@
 """Measures the CPU time until the default `seatrial search` reports its first finding.
 
     python benchmarks/first_findings.py results mistakes/*.toml --cpu 300 --seeds 3 --jobs 2
+    python benchmarks/first_findings.py results examples/raft/raftkv.toml --option mistake=long-lease --seeds 10
 
 Each search is interrupted at that finding, or after the trial that exceeds the limit. The same command resumes an
 interrupted benchmark. To measure a first attempt, run it once on systems whose bugs you have not seen.
@@ -15,6 +16,7 @@ import shutil
 import statistics
 import subprocess
 import sys
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -33,6 +35,7 @@ class Search:
     seed: int
     directory: Path
     cpu_s: float
+    options: Sequence[str]
 
     def result(self) -> dict[str, Any]:
         """Return the content of search.json when the search was interrupted."""
@@ -45,6 +48,7 @@ class Search:
         shutil.rmtree(self.directory, ignore_errors=True)
         command = [sys.executable, "-m", "seatrial", "search", "--system", self.system, "--seed", str(self.seed)]
         command += ["--budget", f"{WALL_PER_CPU * self.cpu_s:.0f}s", "--out", str(self.directory)]
+        command += [f"--option={option}" for option in self.options]
         with self.directory.with_suffix(".log").open("w") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log)
         try:
@@ -78,6 +82,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("results", type=Path)
     parser.add_argument("systems", nargs="+", help="names or system files")
+    parser.add_argument("--option", action="append", default=[], metavar="NAME=VALUE", help="an option of each system")
     parser.add_argument("--cpu", type=float, default=300, help="seconds for each search")
     parser.add_argument("--seeds", type=int, default=1)
     parser.add_argument("--jobs", type=int, default=1)
@@ -87,9 +92,12 @@ def main() -> None:
     with ThreadPoolExecutor(arguments.jobs) as pool:
         futures = {}
         for system in arguments.systems:
-            name = "-".join(Path(system).with_suffix("").parts[-2:]).replace(".", "-")
+            name = "-".join([*Path(system).with_suffix("").parts[-2:], *arguments.option]).replace(".", "-")
             seeds = range(1, arguments.seeds * SEEDS_APART, SEEDS_APART)
-            searches = [Search(system, seed, arguments.results / f"{name}-{seed}", arguments.cpu) for seed in seeds]
+            searches = [
+                Search(system, seed, arguments.results / f"{name}-{seed}", arguments.cpu, arguments.option)
+                for seed in seeds
+            ]
             futures[name] = [pool.submit(search.result) for search in searches]
         for name, some in futures.items():
             results = [future.result() for future in some]

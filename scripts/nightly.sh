@@ -1,39 +1,84 @@
 #!/usr/bin/env bash
-# Runs every test and the long searches. What has passed is recorded in .venv/nightly, so the next call continues after
-# an interruption or a failure. The record is removed once everything has passed; remove it yourself to start again.
-set -uo pipefail
+# Runs every test and the long searches, in shards that are independent of each other and may run on different machines.
+#
+#   scripts/nightly.sh [SHARD...]   run these shards, or all
+#   scripts/nightly.sh --list       print each shard, and whether it has passed on this commit
+#
+# .venv/nightly/COMMIT records the shards and the tests that have passed, and a later call omits them.
+# Nothing is recorded while the checkout has uncommitted changes.
+set -euo pipefail
 cd "$(dirname "$0")/.."
-record=.venv/nightly
-mkdir -p "$record"
-touch "$record/steps"
-failed=()
+limit=30m
+regular_shards=12
+long_shards=24
+shards=(lint docs lowest-versions scenarios-sim scenarios-real sim-core sim-full sim-mutants arm64)
+mapfile -t -O ${#shards[@]} shards < <(seq -f regular-%g $regular_shards; seq -f long-%g $long_shards)
 
-step() {
-  grep -qxF -- "$*" "$record/steps" && return
-  echo "== $*"
-  if "$@"; then echo "$*" >>"$record/steps"; else failed+=("$*"); fi
+commit=$(git rev-parse --short=12 HEAD)
+record=.venv/nightly/$commit
+if [ -n "$(git status --porcelain)" ]; then
+  commit="$commit with changes"
+  record=$(mktemp -d)
+  trap 'rm -rf "$record"' EXIT
+fi
+mkdir -p "$record"
+
+# pytest and the shards' other commands end their nodes on SIGINT.
+limited() { timeout --verbose --foreground --signal INT --kill-after 1m $limit "$@"; }
+
+# Downloads and builds do not count toward a shard's limit.
+fetch() {
+  [ -e "$record/fetched" ] && return
+  scripts/fetch-kafka-clients.sh || return
+  scripts/fetch-systems.sh galera hashicorp-raft mongodb nats openraft 'openraft --system-version 0.9.24' postgres \
+    rabbitmq zookeeper
+  touch "$record/fetched"
 }
 
 # Status 5 means that no test was left to run.
-tests() { .venv/bin/pytest -q --dist worksteal --resume="$record/tests" "$@" || [ $? = 5 ]; }
+tests() {
+  fetch || return
+  limited .venv/bin/pytest -q --dist worksteal --durations 10 --resume="$record/tests" "$@" || [ $? = 5 ]
+}
+
+run() {
+  case $1 in
+    lint | docs | lowest-versions | scenarios-sim) limited make "$1" ;;
+    scenarios-real) limited .venv/bin/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local ;;
+    sim-core) limited .venv/bin/seatrial sim --level core --seeds 20000 --coverage ;;
+    sim-full) limited .venv/bin/seatrial sim --seeds 2000 --coverage ;;
+    sim-mutants) limited .venv/bin/seatrial sim --mutant all ;;
+    arm64) limited scripts/test-arm64.sh ;;
+    regular-*) tests -n 4 -m 'not nightly' --shard "${1#*-}/$regular_shards" ;;
+    long-*) tests -n 2 -m nightly --shard "${1#*-}/$long_shards" ;;
+  esac
+}
+
+state_of() { cat "$record/$1.passed" 2>/dev/null || echo "$1 has not passed on $commit"; }
+
+if [ "${1:-}" = --list ]; then
+  for shard in "${shards[@]}"; do state_of "$shard"; done
+  exit
+fi
+[ $# != 0 ] || set -- "${shards[@]}"
+for shard; do
+  if ! printf '%s\n' "${shards[@]}" | grep -xF -- "$shard" >/dev/null; then
+    echo "there is no shard $shard; choose from ${shards[*]}" >&2
+    exit 64
+  fi
+done
 
 trap 'exit 130' INT
-step scripts/fetch-kafka-clients.sh
-step scripts/fetch-systems.sh galera hashicorp-raft mongodb nats openraft 'openraft --system-version 0.9.24' postgres \
-  rabbitmq zookeeper
-step tests -n 4 -m 'not nightly'
-step tests -n 2 -m nightly
-step make scenarios-sim
-step .venv/bin/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local
-step make docs
-step make lowest-versions
-step .venv/bin/seatrial sim --level core --seeds 20000 --coverage
-step .venv/bin/seatrial sim --seeds 2000 --coverage
-step .venv/bin/seatrial sim --mutant all
-step scripts/test-arm64.sh
-
-if [ ${#failed[@]} != 0 ]; then
-  printf 'failed: %s\n' "${failed[@]}" >&2
-  exit 1
-fi
-rm -r "$record"
+status=0
+for shard; do
+  [ -e "$record/$shard.passed" ] && continue
+  echo "== $shard"
+  began=$SECONDS
+  if run "$shard"; then
+    echo "$shard passed on $commit in $((SECONDS - began)) s" >"$record/$shard.passed"
+  else
+    status=1
+  fi
+done
+for shard; do state_of "$shard"; done
+exit $status

@@ -11,6 +11,8 @@ import os
 import random
 import signal
 import subprocess
+import zlib
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -70,7 +72,25 @@ def pytest_addoption(parser):
         help="run the tests that `make test` omits, and those that it skipped and recorded in FILE",
     )
     parser.addoption("--resume", type=Path, metavar="FILE", help="omit the tests in FILE, and add each that passes")
+    parser.addoption("--shard", type=_shard, metavar="K/N", help="keep the Kth of N disjoint parts of the tests")
     parser.addoption("--sample", type=int, metavar="N", help="keep one in N of the `sampled` tests, or of a flake hunt")
+
+
+def _shard(text):
+    number, count = map(int, text.split("/"))
+    if not 1 <= number <= count:
+        raise ValueError(text)
+    return number, count
+
+
+def _of_shard(items, number, count):
+    """Deal the cases of each test to the shards in turn. Its name decides where it starts, so other tests do not."""
+    dealt = Counter()
+    for item in items:
+        test = item.nodeid.partition("[")[0]
+        dealt[test] += 1
+        if (zlib.crc32(test.encode()) + dealt[test]) % count == number - 1:
+            yield item
 
 
 def _is_in(item, ids):
@@ -106,6 +126,8 @@ def pytest_collection_modifyitems(config, items):
         if item.get_closest_marker("sampled"):
             item.add_marker("full")
     kept = list(items)
+    if shard := config.getoption("shard"):
+        kept = list(_of_shard(kept, *shard))
     if record := config.getoption("remainder"):
         skipped = set(record.read_text().splitlines()) if record.exists() else set()
         kept = [

@@ -50,6 +50,19 @@ def test_the_remainder_has_the_tests_that_were_omitted_or_skipped(tmp_path):
     assert passed("--resume=passed") == {"test_long"}
 
 
+def test_each_test_is_in_one_shard(tmp_path):
+    shutil.copy(CONFTEST, tmp_path)
+    (tmp_path / "test_suite.py").write_text(SAMPLED)
+
+    def tests_of(shard):
+        command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "--shard", shard]
+        output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+        return {line for line in output.splitlines() if line.startswith("test_suite.py::")}
+
+    first, second = tests_of("1/2"), tests_of("2/2")
+    assert (sorted([len(first), len(second)]), len(first | second)) == ([100, 101], 201)
+
+
 def test_the_sample_changes_with_each_commit_and_its_seed_repeats_it(tmp_path, monkeypatch):
     if shutil.which("git") is None:
         pytest.skip("git is not installed")

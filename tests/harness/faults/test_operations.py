@@ -216,11 +216,8 @@ def test_the_operations_take_effect_on_etcd():
             marker = cluster.data_directory(1) / "marker"
             marker.touch()
             for kind in ("maintenance", "invalid-requests", "transfer-leadership", "replace-node"):
-                for _ in range(5):  # An operation can time out on an overloaded host.
-                    async with injected(build_fault(kind, {}), cluster, (1,), Rng(1)) as injection:
-                        await asyncio.sleep(0.3)
-                    if injection.bit:
-                        break
+                async with injected(build_fault(kind, {}), cluster, (1,), Rng(1)) as injection:
+                    await asyncio.sleep(0.3)
                 assert injection.bit, injection
                 await cluster.wait_for_consensus(30)
             assert not marker.exists() and not cluster.crashes()

@@ -3,8 +3,6 @@
 import json
 import shutil
 import subprocess
-import sys
-import time
 from collections import Counter
 from pathlib import Path
 
@@ -106,25 +104,6 @@ def test_an_absence_a_tail_and_a_stall_end_when_they_have_been_observed(raft, re
 @pytest.mark.full
 def test_the_first_trial_of_a_default_search_finds_one_of_all_mistakes(raft, result_of):
     assert result_of("search", *raft(",".join(MISTAKES)), "--repeat", 1)["findings"]
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_default_search_finds_each_mistake(raft, tmp_path, mistake):
-    """The search is interrupted at its first finding, because shrinking and further trials take many times as long."""
-    words = ["search", *raft(mistake), "--repeat", 24, "--out", tmp_path / "out"]
-    summary = tmp_path / "out" / "search.json"
-
-    def findings():
-        return json.loads(summary.read_text())["findings"] if summary.exists() else []
-
-    with subprocess.Popen([sys.executable, "-m", "seatrial", *map(str, words)]) as search:
-        try:
-            while search.poll() is None and not findings():
-                time.sleep(0.5)
-        finally:
-            search.terminate()
-    assert findings()
 
 
 @pytest.mark.nightly

@@ -119,6 +119,7 @@ def faults(*spans):
     ],
 )
 def test_documented_behavior_stays_excused_beside_an_unrelated_fault(name, spans, is_documented, tmp_path):
+    pytest.importorskip("kazoo")  # Otherwise the driver would download it.
     evidence = replace(EVIDENCE, faults=list(faults(*spans)))
     result = Result.of(failed(anomaly(name, ops=(1, 3))), evidence.history)
     driver = by_name("zookeeper", None, {"forceSync": "no"})

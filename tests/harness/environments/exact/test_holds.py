@@ -96,6 +96,7 @@ for _ in range(6):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.usefixtures("engine")
 def test_holds_reach_the_late_sites_of_a_long_path():
     package = str(Path(control.__file__).parent)

@@ -52,6 +52,7 @@ def test_the_worst_verdict_counts_and_only_what_is_not_valid_is_kept(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "mine.py").write_text(BY_SEED)
