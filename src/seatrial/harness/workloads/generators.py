@@ -18,6 +18,8 @@ from seatrial.history import Json, OpType
 READ, WRITE = 0.4, 0.45  # The fractions of reads and writes. The remaining operations are compare-and-sets.
 SINGLE_WRITE_CHANCE = 0.7
 READ_AT_RISK_CHANCE = 0.5
+DELETION_CHANCE = 0.12  # The share of the requests that write a key for deletion, or delete one.
+KEYS_TO_DELETE = 4  # This many keys await their deletion, so that a fault can come between the write and the deletion.
 OUTAGE = 3  # consecutive failed operations that count as an outage
 # If this many writes in a row succeed while they alternate between nodes, the system does not have a single writer.
 STREAK = 16
@@ -47,6 +49,9 @@ class RegisterGenerator:
 
     Up to `single_writes` writes each get a key of their own, so that the loss of one write in a series can show.
 
+    With `deletes`, some further keys are written once and deleted later. No other key is deleted, because that could
+    hide the loss of its write.
+
     Each compare-and-set becomes a plain write if `has_cas` is false, or once a client has reported it as unsupported.
     """
 
@@ -59,6 +64,7 @@ class RegisterGenerator:
     sets_aside: bool = False
     has_cas: bool = True
     single_writes: int = 0
+    deletes: bool = False
 
     def __post_init__(self) -> None:
         self._writes = WRITE * (1 - self.reads) / (1 - READ)
@@ -72,6 +78,7 @@ class RegisterGenerator:
         self.has_several_writers = False  # whether several nodes have accepted writes at the same time
         self.writers: set[int | None] = set()  # the nodes that have accepted a write
         self._keys: dict[str, _Key] = {}
+        self._to_delete: deque[_Key] = deque()
         self._active = [self._new_key() for _ in range(self.active)]
 
     @property
@@ -110,6 +117,8 @@ class RegisterGenerator:
         if self.only_single_writes:
             self.only_single_writes -= 1
             return self.single_write(None)
+        if self.deletes and self.rng.chance(DELETION_CHANCE):
+            return self._write_or_delete()
         key = self._pick()
         draw = self.rng.random()
         if draw < self.reads:
@@ -118,6 +127,12 @@ class RegisterGenerator:
         if draw < self.reads + self._writes or key.latest is None or not self.has_cas:
             return Request(f="write", key=(self._single_key() or key).name, value=value)
         return Request(f="cas", key=key.name, value=[key.latest, value])
+
+    def _write_or_delete(self) -> Request:
+        if len(self._to_delete) >= KEYS_TO_DELETE:
+            return Request("delete", self._to_delete.popleft().name)
+        self._to_delete.append(self._new_key())
+        return Request("write", self._to_delete[-1].name, self.fresh_value())
 
     def single_write(self, node: int | None) -> Request:
         """Return a write through this node to a key of its own."""

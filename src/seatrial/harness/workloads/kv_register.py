@@ -21,6 +21,7 @@ from seatrial.checkers.weak_registers import LINEARIZABLE, register_checkers
 from seatrial.env import Rng
 from seatrial.harness.workloads.bad_answers import TolerantClient
 from seatrial.harness.workloads.base import AGREEMENT_S, Client, Completion, Endpoint, Generator, Request
+from seatrial.harness.workloads.deletion_probe import deletes_keys
 from seatrial.harness.workloads.described_client import DescribedClient
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
@@ -52,7 +53,8 @@ class KvWorkload:
     """A workload that reads and writes registers through a client class, the built-in HTTP API or etcd's.
 
     Attributes:
-        kind: A class with the methods `read` and `write`, and optionally `cas`. If None, the nodes' HTTP API is used.
+        kind: A class with the methods `read` and `write`, and optionally `cas` and `delete`. If None, the nodes' HTTP
+            API is used.
         threads: Whether the client class may have blocking methods.
         open_http: A function that opens the HTTP client for the built-in API. The client must behave like httpx's, with
             the same responses and exceptions.
@@ -65,6 +67,7 @@ class KvWorkload:
         single_writes: The most writes that get a key of their own.
         retry_pause_s: The wait before a write is sent again in its session.
         has_spares: Whether further clients send the requests that the others miss while they wait for responses.
+        deletes: Whether some keys are deleted. `setup` clears it unless a probe shows that deleting works.
     """
 
     kind: type[UserClient] | None = None
@@ -87,6 +90,7 @@ class KvWorkload:
     single_writes: int = 0
     retry_pause_s: float = 0.0
     has_spares: bool = False
+    deletes: bool = False
 
     def __post_init__(self) -> None:
         if self.kind is not None:
@@ -115,6 +119,14 @@ class KvWorkload:
             number = 1  # A client with an odd number has no session, and does not retry.
             new_client = partial(self._plain_client, usable, number, Rng(0))
             self.is_leader_only = await is_leader_only(usable, new_client, key=f"{self.prefix}first")
+        self.deletes = self.deletes and await self._can_delete(usable)
+
+    async def _can_delete(self, endpoints: Sequence[Endpoint]) -> bool:
+        has_method = self.kind is None or hasattr(self.kind, "delete")
+        if self.needs_quiet or not has_method:  # If reads may be stale, a missing key says nothing about a deletion.
+            return False
+        nodes = [None] * len(endpoints) if self.is_leader_only else self.addressed_nodes(endpoints)
+        return await deletes_keys(self._plain_client(endpoints, 1, Rng(0)), self.prefix, nodes)
 
     async def _prepare(self, endpoints: Sequence[Endpoint], timeout: float) -> None:
         if self.kind is not None:
@@ -137,6 +149,7 @@ class KvWorkload:
             reads=self.reads,
             sets_aside=True,
             single_writes=self.single_writes,
+            deletes=self.deletes,
         )
         self._generator.has_cas = self.kind is None or hasattr(self.kind, "cas")
         if self.consistency in SESSION_LEVELS and self._nodes:

@@ -55,6 +55,8 @@ class Prepared:
                 enable_probes(workloads, trial)
             if trial.load_shape == "bursts" and plan.episodes() and _has_digests(driver):
                 _sample_reads(workloads)
+            if trial.load_shape == "bursts" and not trial.runs_in.is_simulated:
+                _allow_deletions(workloads, trial, driver)
             options = options_of(trial, plan)
             if options != trial.options:
                 driver = systems.by_name(trial.system, trial.version, options)
@@ -124,6 +126,16 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     for workload in workloads:
         if isinstance(workload, KvWorkload):  # A seed of the simulator must keep its history.
             workload.has_spares = trial.clients is None and not trial.runs_in.is_simulated
+
+
+def _allow_deletions(workloads: tuple[Workload, ...], trial: Trial, driver: Driver) -> None:
+    """Let the registers be deleted, unless a further checker may not know that operation.
+
+    A system that rolls back reports a position that need not count deletions, so its digests could seem to differ.
+    """
+    for workload in workloads:
+        if isinstance(workload, KvWorkload):
+            workload.deletes = not (trial.checkers or driver.rolls_back)
 
 
 def _has_digests(driver: Driver) -> bool:
