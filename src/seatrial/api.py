@@ -13,6 +13,7 @@ from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.faults.base import Effect, Fault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.workloads.base import Request
+from seatrial.harness.workloads.operations import operation
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload
 
@@ -41,4 +42,5 @@ __all__ = [
     "Workload",
     "http_request",
     "linearizable",
+    "operation",
 ]

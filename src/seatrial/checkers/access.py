@@ -8,6 +8,9 @@ from seatrial.history import Json, Op
 
 Access = Literal["read", "write"]
 
+# The prefixes of the operations that a system declares. Their meaning is unknown, so they count as neither.
+DECLARED_READ: Final = "ask:"
+DECLARED_CHANGE: Final = "do:"
 _READS: Final = frozenset(
     {"read", "final-read", "stale-read", "read-offset", "get", "poll", "consume", "scan", "final-scan", "watch"}
     | {"tail", "drain", "dequeue"}
@@ -28,7 +31,7 @@ def access_of(request: Op) -> Access | None:
         return "read"
     if request.f in _WRITES:
         return "write"
-    if request.f in _NEITHER:
+    if request.f in _NEITHER or request.f.startswith((DECLARED_READ, DECLARED_CHANGE)):
         return None
     if request.f == "txn" and isinstance(request.value, list):
         return "read" if all(map(is_read_step, request.value)) else "write"

@@ -24,7 +24,7 @@ from operator import sub
 from typing import Final, NamedTuple
 
 from seatrial.assumptions import Check, given_by
-from seatrial.checkers.access import Access, access_of
+from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ, Access, access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
@@ -114,6 +114,8 @@ class Availability:
         if not any(service.acknowledged for service in services.values()):
             if self.gap_max_s is None and any(op.f == "run-command" for op in evidence.history):
                 return Verdict.skipped(self.name, "the commands of the test template outlasted the faults")
+            if self.gap_max_s is None and any(op.f.startswith(DECLARED_CHANGE) for op in evidence.history):
+                return Verdict.skipped(self.name, "declared operations do not show whether the system is available")
             return Findings(self.name).verdict({}, doubt="nothing to check: no operation was acknowledged")
         windows = connected_windows(evidence.faults, end_ns)
         gaps = {part: _longest(_all_gaps(service, evidence.faults, end_ns)) for part, service in parts.items()}
@@ -201,6 +203,8 @@ def _services(history: History, majorities: _Majorities, end_ns: int) -> dict[tu
             break
         request = op if op.type is OpType.INVOKE else invoked
         if request is None or request.f in _TAKE_NO_MAJORITY:
+            continue
+        if request.f.startswith((DECLARED_READ, DECLARED_CHANGE)):  # A healthy system may reject all of these.
             continue
         name = _service_of(request)
         for access in dict.fromkeys((None, access_of(request))):

@@ -13,8 +13,15 @@ from seatrial.checkers.base import Validity
 PROCESS_CRASHED: Final = "process-crashed"
 THREAD_DIED: Final = "thread-died"
 NO_RECOVERY: Final = "no-recovery"
+REQUEST_HANGS: Final = "request-hangs"
+MAJORITY_STALLS: Final = "majority-stalls"
+STOP_HANGS: Final = "stop-hangs"
 # Every problem fails a search. Every problem but these also makes a single run or a test INVALID.
-VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {NO_RECOVERY: Validity.UNKNOWN, THREAD_DIED: Validity.VALID}
+VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
+    NO_RECOVERY: Validity.UNKNOWN,
+    THREAD_DIED: Validity.VALID,
+    STOP_HANGS: Validity.VALID,
+}
 SPECIFIC_ERROR_WORDS_MIN: Final = 3  # "AssertionError" or "exit status" fits many bugs.
 
 
@@ -30,6 +37,9 @@ HARMS: Final = {
     PROCESS_CRASHED: Harm.CRASH,
     THREAD_DIED: Harm.CRASH,
     NO_RECOVERY: Harm.OUTAGE,
+    REQUEST_HANGS: Harm.OUTAGE,
+    MAJORITY_STALLS: Harm.OUTAGE,
+    STOP_HANGS: Harm.OUTAGE,
     "endless-loop": Harm.OUTAGE,
     "replica-stuck": Harm.OUTAGE,
     "replica-behind": Harm.OUTAGE,

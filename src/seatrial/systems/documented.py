@@ -5,7 +5,7 @@ from collections.abc import Collection
 # The anomalies that an acknowledged write causes if it is lost later. A crash or an invented value is never one.
 LOSSES = frozenset(
     {"lost", "lost-write", "lost-transaction", "nonlinearizable", "incompatible-order"}
-    | {"inconsistent-offsets", "committed-read-gone", "committed-offset-went-back"}
+    | {"inconsistent-offsets", "committed-read-gone", "committed-offset-went-back", "answer-changed"}
 )
 POWER = frozenset({"power-failure", "ext4-power-failure"})  # These lose the writes that were not synced.
 # A server also exits by itself when it cannot write.

@@ -18,6 +18,7 @@ from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
+from seatrial.systems.nats_operations import PREFIX, StreamOperations
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
 NO_MESSAGE = 10037  # JetStream's error code for a subject without a message
@@ -82,7 +83,7 @@ class Nats(Driver):
     client_ports = ("client", "monitor")
     service = Service("client", {"NATS_URL": "nats://{primary}"})
     links = "per_destination"  # the servers discover each other, so each has a single address
-    clients = {"kv": Registers}
+    clients = {"kv": Registers, "operations": StreamOperations}
     failover_time = 8
     leaders_share_terms = False
     rolls_back = True  # A server may reset a stream and fetch it again.
@@ -127,6 +128,7 @@ class Nats(Driver):
         response = await monitored(node, "jsz", streams="true", raft="true")
         accounts = response.raise_for_status().json().get("account_details", ())
         streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
+        streams = [stream for stream in streams if not stream["name"].startswith(PREFIX)]
         if not streams:  # A server that has deleted its replica is as far behind as it can be.
             return Status(applied=0)
         stream = min(streams, key=lambda stream: (stream["name"] == "KV_registers", stream["name"]))

@@ -108,3 +108,20 @@ def test_a_search_of_one_node_has_no_follower():
 )
 def test_a_limit_on_outages_may_assume_a_majority(settings, name):
     assert Prepared.of(Trial(**settings)).majority_assumed_by() == name
+
+
+@pytest.mark.parametrize(
+    ("more", "is_drawn"),
+    [
+        ("", False),
+        ("majority_serves = true", True),
+        ('status = { url = "http://x", leader = "l", term = "t" }', False),
+        ('status = { url = "http://x", leader = "l", term = "t", commit_index = "c" }', True),
+        ('majority_serves = false\nstatus = { url = "http://x", leader = "l", term = "t", commit_index = "c" }', False),
+    ],
+)
+def test_a_search_waits_for_a_majority_only_if_it_may_have_to_serve(more, is_drawn, tmp_path):
+    (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{more}\n')
+    trial = Space.of({"system": str(file), "faults": ("kill",), "nodes": 3, "environment": "local", "seed": 1}).trial(1)
+    waits = [fault for fault in FaultPlan.from_data(trial.plan).faults if fault.load is Load.SERVED]
+    assert any(fault.duration_us > 30_000_000 and fault.until.patient for fault in waits) is is_drawn

@@ -61,7 +61,7 @@ def test_the_kinds_of_episode_follow_their_weights():
 
 def test_backlogs_outages_and_tails_span_orders_of_magnitude(trials):
     faults = [fault for episode in episodes_in(trials) for fault in episode.faults]
-    absences = [fault for fault in faults if fault.until and fault.until.writes]
+    absences = [fault for fault in faults if fault.purpose == "absence" and fault.until and fault.until.writes]
     backlogs = [fault.until.writes for fault in absences]
     outages_s = [fault.until.delay_us / 1e6 for fault in absences]
     tails = [fault.flood for fault in faults if fault.flood]

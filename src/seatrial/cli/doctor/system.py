@@ -51,9 +51,11 @@ from seatrial.harness.trial.runners.dispatch import run_in_environment
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.harness.trial.settings.sizing import with_operations
 from seatrial.harness.trial.settings.table import option_text
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
@@ -101,6 +103,8 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     trial = resolve({"seed": 1, **options, "faults": (), "duration_s": TRIAL_S, "bundle": False})
     report = Report(quiet=json)
     prepared = Prepared.of(trial)
+    if "workloads" not in options and (extended := with_operations(trial, prepared.driver)) != trial:
+        trial, prepared = extended, Prepared.of(extended)
     if trial.runs_in.has_engine:  # Its processes cannot be examined from outside.
         prepared = Prepared.of(replace(trial, environment=prepared.driver.required_environment or "local"))
     directory = Path(tempfile.mkdtemp(prefix="doctor-seatrial-"))
@@ -224,7 +228,10 @@ async def _examine(prepared: Prepared, directory: Path, report: Report, *, obser
             await cluster.unless_exited(_check_statuses(cluster, report))
             report.has_formed = True
             for workload in prepared.workloads:
-                problems += await cluster.unless_exited(_check_requests(cluster, workload, report))
+                if isinstance(workload, OperationsWorkload):
+                    problems += await cluster.unless_exited(_check_operations(cluster, workload, report))
+                else:
+                    problems += await cluster.unless_exited(_check_requests(cluster, workload, report))
         except COULD_NOT as error:
             problems.append(str(error))
         for finding in strongest([*sharing_findings(cluster), *port_findings(cluster), *file_findings(cluster)]):
@@ -357,6 +364,26 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
     if bypasses and cluster.driver.links == "per_link":
         report.add("note", 'an advertised address leads through a proxy only with links = "per_destination"')
     return [*problems, *bypasses]
+
+
+async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkload, report: Report) -> list[str]:
+    """Try each declared operation, and show its answer. Return those that did not end, or could not be read."""
+    await workload.setup(endpoints_of(cluster), timeout=REQUEST_TIMEOUT_S)
+    assert workload.watch is not None
+    problems = []
+    for f, outcome in workload.watch.outcomes.items():
+        operation = workload.requests.operations[f]
+        if outcome.type is OpType.OK:
+            report.add("tried", f"{operation.name}: {json_library.dumps(outcome.value):.100}")
+        elif outcome.is_refusal and outcome.type is OpType.FAIL and not operation.reads:
+            report.add(
+                "note", f"{operation.name} was rejected, which is right if it needs others first: {outcome.error}"
+            )
+        else:
+            problems.append(f"the operation {operation.name} failed on every node: {outcome.error}")
+    for ignored in workload.watch.ignored:
+        report.add("note", f"not compared: {ignored}")
+    return problems
 
 
 def _rank_as_example(sample: tuple[Op, Op]) -> tuple[bool, bool]:

@@ -211,8 +211,11 @@ class Cluster(NodeGroup):
         finally:
             await cancel_and_wait([following])
 
-    async def maintain(self, operation: str, node: int) -> None:
-        """Run one of the driver's maintenance operations on a node. Raises NoAnswer if it fails."""
+    async def maintain(self, operation: str, node: int, timeout: float | None = None) -> None:
+        """Run one of the driver's maintenance operations on a node. Raises NoAnswer if it fails.
+
+        `timeout` is the number of seconds for which the driver's HTTP requests wait, instead of the usual limit.
+        """
         raise CannotRunHere(simulation_lacks("maintenance"))
 
     async def operate(self, operation: str, *nodes: int) -> None:

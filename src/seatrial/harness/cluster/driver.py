@@ -181,6 +181,9 @@ class Driver:
     failover_time: float | None = None
     # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
+    # True if the other nodes accept writes while one node is down, and False if they need not. With None, that is
+    # required only of a system that reports terms and a commit index, and has done without the same node before.
+    majority_serves: bool | None = None
     # True if each node of a new cluster should start only when the one before it is ready and knows a leader.
     starts_in_order: bool = False
     first_election_time: float | None = None  # the seconds that they then wait for node 1 to lead alone; None means 10

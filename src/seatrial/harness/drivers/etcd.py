@@ -26,6 +26,7 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.package_managers import pip_command
+from seatrial.harness.workloads.etcd.operations import EtcdOperations
 from seatrial.inputs.suggestions import unknown_name_message
 
 CURRENT = "3.7.5"
@@ -68,6 +69,7 @@ class EtcdDriver(Driver):
     leaders_share_terms = False
     default_workloads = ("kv", "set", "kv-txn")
     search_workloads = ("watch",)
+    clients: Mapping[str, type] = {"operations": EtcdOperations}
     maintenance = ("defragment", "compact")
     tunables: Mapping[str, Sequence[object]] = {"snapshot_count": (None, 20, 500), "pre_vote": (None, None, False)}
     log_events: Mapping[str, str] = {

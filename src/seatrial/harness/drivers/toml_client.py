@@ -94,7 +94,7 @@ def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
         yield "read and write serve only the workloads kv and set; omit workloads"
     yield from _request_errors("read", table.read, KEY_PLACEHOLDERS)
     yield from _request_errors("write", table.write, (*KEY_PLACEHOLDERS, *VALUE_PLACEHOLDERS))
-    yield from _unknown_placeholders("value", table.value, KEY_PLACEHOLDERS)
+    yield from unknown_placeholders("value", table.value, KEY_PLACEHOLDERS)
     for key in ("acknowledged", "missing", "refused"):
         try:
             re.compile(getattr(table, key))
@@ -118,7 +118,7 @@ def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ..
     except TypeError:
         yield f"{name}: json has a date or a time, which JSON lacks; put it in quotes"
         return
-    yield from _unknown_placeholders(name, text, known)
+    yield from unknown_placeholders(name, text, known)
     used = set(_WORD_IN_BRACES.findall(text))
     if used.isdisjoint(KEY_PLACEHOLDERS):
         yield f"{name} does not use {{key}}"
@@ -126,7 +126,7 @@ def _request_errors(name: str, request: HttpRequest | None, known: tuple[str, ..
         yield "write does not use {value} or {number}"
 
 
-def _unknown_placeholders(name: str, text: str, known: tuple[str, ...]) -> Iterator[str]:
+def unknown_placeholders(name: str, text: str, known: tuple[str, ...]) -> Iterator[str]:
     """Yield a message for each {word} in the text of the setting `name` that is not among the `known` placeholders."""
     for word in dict.fromkeys(_WORD_IN_BRACES.findall(text)):
         if word not in known:

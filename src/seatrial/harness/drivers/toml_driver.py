@@ -24,6 +24,7 @@ node_count = 6                          # only if the system needs exactly this 
 serves = "leader"                       # followers refuse requests; or "all"; by default, a run observes which
 survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
 leaders_share_terms = false             # a term has at most one leader, as in Raft; true for Paxos or openraft
+majority_serves = true                  # writes succeed while any one node is down; by default, a search observes it
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
 [ports]
@@ -77,11 +78,11 @@ command = ["./client", "{http_address}"]    # a program; or python = "client.py:
 port = "http"
 variables = { STORE_URL = "http://{primary}" }    # {primary} follows the leader, and {nodes} lists all nodes
 
-[maintenance]                           # for the fault `maintenance` and explore: a URL to POST to, or a command
-snapshot = "http://{http_address}/snapshot"
-
-[operations]                            # likewise; filled in for the leader, and {other_...} for the other node
-transfer_leadership = "http://{http_address}/transfer?to={other_node}"
+[operations]                            # a table is a request of the workload `operations`, as under [client]
+create = { method = "PUT", path = "/tables/{key}" }       # optional: json or body, and expires = true
+describe = { path = "/tables/{key}", ignore = ["age"] }   # a GET, or reads = true, changes nothing
+snapshot = "http://{http_address}/snapshot"   # a URL to POST to, or a command: for the fault `maintenance`
+transfer_leadership = "http://{http_address}/transfer?to={other_node}"    # at the leader; {other_...} is the other node
 remove_member = ["mystore-cli", "remove", "{other_node}"]     # also add_member and send_invalid_requests
 
 [tunables]                              # placeholders whose value the seed or --option picks; the default is first
@@ -122,8 +123,9 @@ from seatrial.harness.cluster.driver import Container, Driver, NoAnswer, NotRead
 from seatrial.harness.cluster.driver_calls import fetch, request
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.toml_client import clients_of
+from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_placeholders import Placeholders, fill, problems_in
-from seatrial.harness.drivers.toml_schema import IMAGE_KEYS, Operations, Peers, StatusQuery, load
+from seatrial.harness.drivers.toml_schema import DRIVER_METHODS, IMAGE_KEYS, Peers, StatusQuery, load
 from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.containers.container import join_command
 from seatrial.harness.environments.containers.images import source_of
@@ -150,10 +152,14 @@ class TomlDriver(Driver):
         per_link = self.links == "per_link"
         options, lists = defaults | self.options, self._system.lists
         self._words = Placeholders(self._here, options, self._system.peers, lists, per_link=per_link)
+        status = self._system.status or StatusQuery()
+        self.status_has_log = bool(status.term and status.commit_index)
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
         self._reader = StatusReader(self._system.status or StatusQuery())
         self._joined: set[int] = set()
         self.clients = clients_of(self._system, self._here, problems)
+        if sender := operations_client(self._system, next(iter(self.clients.values()), None), problems):
+            self.clients = {**self.clients, "operations": sender}
         # A companion can also use the ports of the other services, which are not known here.
         if not is_companion and (unknown := list(dict.fromkeys(self._unknown_placeholders()))):
             problems += [*unknown[:-1], f"{unknown[-1]} ({PLACEHOLDERS_PAGE})"]
@@ -201,7 +207,9 @@ class TomlDriver(Driver):
         if self._may_need_peers_to_elect():  # Then the wait for the first node's election may be in vain.
             self.first_election_time = self.failover_time or ELECTION_S
         self.status_is_atomic = system.status is not None and system.status.atomic
-        self.maintenance = tuple(system.maintenance)
+        self.maintenance = tuple(
+            name for name in system.actions if name in system.maintenance or name not in DRIVER_METHODS
+        )
         self.sharded = system.status is not None and (system.status.shards is not None or bool(system.status.shard))
         self.companions = {
             name: structs.replace(one, system=str(file.parent / one.system)) if file_of(str(one.system)) else one
@@ -250,7 +258,7 @@ class TomlDriver(Driver):
         texts += [*system.form_command, status.url, *status.command, *((health.url, *health.command) if health else ())]
         texts += [*system.environment.values(), *self._files.values(), *system.endpoints.values()]
         yield from problems_in(map(str, texts), words, later)
-        for action in (*system.maintenance.values(), *structs.astuple(system.operations)):
+        for action in system.actions.values():
             both = words | {f"other_{name}": value for name, value in words.items()}
             yield from problems_in([action] if isinstance(action, str) else action, both, later)
 
@@ -261,9 +269,9 @@ class TomlDriver(Driver):
             "form": system.join_command or system.form_command,
             "after_start": system.after_start_command,
         }
-        if method in Operations.__struct_fields__ or method in given:
-            return bool((structs.asdict(system.operations) | given)[method])
-        return super().implements(method)
+        if method in DRIVER_METHODS:
+            return method in system.operations
+        return bool(given[method]) if method in given else super().implements(method)
 
     def packages(self) -> Mapping[str, Any]:
         return self._system.packages
@@ -361,19 +369,19 @@ class TomlDriver(Driver):
         self._joined.clear()
 
     async def maintain(self, operation: str, node: Node) -> None:
-        await self._perform(self._system.maintenance[operation], node)
+        await self._perform(self._system.actions[operation], node)
 
     async def send_invalid_requests(self, node: Node) -> None:
-        await self._perform(self._system.operations.send_invalid_requests, node)
+        await self._perform(self._system.actions["send_invalid_requests"], node)
 
     async def transfer_leadership(self, leader: Node, successor: Node) -> None:
-        await self._perform(self._system.operations.transfer_leadership, leader, successor)
+        await self._perform(self._system.actions["transfer_leadership"], leader, successor)
 
     async def remove_member(self, node: Node, leader: Node) -> None:
-        await self._perform(self._system.operations.remove_member, leader, node)
+        await self._perform(self._system.actions["remove_member"], leader, node)
 
     async def add_member(self, node: Node, leader: Node) -> None:
-        await self._perform(self._system.operations.add_member, leader, node)
+        await self._perform(self._system.actions["add_member"], leader, node)
 
     async def _perform(self, action: str | Sequence[str], node: Node, other: Node | None = None) -> str:
         """POST to a URL or run a command, and return the output."""

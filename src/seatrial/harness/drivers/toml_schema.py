@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin
 import msgspec
 from msgspec import Meta
 
-from seatrial.harness.cluster.driver import TOTAL_CRASHES, Companion, Failpoints
+from seatrial.harness.cluster.driver import OPERATIONS, TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.drivers.packages.installer import Packages
 from seatrial.inputs.durations import seconds
@@ -20,6 +20,7 @@ from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import nearest, unknown_name_message
 
 IMAGE_KEYS: Final = ("entrypoint", "user", "data", "working_dir", "stop_signal")  # fields of `Container`
+DRIVER_METHODS: Final = tuple(method for methods in OPERATIONS.values() for method in methods)
 
 # The description of a type completes the sentence "KEY must be ...".
 Text = Annotated[str, Meta(description="text in quotes")]
@@ -103,11 +104,19 @@ class ServiceTable(Table, frozen=True):
     protocol: Annotated[Literal["", "postgres", "mysql", "redis"], Meta(description="postgres, mysql or redis")] = ""
 
 
-class Operations(Table, frozen=True):
-    transfer_leadership: Action = ""
-    remove_member: Action = ""
-    add_member: Action = ""
-    send_invalid_requests: Action = ""
+class OperationTable(Table, frozen=True):
+    path: Annotated[str, Meta(pattern=r"^(/[!-~]*)?$", description='a path without spaces, such as "/t/{key}"')] = ""
+    method: Annotated[str, Meta(pattern=r"^[A-Za-z]*$", description='an HTTP method, such as "PUT"')] = ""
+    json: Any = None
+    body: Annotated[str | None, Meta(description="text in quotes")] = None
+    reads: Annotated[bool | None, Meta(description="true or false")] = None
+    ignore: Names = ()
+    expires: Flag = False
+
+
+OperationEntry = Annotated[
+    Name | Command | OperationTable, Meta(description="a URL in quotes, a command as a list of strings, or a table")
+]
 
 
 class SystemFile(Table, frozen=True):
@@ -150,6 +159,7 @@ class SystemFile(Table, frozen=True):
     sessions_span_nodes: Flag = False
     rolls_back: Flag = False
     leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
+    majority_serves: Annotated[bool | None, Meta(description="true or false")] = None
     allows_downgrade: Flag = False
     connects_to_itself: Flag = False
     restart_needs_all_nodes: Flag = False
@@ -166,8 +176,8 @@ class SystemFile(Table, frozen=True):
     endpoints: dict[str, Annotated[str | bool, Meta(description="text in quotes")]] = {}
     client: ClientTable | None = None
     service: ServiceTable | None = None
-    maintenance: dict[str, Action] = {}
-    operations: Operations = Operations()
+    maintenance: dict[str, Action] = {}  # the earlier place of the URLs and commands in `operations`
+    operations: dict[str, OperationEntry] = {}
     companions: dict[str, Companion] = {}
     tunables: dict[str, Any] = {}
     explore_options: dict[str, Any] = {}
@@ -175,6 +185,12 @@ class SystemFile(Table, frozen=True):
     excused_assertions: dict[str, Names] = {}
     documented: dict[str, Name] = {}
     failpoints: Failpoints | None = None
+
+    @property
+    def actions(self) -> dict[str, str | tuple[str, ...]]:
+        """The operations that faults perform: the driver's methods, and those of the fault `maintenance`."""
+        entries = self.operations.items()
+        return self.maintenance | {name: entry for name, entry in entries if not isinstance(entry, OperationTable)}
 
 
 def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
@@ -215,6 +231,7 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
             problems.append(where.replace("] ", "]: ") + unknown_name_message("key", key, kinds))
             continue
         inner = get_args(kinds[key])[0] if isinstance(kinds[key], UnionType) else kinds[key]  # without None
+        inner = OperationTable if inner is OperationEntry and isinstance(value, dict) else inner
         expected = next((one.description for one in reversed(get_args(inner)) if isinstance(one, Meta)), None)
         is_table = isinstance(value, dict) and (_is_struct(inner) or get_origin(inner) is dict)
         part = _valid_part(value, inner, f"{path}.{key}".lstrip("."), problems) if is_table else value
@@ -273,6 +290,11 @@ def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer
         tells_leader = system.status.leader or system.status.role
         if not (tells_leader or system.leaderless):
             yield "[status] needs leader or role"
+    for name, entry in system.operations.items():
+        if name in DRIVER_METHODS:
+            yield from [f"[operations] {name} must be a URL or a command"] if isinstance(entry, OperationTable) else ()
+        elif not isinstance(entry, OperationTable) and (meant := nearest(name, DRIVER_METHODS)):
+            yield f"[operations]: did you mean {meant!r}? If not, give {name!r} a less similar name"
     for key, value in system.endpoints.items():
         if isinstance(value, bool) != (key == "sessions"):
             expected = "true or false" if key == "sessions" else "text in quotes"

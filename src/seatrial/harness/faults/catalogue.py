@@ -16,6 +16,7 @@ from seatrial.harness.faults.episodes import Composer, Episode, Scope, name_of
 from seatrial.harness.faults.generators.absences import draw_absence
 from seatrial.harness.faults.generators.chains import draw_chain
 from seatrial.harness.faults.generators.contention import draw_contention
+from seatrial.harness.faults.generators.minorities import draw_minority
 from seatrial.harness.faults.generators.mixed import draw_mixed
 from seatrial.harness.faults.generators.obligations import PURPOSE as OBLIGATION
 from seatrial.harness.faults.generators.obligations import draw_obligation, obligations_of
@@ -54,6 +55,7 @@ GENERATORS: Final = (
     Generator("chain", draw_chain, run=0, search=6),
     MIXED,
     Generator(OBLIGATION, draw_obligation, run=0, search=2),
+    Generator("minority", draw_minority, run=0, search=1),
     Generator("tail", draw_tail, run=0, search=2),
     Generator("absence", draw_absence, run=0, search=3),
 )

@@ -69,6 +69,8 @@ class Setting:
         has_engine: Whether the trial runs under the engine, which sees the nodes' messages and syncs.
         maintenance: The names of the system's maintenance operations.
         has_large_values: Whether each write has kilobytes, so that an episode can afford only few.
+        has_operations: Whether a workload sends the system's declared operations.
+        majority_wait_us: The time in which a majority must serve without a node, or 0 if that is not expected.
     """
 
     nodes: int
@@ -80,6 +82,8 @@ class Setting:
     has_engine: bool = False
     maintenance: Sequence[str] = ()
     has_large_values: bool = False
+    has_operations: bool = False
+    majority_wait_us: int = 30 * SECOND_US
 
     @property
     def failover_us(self) -> int:

@@ -11,6 +11,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import asynccontextmanager, suppress
 from typing import Any, ClassVar
 
+import httpx
+
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
@@ -29,6 +31,14 @@ MEMBERSHIP_S = 40.0
 ADDED_FIRST_S = 7.0
 RETRY_S = 0.2
 TRANSFER_S = 5.0
+UNANSWERED = "unanswered"  # In the evidence, this maps each operation that has timed out to its node.
+
+
+def has_timed_out(error: BaseException | None) -> bool:
+    """Return whether an error, or one of its causes, means that a request got no response in time."""
+    if error is None or isinstance(error, httpx.ConnectTimeout):
+        return False
+    return isinstance(error, TimeoutError | httpx.ReadTimeout) or has_timed_out(error.__cause__)
 
 
 @asynccontextmanager
@@ -90,7 +100,12 @@ class Maintenance(Fault):
 
         async def maintain() -> None:
             for node in nodes:
-                await cluster.maintain(operation := rng.choice(operations), node)
+                try:
+                    await cluster.maintain(operation := rng.choice(operations), node)
+                except (NoAnswer, asyncio.CancelledError) as error:
+                    if isinstance(error, asyncio.CancelledError) or has_timed_out(error):
+                        effect.details.setdefault(UNANSWERED, {})[operation] = node
+                    raise
                 effect.counted[operation] += 1
 
         async with _repeated(maintain, self.every_ms, effect):

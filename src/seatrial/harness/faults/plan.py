@@ -43,6 +43,7 @@ class Load(StrEnum):
     VOLLEYS = "volleys"  # Several of them send at the same moment, mostly to one key and node.
     OVERWRITING_VOLLEYS = "overwriting-volleys"  # Those use few keys, so that the garbage starts compactions.
     QUIET_RECOVERY = "quiet-recovery"  # They stop during the last fault, so that no new write repairs its target.
+    SERVED = "served"  # They send throughout, and the nodes that are up must acknowledge their writes.
     BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.
     BACKLOG_THEN_QUIET = "backlog-then-quiet"  # They also rest while its target catches up.
 

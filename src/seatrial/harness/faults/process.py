@@ -45,6 +45,10 @@ class Kill(Fault):
         """Return whether this exit report shows that the fault took effect."""
         return report.exit_status == -signal.SIGKILL
 
+    def evidence_of(self, ended: Sequence[ExitReport]) -> dict[str, Any]:
+        """Return further evidence on these exits."""
+        return {}
+
     async def come_back(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> list[ExitReport]:
         """Hook that runs before the stopped nodes are restarted.
 
@@ -67,6 +71,7 @@ class Kill(Fault):
             effect.details["processes_signalled"] = sum(report.processes for report in ended)
             if forced := sum(report.forced for report in ended):
                 effect.details["processes_killed_at_timeout"] = forced
+            effect.details |= self.evidence_of(ended)
             effect.bit = bool(ended) and all(self.proves(report) for report in ended)
 
 
@@ -122,6 +127,10 @@ class Terminate(Kill):
 
     def proves(self, report: ExitReport) -> bool:
         return True
+
+    def evidence_of(self, ended: Sequence[ExitReport]) -> dict[str, Any]:
+        was_killed = any(report.forced and report.exit_status == -signal.SIGKILL for report in ended)
+        return {"exceeded_grace_s": self.grace_ms / 1000} if was_killed else {}
 
 
 class Restart(Terminate):

@@ -309,7 +309,7 @@ class StormRunner:
         cue = occurrence.cue
         step = Step(
             on=CueKind.LOG if cue.kind is CueKind.RARE_LOG else cue.kind,
-            what=cue.what if cue.kind in (CueKind.LOG, CueKind.RARE_LOG, CueKind.RECOVERY) else "",
+            what=cue.what if cue.kind in (CueKind.LOG, CueKind.RARE_LOG, CueKind.RECOVERY, CueKind.OPERATION) else "",
             delay_ms=(self._loop.time() - occurrence.at) * 1000,
             kind=rule.kind,
             aim=self._role_of(nodes, cue) if rule.aim in (Aim.ONE, Aim.OTHER, Aim.PREVIOUS) else rule.aim,

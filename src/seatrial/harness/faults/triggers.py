@@ -51,6 +51,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         hold_us: The time for which that thread stays held after the fault has begun.
         leader_change: Whether the event is the election of a leader.
         writes: The number of acknowledged writes to wait for. The wait ends if none succeeds for three failover times.
+        patient: Whether the wait for `writes` continues however long none succeeds.
         files: A glob pattern, relative to the data directory. It selects the files of the system call, or the log files
             to read instead of the node's output.
         nth: The number of the matching event, from 1. Log lines and system calls are counted for each node.
@@ -72,6 +73,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     site: str = ""
     hold_us: _Microseconds = 0
     writes: Annotated[int, msgspec.Meta(ge=0)] = 0
+    patient: bool = False
 
     def __post_init__(self) -> None:
         if sum(map(bool, (self.log, self.syscall, self.site, self.leader_change, self.writes))) != 1:
@@ -79,6 +81,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise ValueError(f"a trigger needs exactly one of the keys {keys}")
         if self.writes and (self.files, self.on, self.nth) != ("", None, 1):
             raise ValueError("the keys 'files', 'on' and 'nth' do not apply to writes")
+        if self.patient and not self.writes:
+            raise ValueError("the key 'patient' requires the key 'writes'")
         if self.site and not SITE.fullmatch(self.site):
             raise ValueError(f"site = {self.site!r}: give one of {', '.join(SITE_KINDS)}, or KIND:ID from a run")
         if self.site and (self.files or self.nth > 1):
@@ -132,7 +136,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     def untested_without(self) -> str:
         """Return what an episode has not tested if this event does not occur, or "" if the event is only a moment."""
-        if self.writes:
+        if self.writes and not self.patient:
             return "the whole backlog of some episodes, because too few writes succeeded while a node was away"
         if self.leader_change:
             return "the failover of some episodes, because no other leader was elected in time"
@@ -163,7 +167,7 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
     Raises ClusterError if the nodes cannot be watched.
     """
     if trigger.writes:
-        yield partial(_written, cluster, trigger.writes)
+        yield partial(_written, cluster, trigger.writes, is_patient=trigger.patient)
         return
     if reason := cluster.unsupported_reason(trigger.needs):
         raise CannotRunHere(reason)
@@ -187,7 +191,7 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
         yield partial(_held_call if trigger.syscall else _logged, polls)
 
 
-async def _written(cluster: Cluster, count: int) -> Event | None:
+async def _written(cluster: Cluster, count: int, *, is_patient: bool) -> Event | None:
     """Wait for this many acknowledged writes. Return None if the writes stall before that."""
     acknowledgements: asyncio.Queue[Cue] = asyncio.Queue()
     stall_s = max(STALL_S_MIN, STALL_FAILOVERS * (cluster.driver.failover_time or 0))
@@ -198,7 +202,7 @@ async def _written(cluster: Cluster, count: int) -> Event | None:
 
     with cluster.cues.listening(on_cue), suppress(TimeoutError):
         for _ in range(count):
-            async with asyncio.timeout(stall_s):
+            async with asyncio.timeout(None if is_patient else stall_s):
                 last = await acknowledgements.get()
         return Event(last.node or cluster.nodes[0], f"{plural(count, 'write')} had been acknowledged")
     return None

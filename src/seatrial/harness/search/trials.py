@@ -36,7 +36,13 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
-from seatrial.harness.trial.settings.sizing import SHORTEST_S, setting_of, takes_value_size, workloads_of
+from seatrial.harness.trial.settings.sizing import (
+    SHORTEST_S,
+    setting_of,
+    takes_value_size,
+    with_operations,
+    workloads_of,
+)
 from seatrial.harness.trial.settings.table import option_text
 
 T = TypeVar("T")
@@ -48,6 +54,8 @@ LARGE_VALUES_WEIGHTS: Final = {False: 11, True: 1}
 SMALLEST_WEIGHT: Final = 2  # of a tunable's smallest number, because a trial has too few writes for larger limits
 SMALL_LIMITS_WEIGHTS: Final = {True: 7, False: 3}
 REGISTER_WORKLOADS: Final = {"kv": 4, "set": 1.5}  # Any other workload has the weight 1.
+OPERATIONS: Final = "operations"
+OPERATIONS_WEIGHT: Final = 1.5  # relative to the heaviest workload
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
@@ -243,11 +251,16 @@ class Space:
         """Return the combinations of workloads that trials may have, each with its weight.
 
         Each workload runs alone. One without registers also runs with `set`, whose single writes show a loss best.
+        Declared operations run beside the first workload, which shows whether the cluster serves.
         """
         names = self.base.workloads
         if "workloads" in self.fixed:
             return {names: 1}
+        has_operations = OPERATIONS in names[1:]
+        names = tuple(name for name in names if name != OPERATIONS) if has_operations else names
         weights: dict[tuple[str, ...], float] = {(name,): REGISTER_WORKLOADS.get(name, 1) for name in names}
+        if has_operations:
+            weights[names[0], OPERATIONS] = OPERATIONS_WEIGHT * max(weights.values())
         if "set" in names:
             weights |= {("set", name): 0.5 for name in names if name not in REGISTER_WORKLOADS}
         return weights
@@ -285,8 +298,9 @@ def _single_workloads(base: Trial, driver: Driver) -> tuple[str, ...]:
     """Return the workloads from which each trial picks one. Raises BadTrial."""
     implied = ("set",) if "kv" in base.workloads else ()
     names = tuple(dict.fromkeys((*base.workloads, *implied, *driver.search_workloads)))
+    names = with_operations(replace(base, workloads=names), driver).workloads
     Prepared.of(replace(base, workloads=names, faults=()))
-    suitable = tuple(name for name in names if _runs_alone(name, base, driver))
+    suitable = tuple(name for name in names if name == OPERATIONS or _runs_alone(name, base, driver))
     if not suitable:
         raise BadTrial("--client and --consistency apply to different workloads; name them with --workload")
     return suitable

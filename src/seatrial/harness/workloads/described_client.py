@@ -61,7 +61,7 @@ class DescribedClient(Client):
         error: The path of a field that is set if a request has failed. By default, it is any of `ERROR_FIELDS`, and a
             request has also failed if one of `SUCCESS_FIELDS` is false.
         acknowledged, missing, refused: Patterns of the responses which mean that a write has succeeded, that a key has
-            no value, and that a request had no effect. See `_matches`.
+            no value, and that a request had no effect. See `matches`.
     """
 
     read_request: ClassVar[RequestTemplate]
@@ -75,8 +75,8 @@ class DescribedClient(Client):
     refused: ClassVar[str] = ""
 
     async def read(self, key: str) -> object:
-        response = await self._send(self.read_request, {"key": key})
-        if _matches(self.missing or "404", _text_of(response)):
+        response = await send(self, self.read_request, self.headers, {"key": key})
+        if matches(self.missing or "404", text_of(response)):
             return None
         self._require_success(response)
         # The value is the whole body, unless `self.value` gives its path in a JSON body.
@@ -89,33 +89,19 @@ class DescribedClient(Client):
 
     async def write(self, key: str, value: int) -> None:
         # In a JSON body, {value} becomes a string, and {number} on its own becomes a number.
-        response = await self._send(self.write_request, {"key": key, "value": value, "number": value})
+        response = await send(self, self.write_request, self.headers, {"key": key, "value": value, "number": value})
         self._require_success(response, self.acknowledged)
-
-    async def _send(self, template: RequestTemplate, words: Mapping[str, object]) -> Any:
-        """Send a request with `words` in place of its placeholders. Raises Failed if it was never sent."""
-        path = _fill(template.path, words, partial(quote, safe=""))
-        headers, content = {name.lower(): text for name, text in self.headers.items()}, None
-        if template.json is not None:
-            headers.setdefault("content-type", "application/json")
-            content = json.dumps(_fill_json(template.json, words)).encode()
-        elif template.body is not None:
-            content = _fill(template.body, words).encode()
-        try:
-            return await self.http.request(template.method, f"{self.node.http}{path}", content=content, headers=headers)
-        except NEVER_SENT as error:
-            raise Failed(f"not connected: {error}", reconnect=True) from error
 
     def _require_success(self, response: Any, pattern: str = "") -> None:
         """Raise Failed if the node refused the request, and PlainError if the outcome is unknown.
 
         A successful response has a status of 2xx, reports no error and matches `pattern`.
         """
-        text = _text_of(response)
+        text = text_of(response)
         message = f"HTTP {' '.join(text.split()):.200}"
-        if self.refused and _matches(self.refused, text):
+        if self.refused and matches(self.refused, text):
             raise Failed(message, reconnect=True)
-        if not 200 <= response.status_code < 300 or self._reports_error(response) or not _matches(pattern, text):
+        if not 200 <= response.status_code < 300 or self._reports_error(response) or not matches(pattern, text):
             raise PlainError(message)
 
     def _reports_error(self, response: Any) -> bool:
@@ -129,6 +115,21 @@ class DescribedClient(Client):
         return has_error or any(_field(answer, name) is False for name in SUCCESS_FIELDS)
 
 
+async def send(client: Client, template: RequestTemplate, extra: Mapping[str, str], words: Mapping[str, object]) -> Any:
+    """Send a request with `words` in its placeholders, and `extra` headers. Raises Failed if it was never sent."""
+    path = _fill(template.path, words, partial(quote, safe=""))
+    headers, content = {name.lower(): text for name, text in extra.items()}, None
+    if template.json is not None:
+        headers.setdefault("content-type", "application/json")
+        content = json.dumps(_fill_json(template.json, words)).encode()
+    elif template.body is not None:
+        content = _fill(template.body, words).encode()
+    try:
+        return await client.http.request(template.method, f"{client.node.http}{path}", content=content, headers=headers)
+    except NEVER_SENT as error:
+        raise Failed(f"not connected: {error}", reconnect=True) from error
+
+
 def _field(answer: object, path: str) -> object:
     """Return the value at `path` in a JSON response, or None if there is none."""
     with suppress(LookupError):
@@ -136,11 +137,11 @@ def _field(answer: object, path: str) -> object:
     return None
 
 
-def _text_of(response: Any) -> str:
+def text_of(response: Any) -> str:
     return f"{response.status_code} {response.content.decode(errors='replace')}"
 
 
-def _matches(pattern: str, text: str) -> bool:
+def matches(pattern: str, text: str) -> bool:
     """Search a response, given as its status, a space and its body, without confusing the status with the body.
 
     A part of the pattern that describes a status, such as "404" or "5..", does not match a value or an index in the
@@ -158,8 +159,8 @@ def _matches(pattern: str, text: str) -> bool:
 @cache
 def _classes_of_status(pattern: str) -> set[str]:
     """Return the first digit of each status that a pattern describes without any body."""
-    matches = (re.match(pattern, f"{status} ") for status in range(200, 600))
-    return {match[0][0] for match in matches if match and match.end() >= STATUS_DIGITS}
+    found = (re.match(pattern, f"{status} ") for status in range(200, 600))
+    return {match[0][0] for match in found if match and match.end() >= STATUS_DIGITS}
 
 
 def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] = str) -> str:

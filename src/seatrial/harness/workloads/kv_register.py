@@ -218,8 +218,7 @@ class KvWorkload:
 
     def _fast_opener(self, endpoints: Sequence[Endpoint]) -> Callable[..., Any] | None:
         """Return the function that opens the fast HTTP client, or None if an endpoint needs the full one."""
-        is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in endpoints)
-        return self.open_fast_http if is_plain else None
+        return self.open_fast_http if are_plain(endpoints) else None
 
     def _http_client(self, speaking: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         assert self.dialect is not None, "`setup` must detect the protocol first"
@@ -312,6 +311,11 @@ class KvWorkload:
         # The replicas may rightly agree on an earlier write, or may all still wait for the last one.
         is_settled = values[0] == written or (values[0] is not None and waited_s >= AGREEMENT_S)
         return is_settled and all(value == values[0] for value in values)
+
+
+def are_plain(endpoints: Sequence[Endpoint]) -> bool:
+    """Return whether all the nodes' URLs are without TLS and credentials, as the fast HTTP client requires."""
+    return all(_PLAIN_URL.match(endpoint.http or "") for endpoint in endpoints)
 
 
 class _RegisterSession(Session):

@@ -22,6 +22,8 @@ from seatrial.harness.workloads.kafka.log import LogWorkload, ReadFrom
 from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
 from seatrial.harness.workloads.list_append import Txn
+from seatrial.harness.workloads.operations import operations_of
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.program import split_command
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.queues import Queue, Stream
@@ -124,6 +126,7 @@ _TABLE: Mapping[str, _Row] = {
         TemplateWorkload, "run the Antithesis test template in a Compose project's images", ("--clients",)
     ),
     "stream": _Row(Stream, "append records through a client, and finally read them from every node", _ALL),
+    "operations": _Row(OperationsWorkload, "send the operations that the system declares, and compare answers", _OWN),
     "echo": _Row(gossip.Echo, "Maelstrom: each reply repeats its request", _OWN),
     "unique-ids": _Row(gossip.UniqueIds, "Maelstrom: no ID is generated twice", _OWN),
     "broadcast": _Row(gossip.Broadcast, "Maelstrom: every message reaches every node; reports cost and delay", _OWN),
@@ -176,6 +179,10 @@ class Settings:
             return found(self.client, Client, "client")
         return self.clients.get(name) or (self.clients.get("kv") if name in ("set", "lin-kv") else None)
 
+    def operations_client(self) -> type[Client] | None:
+        """Return the first client class that declares operations, or None. Raises ValueError."""
+        return next(filter(operations_of, (self.client_of("operations"), *self.clients.values())), None)
+
 
 class UnknownWorkload(ValueError):
     """No workload has this name. The message lists the valid names."""
@@ -218,12 +225,14 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
         chosen["read_from"] = settings.read_from
     if "--client" in row.options:
         chosen |= {"kind": settings.client_of(str(name)), "threads": not settings.simulated}
+    if row.make is OperationsWorkload:
+        chosen["kind"] = settings.operations_client()
     if row.make is TemplateWorkload:
         chosen["driver"] = settings.driver
     workload: Workload = row.make(**chosen | arguments)
     if settings.isolated and row.make is LogWorkload and chosen.get("threads", True):
         return IsolatedWorkload(workload)
-    return workload if isinstance(workload, KvWorkload) else TolerantWorkload(workload)
+    return workload if isinstance(workload, KvWorkload | OperationsWorkload) else TolerantWorkload(workload)
 
 
 def by_names(spec: str, **options: Any) -> tuple[Workload, ...]:
@@ -252,6 +261,9 @@ def by_names(spec: str, **options: Any) -> tuple[Workload, ...]:
     on_clients = [workload for workload in workloads if isinstance(workload, KvWorkload | UserWorkload)]
     for place, workload in enumerate(on_clients):
         workload.creates_schema = all(workload.kind is not other.kind for other in on_clients[:place])
+    for sender in workloads:
+        if isinstance(sender, OperationsWorkload) and sender.kind:  # A system file extends its client's class.
+            sender.creates_schema = all(other.kind not in sender.kind.__mro__ for other in on_clients)
     return workloads
 
 
@@ -319,7 +331,8 @@ def set_load(
     """
     for workload in workloads:
         name = workload.name
-        if value_size is not None and not takes(name, "--value-size"):
+        is_padded = value_size is not None and not isinstance(workload, OperationsWorkload)
+        if is_padded and not takes(name, "--value-size"):
             raise ValueError(f"--value-size applies to the workloads {_takers('--value-size')}, but not to {name}")
         if clients is not None:
             if not (isinstance(workload, UserWorkload) or takes(name, "--clients")):
@@ -330,6 +343,8 @@ def set_load(
         if isinstance(workload, KvWorkload):
             workload.open_fast_http = open_fast_http
             workload.value_size = value_size
+        if isinstance(workload, OperationsWorkload):
+            workload.open_fast_http = open_fast_http
 
 
 def found(reference: str, base: type[T], what: str) -> type[T]:

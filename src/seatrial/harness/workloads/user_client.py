@@ -162,7 +162,8 @@ class Session:
             kind = OpType.FAIL if reads or not begun else OpType.INFO
             await self.reconnect()
             text = text if begun else f"not connected: {text}"
-            return Completion(type=kind, error=text, node=node, is_refusal=is_refusal)
+            timed_out = begun and isinstance(error, TimeoutError | httpx.ReadTimeout)
+            return Completion(type=kind, error=text, node=node, is_refusal=is_refusal, timed_out=timed_out)
         node = connection.exchanges.redirected_to or node
         if (served_by := connection.client.served_by) is not None:
             if served_by not in [endpoint.node for endpoint in self.endpoints]:

@@ -204,8 +204,9 @@ class ProcessCluster(Nodes, Cluster):
             return sorted(path for path in self.data_directory(node).glob(pattern) if path.is_file())
         return [self.run.node(node) / name for name in ("stdout.log", "stderr.log")]
 
-    async def maintain(self, operation: str, node: int) -> None:
+    async def maintain(self, operation: str, node: int, timeout: float | None = None) -> None:
         async with self.open_http() as http:
+            http.timeout = httpx.Timeout(timeout or http.timeout)
             await ask(http, self.driver.maintain, operation, self._node(node).place)
 
     async def operate(self, operation: str, *nodes: int) -> None:

@@ -56,6 +56,7 @@ RANDOM_KIND_COUNTS: Final = (1, 2, 2, 3)
 RANDOM_RULE_COUNTS: Final = (0, 0, 1, 1, 2)
 CUES: Final = {CueKind.LOG: 4, CueKind.ELECTION: 2, CueKind.COMMIT: 1, CueKind.RECOVERY: 1}
 ENGINE_CUES: Final = {**CUES, CueKind.LOG: 6, CueKind.MESSAGE: 4, CueKind.SYNC: 1}
+OPERATION_CUES: Final = {CueKind.OPERATION: 8}
 RANDOM_AIMS: Final = {Aim.NODE: 20, Aim.LINK: 6, Aim.LEADER: 4, Aim.OTHER: 4, Aim.OTHERS: 1, Aim.ALL: 1}
 
 
@@ -82,7 +83,8 @@ def draw_storm(scope: Scope, rng: Rng) -> Episode | None:
     beat = _weighted([(candidate, candidate.weight) for candidate in BEATS], rng)
     duration_ms = min(failover_ms * rng.uniform(*beat.duration), longest_us / 1000)
     draws = _Draws(_subset(kinds, rng), setting.nodes, failover_ms, rng)
-    rules = draws.all_rules(beat, duration_ms, cue_weights=ENGINE_CUES if setting.has_engine else CUES)
+    cue_weights = (ENGINE_CUES if setting.has_engine else CUES) | (OPERATION_CUES if setting.has_operations else {})
+    rules = draws.all_rules(beat, duration_ms, cue_weights=cue_weights)
     # A slow system has a longer storm, so its load is reduced to keep the number of requests about the same.
     load_share = max(LOAD_SHARE_MIN, min(1, LOAD_FAILOVER_MS / failover_ms))
     storm = Storm(

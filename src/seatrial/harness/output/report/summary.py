@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from seatrial.checkers import verdict_text
-from seatrial.checkers.problems import THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
+from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.history import Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.wording import plural as plural
@@ -291,8 +291,8 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def dead_threads(self) -> list[str]:
-        """A sentence for each kind of thread that died, which affects the verdict of a search only."""
-        deaths = [problem for problem in self.problems if problem.signature.anomaly == THREAD_DIED]
+        """A sentence for each kind of thread that died or stop that hung, which fails only a search."""
+        deaths = [problem for problem in self.problems if problem.signature.anomaly in (THREAD_DIED, STOP_HANGS)]
         return [f"{death.describe()}; `seatrial search` fails on this" for death in deaths]
 
     @property

@@ -18,7 +18,18 @@ from seatrial.checkers.invariants import Bank
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.multi_register import MultiRegister
 from seatrial.checkers.linear.string_kv import StringKv
-from seatrial.checkers.problems import NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Harm, Problem, Signature
+from seatrial.checkers.majority import MajorityServes
+from seatrial.checkers.operations import Operations
+from seatrial.checkers.problems import (
+    NO_RECOVERY,
+    PROCESS_CRASHED,
+    Doubt,
+    DoubtKind,
+    Harm,
+    Omission,
+    Problem,
+    Signature,
+)
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
@@ -33,6 +44,7 @@ from seatrial.harness.trial.judge.cross_check import (
 from seatrial.harness.trial.judge.earned import Assessment, Claims, assess
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, signature_of
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
+from seatrial.harness.trial.judge.stuck_stops import stuck_stops
 from seatrial.harness.trial.live.convergence import with_wait_named
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.key_scope import ScopedChecker
@@ -91,7 +103,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
     of_history = [check_if_assumed(checker, evidence) for checker in checks.history]
-    of_cluster = [check_if_assumed(checker, evidence) for checker in checks.cluster]
+    of_cluster = [check_if_assumed(checker, evidence) for checker in (*checks.cluster, *_checkers_of(observed.claims))]
     history_verdicts = [verdict for verdict, _ in of_history]
     cluster_verdicts = [record.expected.review(verdict) for verdict, _ in of_cluster]
     skipped = [omission for _, omissions in (*of_history, *of_cluster) for omission in omissions]
@@ -121,6 +133,14 @@ def _without_wrong_data(verdict: Verdict, reason: str) -> Verdict:
     return replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=f"the check failed ({names}), but {reason}")
 
 
+def _checkers_of(claims: Claims | None) -> Iterator[ClusterChecker]:
+    """Yield the checkers of the observations that only some runs make."""
+    if claims is not None and claims.operations is not None:
+        yield Operations(claims.operations)
+    if claims is not None and claims.majority is not None:
+        yield MajorityServes(claims.majority)
+
+
 def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, record: RunRecord) -> Result:
     """Add the problems that no checker reports, and replace the verdict on the conditions by its separate doubts."""
     result = Result.of(verdicts, record.evidence.history)
@@ -129,12 +149,15 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
         doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason))
         doubts = [*assessment.doubts, *doubts]
     departures = record.observed.environment.departures
-    for problem in (*_separate_deaths(record, problems), *_outage(record, problems, doubts)):
+    stops = list(stuck_stops(record.evidence.faults))
+    hung_stops = [stop for stop in stops if isinstance(stop, Problem)]
+    omissions = dict.fromkeys(stop for stop in stops if isinstance(stop, Omission))
+    for problem in (*_separate_deaths(record, problems), *hung_stops, *_outage(record, problems, doubts)):
         if departures.refused:
             doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}"))
         else:
             problems.setdefault(problem.signature, problem)
-    return Result(verdicts, problems, doubts, assessment.not_tested if assessment else ())
+    return Result(verdicts, problems, doubts, [*(assessment.not_tested if assessment else ()), *omissions])
 
 
 def _separate_deaths(record: RunRecord, problems: Collection[Signature]) -> Iterator[Problem]:

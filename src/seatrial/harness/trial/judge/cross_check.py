@@ -11,6 +11,8 @@ from dataclasses import replace
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.catch_up import CatchUp
+from seatrial.checkers.majority import MajorityServes
+from seatrial.checkers.operations import Operations
 from seatrial.history import FaultEvent, Op, OpType
 
 # A client cannot complete these without a server. It can complete others, such as a poll, from its own buffers.
@@ -101,9 +103,10 @@ def discount_harness_outages(verdicts: Sequence[Verdict], evidence: Evidence) ->
     if not causes:
         return list(verdicts)
     reason = f"the outage may have been caused by the harness: {causes[0]}"
+    of_outages = (Availability().name, CatchUp().name, Operations.name, MajorityServes.name)
     return [
         replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)
-        if verdict.checker in (Availability().name, CatchUp().name) and verdict.validity is Validity.INVALID
+        if verdict.checker in of_outages and verdict.validity is Validity.INVALID
         else verdict
         for verdict in verdicts
     ]

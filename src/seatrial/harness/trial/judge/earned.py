@@ -12,6 +12,8 @@ from typing import Final
 
 from seatrial.checkers.access import access_of, is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.checkers.majority import MajorityRecord
+from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
@@ -51,6 +53,8 @@ class Claims:
         audit: The verdict of the audit of the recovery, which covers the workloads named in `audited`.
         disclaimed: Why the system need not have kept its data through the faults of this run, or "".
         outage: A sentence on the writes that the healed cluster never accepted again, if there were such.
+        operations: The observations of the system's declared operations, if any were checked.
+        majority: The faults during which a majority had to serve, if there were any.
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
@@ -62,6 +66,8 @@ class Claims:
     audit: Verdict | None = None
     audited: Sequence[str] = ()
     outage: str = ""
+    operations: OperationsRecord | None = None
+    majority: MajorityRecord | None = None
     disclaimed: str = ""
 
 
@@ -252,6 +258,8 @@ def _omissions(claims: Claims, evidence: Evidence) -> Iterator[str]:
         yield f"not tested: {objection}"
     if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):
         yield f"not tested: writes through {node_names(read_only)}, which accepted none before the faults"
+    for ignored in claims.operations.ignored if claims.operations else ():
+        yield f"not compared: {ignored}"
     if claims.omitted:
         yield f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)"
     yield from filter(None, (untested_failover(evidence), assisted_recovery(evidence)))

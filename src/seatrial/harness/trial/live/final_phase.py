@@ -35,6 +35,7 @@ async def finish(quiet: QuietCheck) -> None:
             quiet.announce("checking the recovery")
             await _audit(quiet)
     if is_settled:
+        await quiet.check_operations(is_final=True)
         await _await_convergence(quiet)
 
 

@@ -13,6 +13,9 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Final
 
+from seatrial.checkers.access import DECLARED_CHANGE
+from seatrial.checkers.majority import MajorityRecord, limit_of
+from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.generators.obligations import IDLE_S
@@ -52,6 +55,8 @@ class LiveRun(Observer):
         self._stop = asyncio.Event()
         self._now = asyncio.get_running_loop().time
         self._warm_at = self._now()
+        self._must_serve = False  # during the current episode
+        self._faults_to_serve: list[int] = []
         self.collected.recovery.audited = [workload.name for workload in auditable(quiet.workloads)]
 
     # -- the load and the record
@@ -75,6 +80,8 @@ class LiveRun(Observer):
         """Take the next event of the workloads' history."""
         collected = self.collected
         collected.activity.add(op)
+        if op.type is OpType.INVOKE and op.f.startswith(DECLARED_CHANGE):
+            self.cluster.cues.emit(Cue(CueKind.OPERATION, op.node, f"was sent {op.f.removeprefix(DECLARED_CHANGE)}"))
         if not (collected.shape.is_held and op.type is OpType.INVOKE):  # The reads of a check are not part of the load.
             collected.recovery.add(op)
 
@@ -85,10 +92,19 @@ class LiveRun(Observer):
         collected.activity.on_fault(event)
         self.quiet.poll.on_fault(event)
         self.contention.on_fault(event)
+        self.quiet.operations.on_fault(event)
         if event.type == "heal":
             collected.recovery.since_ns = event.time_ns
             if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.
                 collected.give_up("a fault was left active")
+        if event.type == "inject" and self._must_serve:
+            self._faults_to_serve.append(event.id)
+            driver = self.cluster.driver
+            limit_s = limit_of(self.quiet.timeout, driver.failover_time)
+            record = MajorityRecord(
+                faults=tuple(self._faults_to_serve), limit_s=limit_s, declared=driver.majority_serves
+            )
+            collected.observe(majority=record)
         if event.type == "inject":
             collected.active[event.id] = event.description
             collected.recovery.first_fault_ns = collected.recovery.first_fault_ns or event.time_ns
@@ -123,10 +139,13 @@ class LiveRun(Observer):
     async def before_episode(self, first: PlannedFault) -> None:
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
         quiet, shape = self.quiet, self.collected.shape
+        self._must_serve = first.load is Load.SERVED
         if not self.collected.faults:
             await quiet.find_writers()
         if quiet.retries and self._stops_load:
             await quiet.retries.prepare()
+        with quiet.ended_by_a_bad_client():
+            await quiet.operations.prepare_episode()
         shape.begin_episode(is_triggered=first.when is not None, is_loaded=first.load is not Load.ANY)
         if shape.is_quiet(self._now()):
             return
@@ -170,6 +189,7 @@ class LiveRun(Observer):
                 return
 
     async def after_episode(self) -> None:
+        self._must_serve = False
         await self.contention.wait_for_volleys()
         healed_ns = self.collected.recorder.now_ns()
         self.quiet.retire_keys()

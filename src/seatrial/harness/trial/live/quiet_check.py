@@ -23,6 +23,7 @@ from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.trial.live.audit import Audit, auditable, verdict_of_retries
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.convergence import Difference, converged, have_unequal_indexes, newest_states
+from seatrial.harness.trial.live.operations_check import OperationsCheck
 from seatrial.harness.trial.live.recovery import LONGER_WAIT, Part
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.trial.live.status_poller import StatusPoll
@@ -87,6 +88,15 @@ class QuietCheck:
         self._writer: int | None = None  # the node that accepted the last write of a check
         self._last_statuses: StatusByNode = {}
         self.retries = RetryCheck(self.retrying, self.endpoints, self.rng.child("retries")) if self.retrying else None
+        self.operations = OperationsCheck(
+            self.cluster,
+            self.workloads,
+            self.endpoints,
+            self.collected,
+            self.rng.child("operations"),
+            timeout=self.timeout,
+            advice=self.advice,
+        )
 
     def is_healed(self) -> bool:
         """Return whether no fault is active, and the nodes that the clients address are the running members."""
@@ -194,9 +204,16 @@ class QuietCheck:
                     # Digests at different indexes could not be compared. The writes have now aligned the replicas.
                     if self._can_check() and have_unequal_indexes(self._last_statuses):
                         await self._replicas_agree()
+                    await self.check_operations()
         finally:
             if not collected.diverged:
                 collected.shape.resume()
+
+    async def check_operations(self, *, is_final: bool = False) -> None:
+        """Check the system's declared operations, if the cluster is healthy. The load must be at rest."""
+        if self._can_check() and self.is_healed() and not self.collected.outage:
+            with self.ended_by_a_bad_client():
+                await self.operations.check(is_final=is_final)
 
     async def retry(self) -> None:
         """Send a session's prepared write again, and record at once if it was applied a second time."""

@@ -173,7 +173,7 @@ def default_workloads(system: str, driver: Driver, *, has_client: bool = False) 
     if driver.default_workloads:
         return tuple(driver.default_workloads)
     speaks_kafka_alone = "kafka" in driver.ports and "http" not in driver.ports
-    first = next(iter(driver.clients), "log" if speaks_kafka_alone else "kv")
+    first = next((name for name in driver.clients if name != "operations"), "log" if speaks_kafka_alone else "kv")
     # Overwriting a key hides lost writes. A key that is written only once reveals them.
     return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
 

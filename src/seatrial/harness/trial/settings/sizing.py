@@ -8,9 +8,11 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from seatrial.checkers.majority import limit_of
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.projects import ProjectDriver
 from seatrial.harness.faults.episodes import FAILOVERS, FEW_KINDS, Setting
 from seatrial.harness.faults.generators.obligations import Rank, obligations_of
@@ -19,10 +21,11 @@ from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.released.sequential import generate
 from seatrial.harness.faults.released.unstored_episodes import plan_of_release_0_2
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
+from seatrial.harness.trial.live.quiet_check import convergence_timeout
 from seatrial.harness.trial.settings.model import Generated, Trial
 from seatrial.harness.trial.settings.table import option_text
 from seatrial.harness.workloads.base import Workload
-from seatrial.harness.workloads.registry import by_names, check_at_level, takes
+from seatrial.harness.workloads.registry import Settings, by_names, check_at_level, takes
 from seatrial.harness.workloads.user_workload import UserWorkload
 
 SHORTEST_S = 0.2
@@ -100,6 +103,20 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     return workloads
 
 
+def with_operations(trial: Trial, driver: Driver) -> Trial:
+    """Return the trial with the workload `operations` too, if the user's system or client declares any.
+
+    A named system lists that workload among its `search_workloads` instead.
+    """
+    is_named = trial.system in (*systems.DRIVERS, *systems.BUILT_IN)
+    is_declared = (
+        Settings(client=trial.client, clients={} if is_named else driver.clients).operations_client() is not None
+    )
+    if not is_declared or "operations" in trial.workloads:
+        return trial
+    return replace(trial, workloads=(*trial.workloads, "operations"))
+
+
 def takes_value_size(trial: Trial) -> bool:
     """Return whether the values of all the trial's workloads can be padded."""
     return all(takes(name, "--value-size") for name in trial.workloads)
@@ -112,6 +129,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
             f"survives_on_all_nodes of {driver.name} is {driver.survives_on_all_nodes!r}; give a list with "
             f"{', '.join(TOTAL_CRASHES)}, both or neither"
         )
+    majority_wait_s = limit_of(convergence_timeout(trial, driver), driver.failover_time)
     return Setting(
         nodes=trial.nodes,
         duration_range_us=wide_pace(*trial.fault_duration_s or DEFAULT_RANGE_S).on_us,
@@ -122,7 +140,16 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         has_engine=trial.runs_in.has_engine,
         maintenance=tuple(driver.maintenance),
         has_large_values=(trial.value_size or 0) >= LARGE_VALUE_BYTES,
+        has_operations="operations" in trial.workloads,
+        majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
+
+
+def _majority_may_serve(driver: Driver) -> bool:
+    """Return whether the system claims to serve without one node, or a run may observe that it should."""
+    if driver.majority_serves is not None:
+        return driver.majority_serves
+    return driver.status_has_log if isinstance(driver, TomlDriver) else driver.tells_leader
 
 
 def with_fitted_durations(trial: Trial, driver: Driver, *, may_grow: bool) -> Trial:

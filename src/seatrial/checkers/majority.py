@@ -1,0 +1,121 @@
+"""Checks that the other nodes keep accepting writes while one node is down.
+
+Only the faults of an episode that requires this are judged. In those, no other fault is active and the clients keep
+sending. Primary-backup and chain replication rightly stop serving, so the check needs an assumption.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+from seatrial.assumptions import Assumption, Check
+from seatrial.checkers.access import access_of
+from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
+from seatrial.checkers.findings import Findings
+from seatrial.checkers.problems import MAJORITY_STALLS
+from seatrial.history import FaultEvent, Op, OpType
+
+WRITES_MIN: Final = 5  # Fewer attempts may all have gone to the node that is down.
+FAILOVERS: Final = 6
+
+
+def limit_of(timeout: float, failover_s: float | None) -> float:
+    """Return the seconds in which a majority must serve, given the time that a healed cluster gets to recover."""
+    return max(timeout, FAILOVERS * (failover_s or 0))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MajorityRecord:
+    """The ids of the faults during which a write must succeed within `limit_s`, and the system's `majority_serves`."""
+
+    faults: Sequence[int] = ()
+    limit_s: float
+    declared: bool | None = None
+
+
+class _Outage(NamedTuple):
+    """A time during which a node did not run."""
+
+    fault: FaultEvent
+    node: int
+    end_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class MajorityServes:
+    """Reports an outage of one node during which no write succeeded."""
+
+    record: MajorityRecord
+    name = "majority-serves"
+
+    def checks(self, evidence: Evidence) -> list[Check]:
+        assumption = Assumption(
+            statement="a majority of the nodes accepts writes",
+            otherwise="the system has not shown that it can do without the node that was down",
+            advice="if it can, set majority_serves = true",
+            declared=self.record.declared,
+            observed=lambda: self._is_observed(evidence),
+        )
+        return [Check("that a majority keeps serving", assumption)]
+
+    def _is_observed(self, evidence: Evidence) -> bool:
+        """Return whether no node stalled the system, or one did that a consensus protocol has done without before."""
+        stalls = list(self._stalls(evidence))
+        return not stalls or any(_is_dispensable(stall.node, evidence) for stall in stalls)
+
+    def check(self, evidence: Evidence) -> Verdict:
+        stalls = [one for one in self._stalls(evidence) if self.record.declared or _is_dispensable(one.node, evidence)]
+        verdict = Findings(self.name, map(self._anomaly, stalls)).verdict({})
+        return replace(verdict, examined=len(self.record.faults))
+
+    def _stalls(self, evidence: Evidence) -> Iterator[_Outage]:
+        for outage in _outages(evidence):
+            begin_ns = outage.fault.time_ns
+            running_ns = outage.end_ns - begin_ns - stalled_ns(evidence, begin_ns, outage.end_ns)
+            if outage.fault.id not in self.record.faults or running_ns < self.record.limit_s * 1e9:
+                continue
+            writes = list(_writes_during(outage, evidence))
+            elsewhere = [write for write in writes if write.node != outage.node]
+            if len(elsewhere) >= WRITES_MIN and all(write.type is not OpType.OK for write in writes):
+                yield outage
+
+    def _anomaly(self, stall: _Outage) -> Anomaly:
+        seconds = (stall.end_ns - stall.fault.time_ns) / 1e9
+        return Anomaly(
+            name=MAJORITY_STALLS,
+            message=f"no write was acknowledged for {seconds:.0f} s after '{stall.fault.description}', although all "
+            f"nodes but node {stall.node} were up and connected",
+            node=stall.node,
+            time_ns=stall.fault.time_ns,
+        )
+
+
+def _is_dispensable(node: int, evidence: Evidence) -> bool:
+    """Return whether the nodes report terms and a commit index, and a write succeeded while this node did not run."""
+    if not any(sample.term is not None and sample.commit_index is not None for sample in evidence.statuses):
+        return False
+    outages = (outage for outage in _outages(evidence) if outage.node == node)
+    return any(write.type is OpType.OK for outage in outages for write in _writes_during(outage, evidence))
+
+
+def _outages(evidence: Evidence) -> Iterator[_Outage]:
+    injections = {event.id: event for event in evidence.faults if event.type == "inject"}
+    for event in evidence.faults:
+        facts = event.evidence or {}
+        if "halted_until_ns" in facts and event.id in injections:
+            yield from (_Outage(injections[event.id], node, facts["halted_until_ns"]) for node in facts["halted_nodes"])
+
+
+def _writes_during(outage: _Outage, evidence: Evidence) -> Iterator[Op]:
+    """Yield the completions of the writes that began and ended within an outage."""
+    writers = set()
+    for op in evidence.history.since(outage.fault.time_ns):
+        if op.time_ns >= outage.end_ns:
+            return
+        if op.type is OpType.INVOKE and access_of(op) == "write":
+            writers.add(op.client)
+        elif op.client in writers:
+            writers.remove(op.client)
+            yield op

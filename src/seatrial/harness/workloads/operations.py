@@ -1,0 +1,67 @@
+"""The declaration of a system's own operations, as methods of a client class."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
+
+Method = TypeVar("Method", bound=Callable[..., Any])
+_MARK: Final = "declared_operation"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Operation:
+    """One declared operation. `operation` describes most of its fields.
+
+    Attributes:
+        send: The client's method.
+        has_key: False if the request names no key, and so may concern all of them.
+    """
+
+    name: str
+    send: Callable[..., Any]
+    reads: bool = False
+    ignore: Sequence[str] = ()
+    expires: bool = False
+    has_key: bool = True
+
+    @property
+    def f(self) -> str:
+        """Its name in the history."""
+        return f"{DECLARED_READ if self.reads else DECLARED_CHANGE}{self.name}"
+
+
+def operation(*, reads: bool = False, ignore: Sequence[str] = (), expires: bool = False) -> Callable[[Method], Method]:
+    """Declare a method of a `Client` as one of the system's operations, which the workload `operations` sends.
+
+    The method receives a key such as "n7", and must concern only that key. One that changes state also receives a
+    number from 1 to 8, and raises `Failed` if the system rejects it. One that reads returns the node's answer, also if
+    that is "not found".
+
+    Args:
+        reads: Whether the operation only reads.
+        ignore: The paths of the fields of a read's answer that may differ between nodes or over time.
+        expires: Whether the result of a change disappears or changes by itself.
+    """
+    if isinstance(ignore, str):
+        raise TypeError(f"ignore must be a list of paths, such as [{ignore!r}]")
+
+    def declare(method: Method) -> Method:
+        name = method.__name__.replace("_", "-")
+        setattr(method, _MARK, Operation(name=name, send=method, reads=reads, ignore=ignore, expires=expires))
+        return method
+
+    return declare
+
+
+def operations_of(kind: type | None) -> list[Operation]:
+    """Return the operations of a client class, in the order of their definition."""
+    attributes: dict[str, object] = {}
+    for base in reversed(kind.__mro__ if kind else ()):
+        attributes |= vars(base)
+    found = (getattr(value, _MARK, None) if inspect.isfunction(value) else value for value in attributes.values())
+    return list({one.name: one for one in found if isinstance(one, Operation)}.values())

@@ -1,0 +1,101 @@
+"""The workload `operations`, which sends the operations that a system declares."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final
+
+import httpx
+
+from seatrial.checkers.base import Checker
+from seatrial.checkers.operations import AcceptedChanges
+from seatrial.env import Rng
+from seatrial.harness.workloads.answer_watch import AnswerWatch
+from seatrial.harness.workloads.base import Completion, Endpoint, Request, Unsupported
+from seatrial.harness.workloads.described_client import DescribedClient
+from seatrial.harness.workloads.http_outcomes import CONNECT_S, open_client
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.harness.workloads.kv_register import are_plain
+from seatrial.harness.workloads.operation_requests import PREFIX, OperationRequests
+from seatrial.harness.workloads.operations import operations_of
+from seatrial.harness.workloads.user_client import Client, Session
+from seatrial.harness.workloads.user_workload import prepared
+
+NAME: Final = "operations"
+
+
+@dataclass(eq=False, kw_only=True)
+class OperationsWorkload:
+    """The workload of the client class `kind`. After `setup`, `watch` compares the answers of the nodes."""
+
+    kind: type[Client] | None = None
+    threads: bool = True
+    open_http: Callable[[], Any] = open_client
+    open_fast_http: Callable[..., Any] | None = None
+    clients: int = 4
+    rate: float = 40.0
+    creates_schema: bool = True
+    name: str = NAME
+
+    def __post_init__(self) -> None:
+        self.requests = OperationRequests(operations_of(self.kind))
+        self.watch: AnswerWatch | None = None
+
+    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        if self.kind is None or not self.requests.operations:
+            raise Unsupported(
+                "the system declares no operations; list them under [operations] in its file, or mark methods of its "
+                "client with @operation()"
+            )
+        if not self.kind.any_node:
+            self.requests.nodes = [endpoint.node for endpoint in endpoints]
+        session = self.client(endpoints, 0, Rng(0))
+        connect = partial(session.prepare, _do_nothing)
+        await prepared(session, connect, self.name, timeout=timeout, schema=self.creates_schema)
+        self.watch = AnswerWatch(self.requests, partial(self.client, endpoints, 0, Rng(0)))
+        await self.watch.calibrate()
+
+    def generator(self, rng: Rng) -> OperationRequests:
+        self.requests.begin(rng)
+        return self.requests
+
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng, timeout: float | None = None) -> Session:
+        """Return a client. It waits for `timeout` seconds, if that is given and its library allows it."""
+        kind = self.kind
+        assert kind is not None
+        timeout = timeout or kind.timeout
+        attributes = {
+            "__module__": kind.__module__,
+            "reads": {one.f for one in self.requests.reads},
+            "timeout": timeout,
+            "open_timeout": kind.open_timeout or kind.timeout,
+            **{f.replace("-", "_"): one.send for f, one in self.requests.operations.items()},
+        }
+        open_fast = self.open_fast_http if issubclass(kind, DescribedClient) and are_plain(endpoints) else None
+        open_http = partial(open_fast, answer_s=timeout) if open_fast else partial(self._open_http, timeout)
+        sender = type(kind.__name__, (kind,), attributes)
+        return _Session(sender, endpoints, rng, open_http=open_http, threads=self.threads)
+
+    def _open_http(self, timeout: float) -> Any:
+        http = self.open_http()
+        http.timeout = httpx.Timeout(timeout, connect=CONNECT_S)
+        return http
+
+    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        return ()
+
+    def checkers(self) -> Sequence[Checker]:
+        return [ScopedChecker(AcceptedChanges(), NAME, PREFIX, has_final_reads=False)]
+
+
+async def _do_nothing(client: Client) -> None:
+    """Stand for a first request, so that only the connection is tested."""
+
+
+class _Session(Session):
+    """Passes keys without their prefix, because many systems allow no dot in a name."""
+
+    async def perform(self, request: Request) -> Completion:
+        return await super().perform(replace(request, key=(request.key or "").removeprefix(PREFIX)))

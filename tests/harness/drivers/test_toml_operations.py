@@ -1,0 +1,102 @@
+"""A system file declares its operations as HTTP requests, as methods of its client, or as messages to its program."""
+
+import asyncio
+import sys
+from functools import partial
+
+import httpx
+import pytest
+
+from seatrial.api import Node, Request, Rng
+from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.search.trials import Space
+from seatrial.harness.workloads.registry import by_names
+from seatrial.history import OpType
+
+HEAD = (
+    'name = "s"\ncommand = ["true"]\nports = { peer = 7000, http = 8000 }\nendpoints.http = "http://{http_address}"\n'
+)
+HTTP = """[operations]
+add-row = { path = "/t/{key}", json = { size = "{number}" } }
+describe = { path = "/t/{key}" }
+snapshot = "http://{http_address}/snapshot"
+"""
+NAMED = "[operations]\nadd-row = {}\ndescribe = { reads = true }\n"
+CLASS = """from seatrial.api import Client
+class Tables(Client):
+    def add_row(self, key, value): return [key, value]
+    async def describe(self, key): return [key, None]
+"""
+PROGRAM = """import json, sys
+for line in sys.stdin:
+    message = json.loads(line)
+    body = message["body"]
+    reply = {"type": body["type"] + "_ok", "in_reply_to": body["msg_id"], "value": [body.get("key"), body.get("value")]}
+    print(json.dumps({"src": message["dest"], "dest": message["src"], "body": reply}), flush=True)
+"""
+ADD, DESCRIBE = Request("do:add-row", "operations.n1", 3), Request("ask:describe", "operations.n1")
+
+
+def file_with(text, tmp_path):
+    (file := tmp_path / "system.toml").write_text(HEAD + text)
+    return file
+
+
+def outcomes(file, respond=None):
+    def open_http():
+        return httpx.AsyncClient(transport=httpx.MockTransport(respond))
+
+    async def run():
+        (workload,) = by_names("operations", clients=TomlDriver(file).clients, open_http=open_http)
+        client = workload.client([Node(id=1, http="http://127.0.0.1:8000")], 0, Rng(0), 60)
+        try:
+            return [await client.perform(request) for request in (ADD, DESCRIBE)]
+        finally:
+            await client.close()
+
+    return asyncio.run(run())
+
+
+def echo(status, request):
+    return httpx.Response(status, json={"got": f"{request.method} {request.url.path} {request.content.decode()}"})
+
+
+def test_a_request_is_filled_in_and_its_answer_has_the_status(tmp_path):
+    added, described = outcomes(file_with(HTTP, tmp_path), partial(echo, 200))
+    assert added.value["got"] == 'POST /t/n1 {"size": 3}'
+    assert described.value == {"http_status": 200, "got": "GET /t/n1 "}
+
+
+@pytest.mark.parametrize(("status", "types"), [(404, ["fail", "ok"]), (403, ["fail", "fail"]), (503, ["info", "fail"])])
+def test_an_error_is_a_rejection_an_answer_or_unknown(status, types, tmp_path):
+    ended = outcomes(file_with(HTTP, tmp_path), partial(echo, status))
+    assert [completion.type for completion in ended] == list(map(OpType, types))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("client", ['python = "tables.py:Tables"', f'command = ["{sys.executable}", "program.py"]'])
+def test_an_operation_without_a_path_goes_to_the_client(client, tmp_path):
+    (tmp_path / "tables.py").write_text(CLASS)
+    (tmp_path / "program.py").write_text(PROGRAM)
+    ended = outcomes(file_with(f"client.{client}\n{NAMED}", tmp_path))
+    assert [completion.value for completion in ended] == [["n1", 3], ["n1", None]]
+
+
+def test_a_search_sends_the_operations_beside_the_registers(tmp_path):
+    space = Space.of({"system": str(file_with(HTTP, tmp_path)), "environment": "local", "faults": ("kill",), "seed": 1})
+    assert space.trial(1).workloads == ("kv", "operations")
+    assert space.driver.maintenance == ("snapshot",)
+
+
+@pytest.mark.parametrize(
+    ("entry", "message"),
+    [
+        ("a = {}", "a needs a path"),
+        ('a = { path = "/{name}" }', "no placeholder '{name}'"),
+        ('a = { path = "/", read = true }', "did you mean 'reads'"),
+        ('add_member = { path = "/" }', "add_member must be a URL or a command"),
+    ],
+)
+def test_a_mistake_is_named(entry, message, tmp_path):
+    with pytest.raises(ValueError, match=message):
+        TomlDriver(file_with(f"[operations]\n{entry}\n", tmp_path))

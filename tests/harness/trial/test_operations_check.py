@@ -1,0 +1,171 @@
+"""The checks of declared operations, against replicas in memory and in virtual time."""
+
+import asyncio
+from copy import deepcopy
+from itertools import count
+
+import pytest
+
+from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
+from seatrial.checkers.assumed import check_if_assumed
+from seatrial.checkers.operations import Operations
+from seatrial.env import RealClock, Rng
+from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.trial.live.operations_check import OperationsCheck
+from seatrial.harness.workloads.lean_http import LeanHttp
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.history import FaultEvent, History
+from seatrial.sim import simulate
+
+NODES = [Node(id=node) for node in (1, 2, 3)]
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+class Store:
+    """Tables on three replicas. `extra` adds fields to an answer, and a table disappears after `lifetime_s`."""
+
+    def __init__(self, *, extra=lambda node: {}, lifetime_s=1e9, ignore=(), survives=("kill",)):
+        self.replicas = {node.id: {} for node in NODES}
+        self.driver = type("Tables", (Driver,), {"survives_on_all_nodes": survives})()
+        self.extra, self.purge_s, self.snapshot_s = extra, 0, 0
+        store = self
+
+        class Tables(Client):
+            @operation()
+            async def create(self, key, value):
+                for tables in store.replicas.values():
+                    tables.setdefault(key, {"rows": [], "next": 1, "until": now() // 10 * 10 + lifetime_s})
+
+            @operation()
+            async def add_row(self, key, value):
+                for table in store.copies(key):
+                    table["rows"].append(value)
+                    table["next"] += 1
+
+            @operation()
+            async def purge(self, key, value):
+                await asyncio.sleep(store.purge_s)
+                for table in store.copies(key):
+                    table["rows"].clear()
+
+            @operation(reads=True, ignore=ignore)
+            async def describe(self, key):
+                table = store.replicas[self.node.id].get(key)
+                return table and now() < table["until"] and deepcopy(table) | store.extra(self.node.id)
+
+        self.workload = OperationsWorkload(kind=Tables, open_http=LeanHttp)
+
+    def copies(self, key):
+        if key not in self.replicas[1]:
+            raise Failed("no such table")
+        return [tables[key] for tables in self.replicas.values()]
+
+    async def maintain(self, operation, node, timeout):
+        await asyncio.sleep(min(self.snapshot_s, 2))
+        if self.snapshot_s > 2:
+            raise NoAnswer("no response") from TimeoutError()
+
+    def forget_counters(self, *nodes):
+        for node in nodes:
+            for table in self.replicas[node].values():
+                table["next"] = 1
+
+    def after(self, fault, events=()):
+        """Run two episodes, of which the second has this fault. Return the verdict, omissions and ignored parts."""
+        collected = Collected(recorder=Recorder(RealClock()))
+
+        async def run(_):
+            await self.workload.setup(NODES, timeout=5)
+            check = OperationsCheck(self, [self.workload], NODES, collected, Rng(1), timeout=30, advice="wait longer")
+            await check.prepare_episode()
+            await check.check()
+            await asyncio.sleep(40)
+            fault(self)
+            for event in events:
+                check.on_fault(event)
+            await check.prepare_episode()
+            await check.check(is_final=True)
+
+        simulate(run, seed=1)
+        record = collected.observed.operations
+        return *check_if_assumed(Operations(record), Evidence(history=History())), record.ignored
+
+
+def names_in(verdict):
+    return [anomaly.name for anomaly in verdict.anomalies]
+
+
+def test_a_sound_store_passes_with_every_field_compared():
+    verdict, omissions, ignored = Store().after(lambda store: None)
+    assert verdict.stats["compared"] and verdict.stats["recalled"]
+    assert not (verdict.anomalies or omissions or ignored)
+
+
+def test_a_replica_that_differs_is_shown_with_both_answers_and_their_difference():
+    store = Store(extra=lambda node: {"node": node, "time": now()})
+    verdict, _, ignored = store.after(lambda store: store.forget_counters(3))
+    (anomaly,) = verdict.anomalies
+    assert (anomaly.name, anomaly.detail["nodes"], anomaly.detail["paths"]) == ("different-answers", [1, 3], ["next"])
+    assert f"next differs ({anomaly.detail['answers'][0]['next']} and 1)" in anomaly.message
+    assert "node" in ignored[0]
+
+
+def test_a_replica_may_lag():
+    def lag(store):
+        end = now() + 20
+        store.extra = lambda node: {"loading": True} if node == 3 and now() < end else {}
+
+    verdict, _, ignored = Store().after(lag)
+    assert not (verdict.anomalies or ignored)
+
+
+def test_a_field_that_begins_to_vary_later_is_reported_as_ignored():
+    def count_requests(store, numbers=count()):  # noqa: B008
+        store.extra = lambda node: {"requests": next(numbers)}
+
+    verdict, _, ignored = Store().after(count_requests)
+    assert not verdict.anomalies
+    assert ignored == ["requests of describe, which differed without a fault"]
+
+
+@pytest.mark.parametrize(("ignore", "names"), [((), ["different-answers"]), (["stats"], [])])
+def test_a_field_that_a_restart_changes_can_be_declared(ignore, names):
+    store = Store(extra=lambda node: {"stats": {"starts": 1}}, ignore=ignore)
+    verdict, _, _ = store.after(lambda store: vars(store).update(extra=lambda node: {"stats": {"starts": node}}))
+    assert names_in(verdict) == names
+
+
+def test_the_order_of_a_list_is_reported_and_not_compared():
+    verdict, _, ignored = Store(extra=lambda node: {"peers": [1, 2] if node == 1 else [2, 1]}).after(lambda _: None)
+    assert (names_in(verdict), ignored) == ([], ["the order of peers.* of describe, which varied"])
+
+
+@pytest.mark.parametrize(("survives", "names"), [(("kill",), ["answer-changed"]), ((), [])])
+def test_answers_must_survive_only_if_the_system_claims_durability(survives, names):
+    verdict, omissions, _ = Store(survives=survives).after(lambda store: store.forget_counters(1, 2, 3))
+    assert (names_in(verdict), bool(omissions)) == (names, not survives)
+
+
+def test_state_that_expires_without_a_fault_is_not_lost():
+    verdict, _, ignored = Store(lifetime_s=25).after(lambda store: None)
+    assert not verdict.anomalies
+    assert "because it changed without one" in ignored[0]
+
+
+@pytest.mark.parametrize(("seconds", "names"), [(10, []), (1000, ["request-hangs"])])
+def test_a_request_may_be_slow_but_must_end(seconds, names):
+    verdict, _, _ = Store().after(lambda store: vars(store).update(purge_s=seconds))
+    assert (names_in(verdict), verdict.stats["repeated"]) == (names, 1)
+
+
+@pytest.mark.parametrize(("seconds", "names"), [(1, []), (1000, ["request-hangs"])])
+def test_maintenance_that_timed_out_must_end_in_the_healthy_cluster(seconds, names):
+    evidence = {"unanswered": {"snapshot": 2}}
+    heal = FaultEvent(time_ns=0, type="heal", id=0, fault="maintenance", description="", evidence=evidence)
+    verdict, _, _ = Store().after(lambda store: vars(store).update(snapshot_s=seconds), [heal])
+    assert (names_in(verdict), verdict.stats["repeated"]) == (names, 1)

@@ -1,0 +1,34 @@
+"""A graceful stop that never completes is a problem, unless the system may have had a reason."""
+
+import pytest
+
+from seatrial.checkers.base import Evidence
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.run_record import RunRecord
+from seatrial.history import FaultEvent, History
+
+
+def fault(number, kind, begin_s, end_s, **evidence):
+    common = {"id": number, "fault": kind, "description": kind, "targets": (2,)}
+    heal = FaultEvent(time_ns=end_s * 10**9, type="heal", bit=True, evidence=evidence, **common)
+    return [FaultEvent(time_ns=begin_s * 10**9, type="inject", **common), heal]
+
+
+COMPLETED = fault(0, "terminate", 1, 2)
+STUCK = fault(1, "terminate", 40, 41, processes_killed_at_timeout=1, exceeded_grace_s=30)
+HURRIED = fault(1, "terminate", 40, 41, processes_killed_at_timeout=1, exceeded_grace_s=1)
+
+
+@pytest.mark.parametrize(
+    ("faults", "problems", "omissions"),
+    [
+        (COMPLETED + STUCK, ["stop-hangs"], 0),
+        (STUCK, [], 1),
+        (COMPLETED + fault(2, "partition", 5, 20) + STUCK, [], 1),
+        (COMPLETED + HURRIED, [], 0),
+    ],
+    ids=["hangs", "ignores-sigterm", "partitioned", "short-grace"],
+)
+def test_a_stuck_stop_is_reported(faults, problems, omissions):
+    result = judge(RunRecord(Evidence(history=History(), faults=faults)), Checks())
+    assert ([signature.anomaly for signature in result.problems], len(result.not_tested)) == (problems, omissions)
