@@ -37,6 +37,7 @@ from seatrial.harness.output.report.cycles import cycle_graphs
 from seatrial.harness.output.report.incident import explained, first_incident, setup_files
 from seatrial.harness.output.report.indexes import HEIGHT, draw_indexes
 from seatrial.harness.output.report.loading import Operation, RunRecords, load_run
+from seatrial.harness.output.report.log_panels import log_panels
 from seatrial.harness.output.report.spacetime import draw_messages
 from seatrial.harness.output.report.summary import (
     AnomalySummary,
@@ -155,6 +156,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
     acknowledged = sum(operation.outcome is OpType.OK for operation in records.operations)
     anomalies = _anomalies(records, faults)
     incident = first_incident(records, faults)
+    story = summary.leading_story
     groups, focus = group_names(records.statuses), _focus(records, faults)
     context = {
         "summary": summary,
@@ -163,13 +165,14 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "figures": _figures(records, bins, faults),
         "end_ns": end_ns,
         "faults": faults,
-        "fault_levels": levels([fault for fault in faults if fault.acts]),
+        "fault_levels": levels([fault for fault in faults if fault.acts and not (story and fault.targets)]),
         "ticks": axis_ticks(end_ns),
         "fault_kinds": _fault_kinds(summary, faults),
         "nodes": nodes,
         "name_characters": max((len(short_name(lane.group)) for lanes in nodes.values() for lane in lanes), default=0),
         "groups": groups,
-        "story": summary.leading_story,
+        "story": story,
+        "panels": log_panels(records.statuses, groups[0], story) if story and len(groups) == 1 else None,
         "indexes": draw_indexes(records.statuses, groups[0], end_ns, focus) if len(groups) == 1 else None,
         "index_height": HEIGHT,
         "faults_by_node": {node: levels([one for one in faults if one.acts and node in one.targets]) for node in nodes},

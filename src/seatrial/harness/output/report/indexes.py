@@ -56,10 +56,11 @@ def draw_indexes(
             by_node.setdefault(sample.node, []).append(sample)
     begin_ns, until_ns = focus or (0, end_ns)
     shown = [one for samples in by_node.values() for one in samples if begin_ns <= one.time_ns <= until_ns]
-    values = [index for sample in shown for index in _indexes(sample)]
+    # A restarted node may report 0 as committed. To scale for that would flatten the differences between the logs.
+    values = [max(indexes) for sample in shown if (indexes := _indexes(sample))]
     if not values:
         return None
-    chart = IndexChart(min(values), max(*values, min(values) + 1), {})
+    chart = IndexChart(max(0, min(values) - 1), max(*values, 1), {})
     for node, samples in by_node.items():
         drawn = samples[:: len(samples) // SAMPLES_MAX + 1]
         paths = {name: _path(drawn, field, chart, end_ns) for name, field in SERIES.items()}
@@ -80,7 +81,7 @@ def _path(samples: Sequence[StatusSample], field: str, chart: IndexChart, end_ns
         if index is None:
             is_connected = False
             continue
-        share = (index - chart.lowest) / (chart.highest - chart.lowest)
+        share = max(0, index - chart.lowest) / (chart.highest - chart.lowest)
         y = HEIGHT - MARGIN - share * (HEIGHT - 2 * MARGIN)
         until_ns = min(next_ns, sample.time_ns + SAMPLE_GAP_NS_MAX)
         start = f"V{y:.1f}" if is_connected else f"M{WIDTH * sample.time_ns / end_ns:.2f} {y:.1f}"

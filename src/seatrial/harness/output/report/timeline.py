@@ -58,6 +58,7 @@ class FaultRow:
         self.kind = began.fault
         self.family = _family(began)
         self.description = began.description.removeprefix(f"{began.fault} ")
+        self.text = began.description
         self.targets = began.targets
         self.healed = span.healed is not None
         self.skipped = began.type == "skip"
