@@ -35,7 +35,7 @@ class Onset(NamedTuple):
     node: int | None = None
     time_ns: int | None = None
     operations: Sequence[tuple[Fate | None, Affected]] = ()
-    op: int | None = None
+    wrong: Affected | None = None
 
 
 def stories_of(problems: Sequence[Problem], verdicts: Sequence[Verdict], evidence: Evidence) -> list[Story]:
@@ -69,7 +69,8 @@ def _story_of(
         signature=problem.signature,
         node=onset.node,
         onset_ns=onset.time_ns,
-        op=onset.op,
+        op=onset.wrong.request.index if onset.wrong else None,
+        harm_ns=onset.wrong.response.time_ns if onset.wrong else problem.time_ns,
         steps=tuple(sorted(steps, key=lambda step: step.time_ns)),
         omitted_faults=len(earlier) - len(told),
         seen_ns=None if end_ns == math.inf else int(end_ns),
@@ -101,12 +102,12 @@ def _onset_in_history(anomaly: Anomaly, verdict: Verdict, evidence: Evidence) ->
     groups = affected_groups(alone, evidence.history)
     firsts = {group.symptom: group.operations[0] for group in groups if group.operations}
     if wrong := next((firsts[fate] for fate in FATES if fate in firsts), None):
-        return Onset(wrong.node, wrong.request.time_ns, [*firsts.items()], wrong.request.index)
+        return Onset(wrong.node, wrong.request.time_ns, [*firsts.items()], wrong)
     cited = sorted(cited_operations([anomaly], evidence.history).values(), key=lambda one: one.response.index)
     if not cited:
         return None
     wrong = next((one for one in cited if one.response.time_ns == anomaly.time_ns), cited[-1])
-    return Onset(wrong.node, wrong.request.time_ns, [(None, wrong)], wrong.request.index)
+    return Onset(wrong.node, wrong.request.time_ns, [(None, wrong)], wrong)
 
 
 def _onset_on_node(problem: Problem, anomaly: Anomaly, evidence: Evidence, spans: Sequence[FaultSpan]) -> Onset:

@@ -189,6 +189,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         node: The node that went wrong, if the records show it.
         onset_ns: A time shortly before it did.
         op: The operation that began at that time, if any.
+        harm_ns: A time by which the node had gone wrong, such as that of the operation's response.
         seen_ns: The time at which the problem was seen, unless that is the end of the run.
         omitted_faults: The number of earlier faults that have no step, because there are too many.
         suspects: The functions that may have caused it, each with its source line.
@@ -198,6 +199,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     node: int | None = None
     onset_ns: int | None = None
     op: int | None = None
+    harm_ns: int | None = None
     seen_ns: int | None = None
     steps: tuple[Step, ...] = ()
     omitted_faults: int = 0

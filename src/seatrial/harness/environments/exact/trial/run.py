@@ -14,6 +14,7 @@ import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
@@ -43,9 +44,10 @@ from seatrial.harness.environments.exact.trial.stored import (
     has_recorded_settings,
     identity_of,
 )
+from seatrial.harness.environments.exact.trial.suspects import find_suspects
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
-from seatrial.harness.output.report.summary import load_summary
+from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
@@ -303,12 +305,26 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], console: Console
     recorded = Recording.load(run.root / RECORDING)
     order = msgspec.json.decode(recorded.launch.order, type=Order)
     launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, order, recorded)
+    if "finding" in verdict:
+        verdict = amended(verdict, "the suspects", partial(_with_suspects, verdict, launcher, order.trial.seed))
     with writing(run.root):
         msgspec.structs.replace(recorded, inputs=launcher.inputs(execution)).save(run.root / RECORDING)
         verdict = verdict and write_with_report(run, verdict)
     verdict = _add_evidence(run, launcher, execution, postponed / CAPTURE, verdict, console)
     shutil.rmtree(postponed)
     return verdict
+
+
+def _with_suspects(verdict: dict[str, Json], launcher: Launcher, seed: int) -> dict[str, Json]:
+    """Return the field `stories`, with suspects in that of the finding."""
+    summary = RunSummary.of(verdict)
+    stories = [
+        msgspec.structs.replace(story, suspects=find_suspects(story, launcher, ARGUMENTS, seed))
+        if story.signature == summary.finding
+        else story
+        for story in summary.stories
+    ]
+    return {"stories": msgspec.to_builtins(stories)}
 
 
 def _add_evidence(
