@@ -69,6 +69,8 @@ ARGUMENT_LIST = re.compile(r"\*\*Args:\*\*\n\n((?:- .*\n?| {4}- .*\n?)+)")
 IN_INTRODUCTION = re.compile(
     r"\*\*Returns:\*\* A context manager that keeps the fault active during its block\.\n?"
     r"|\*\*Raises:\*\*\n\n- `NotSupported`: This cluster does not support the fault\.\s*\Z"
+    r"|- `Unavailable`: The operation did not complete in time\.(?:\n|\Z)"
+    r"|- `Refused`: The system rejected the operation\.(?:\n|\Z)"
 )
 TARGETS = {
     Target.ONE: "One random node.",
@@ -201,7 +203,7 @@ def cli() -> Iterator[str]:
             yield inspect.cleandoc(command.help).replace("\b\n", "")
             options = click_options(command)
             if own := {name: text for name, text in options.items() if (name, text) not in common}:
-                yield descriptions("Argument or option", own)
+                yield descriptions("Argument", own)
             if shared := [name for name in options if name not in own]:
                 yield f"[Common options](#common-options): {codes(shared)}."
 
@@ -581,7 +583,8 @@ def python_api_scenario() -> Iterator[str]:
     introduction = (
         "Import these names from `seatrial.scenario`. [A pytest test](../guides/pytest.md) receives the "
         "[`cluster`](#cluster) object as a fixture. Use `async with` for methods that return a context manager. "
-        "Such a fault is active during the block, and raises `NotSupported` if the cluster does not support it."
+        "Such a fault is active during the block, and raises `NotSupported` if the cluster does not support it. "
+        "The requests of `kv`, `log()` and `members` can raise `Unavailable` if they time out, and `Refused`."
     )
     clients = {"cluster.kv": KeyValue, "cluster.log()": Log, "cluster.members": Members, "cluster.traffic()": Traffic}
     history = {"history": HistoryHandle, "history.record()": Operation}
@@ -589,7 +592,8 @@ def python_api_scenario() -> Iterator[str]:
         "Python API: test clusters", scenario, introduction, **clients, **history
     )
     yield from (title, introduction)
-    yield from with_common_arguments([IN_INTRODUCTION.sub("", block) for block in blocks])
+    shortened = [IN_INTRODUCTION.sub("", block).rstrip().removesuffix("**Raises:**") for block in blocks]
+    yield from with_common_arguments(shortened)
 
 
 def with_common_arguments(blocks: list[str]) -> Iterator[str]:

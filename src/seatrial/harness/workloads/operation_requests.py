@@ -26,7 +26,7 @@ KEPT_CHANCE: Final = 0.7  # for each change but the first, if a run does not use
 
 @dataclass(slots=True)
 class KeyRecord:
-    """What has been done to one key.
+    """The operations that were sent for one key.
 
     Attributes:
         left: The number of changes before it retires.
