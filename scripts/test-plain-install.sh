@@ -44,6 +44,6 @@ EOF
   "tests/harness/environments/exact/test_trials.py::test_a_named_system_replays[pysyncobj]" \
   tests/harness/faults/test_nemesis.py \
   tests/harness/proxy/test_ours.py \
-  tests/harness/trial/test_runs.py::test_our_own_cluster_keeps_its_promises_under_faults \
+  tests/harness/trial/runners/test_run.py::test_our_own_cluster_keeps_its_promises_under_faults \
   "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/guides/your-own-system.md]" \
   "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/start/first-run.md]"

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from seatrial.env import RealClock
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Op, OpType
@@ -53,3 +54,19 @@ def test_time_begins_where_the_caller_says(clock: Any) -> None:
     begin_us = clock.us
     clock.us += 5_000
     assert Recorder(clock, begin_us=begin_us).now_ns() == 5_001_000
+
+
+def test_nothing_is_written_behind_an_event_that_was_not():
+    written = []
+
+    def sink(op):
+        if op.index == 1:
+            raise KeyboardInterrupt
+        written.append(op.index)
+
+    recorder = Recorder(RealClock(), sink)
+    recorder.invoke(0, Request("read", "kv.1"))
+    with pytest.raises(KeyboardInterrupt):
+        recorder.invoke(1, Request("read", "kv.1"))
+    recorder.complete(0, Completion(type=OpType.INFO))
+    assert written == [0]

@@ -25,7 +25,7 @@ from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.live import crash_watch
 
 pytestmark = pytest.mark.slow
-NOTEBOOK = Path(__file__).parents[1] / "cluster" / "testdata" / "notebook.py"
+NOTEBOOK = Path(__file__).parents[2] / "cluster" / "testdata" / "notebook.py"
 ONCE = f"""
 import runpy
 notebook = runpy.run_path({str(NOTEBOOK)!r})

@@ -134,3 +134,26 @@ def test_an_anomaly_that_rests_on_a_wait_names_it():
 def test_only_a_system_with_leaders_is_checked_for_them_during_a_run():
     assert status_checkers(Driver()) == []
     assert len(status_checkers(type("Store", (Driver,), {"tells_leader": True})())) == 1
+
+
+@pytest.mark.parametrize(
+    ("status", "log", "validity", "says"),
+    [
+        (1, "KeyError: 'x'", Validity.INVALID, ""),
+        (-6, "Aborted", Validity.INVALID, ""),
+        (-11, "", Validity.INVALID, ""),
+        (-9, "", Validity.UNKNOWN, "SIGKILL"),
+        (-15, "", Validity.UNKNOWN, "SIGTERM"),
+        (1, "panic: write /data/wal: no space left on device\ngoroutine 1", Validity.INVALID, ""),
+    ],
+)
+def test_a_node_that_the_machine_ended_is_not_accused(status: int, log: str, validity: Validity, says: str) -> None:
+    verdict = verdict_of_exits([NodeExited("node 2", status, log)])
+    assert verdict.validity is validity
+    assert says in verdict.reason and (validity is Validity.INVALID or "node 2" in verdict.reason)
+
+
+def test_a_crash_beside_a_killed_node_is_still_found() -> None:
+    verdict = verdict_of_exits([NodeExited("node 2", -9, ""), NodeExited("node 3", 1, "a bug")])
+    assert verdict.validity is Validity.INVALID
+    assert [anomaly.message for anomaly in verdict.anomalies] == ["node 3 exited with status 1: a bug"]

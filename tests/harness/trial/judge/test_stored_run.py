@@ -2,13 +2,18 @@
 
 import json
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from seatrial.cli.parser import run_arguments
+from seatrial.env import RealClock
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.history import Op, OpType, to_json
+from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.history import FaultEvent, Op, OpType, to_json
 
 SIMULATED = ("log", "kv", "set", "groups", "consumers", "transactions", "compacted")
 MARKER = 'import pathlib\npathlib.Path(__file__).with_name("loaded").touch()\ndef nothing(run):\n    return ()\n'
@@ -168,3 +173,36 @@ def test_check_uses_the_consistency_level_of_the_run(tmp_path, capfd):
 
     assert "G2-item" not in anomalies() | anomalies("--model", "list-append")
     assert "G2-item" in anomalies("--consistency", "serializable")
+
+
+@pytest.mark.parametrize(("read", "validity"), [(1, "UNKNOWN"), (None, "INVALID")])
+def test_a_run_that_was_killed_is_judged_by_what_it_wrote(read: int | None, validity: str, tmp_path: Path) -> None:
+    """Its last line is torn, its last operation and its last fault never ended; a stale read is one all the same."""
+    run = RunDirectory(tmp_path)
+    Trial(workloads=("kv",), faults=("kill",), seed=3).save(run.trial)
+    steps = [
+        ("write", OpType.INVOKE, 1),
+        ("write", OpType.OK, 1),
+        ("read", OpType.INVOKE, None),
+        ("read", OpType.OK, read),
+    ]
+    ops = [
+        Op(index=i, time_ns=i, client=0, type=kind, f=f, key="kv.1", value=value)
+        for i, (f, kind, value) in enumerate([*steps, ("write", OpType.INVOKE, 2)])
+    ]
+    run.history.write_text("".join(to_json(op) + "\n" for op in ops) + '{"index":5,"time_')
+    run.faults.write_text(to_json(FaultEvent(time_ns=2, type="inject", id=0, fault="kill", description="kill")) + "\n")
+    verdict = check_run(run)
+    assert verdict["validity"] == validity, json.dumps(verdict["checkers"], indent=1)
+    assert "the run was interrupted or is still in progress" in verdict["assumptions"][0]
+
+
+@pytest.mark.parametrize(("missing", "validity"), [(2, "UNKNOWN"), (6, "INVALID")])
+def test_a_stored_history_with_a_gap_is_judged_up_to_there(tmp_path, missing, validity):
+    run, recorder = RunDirectory(tmp_path), Recorder(RealClock())
+    Trial(workloads=("kv",), seed=1).save(run.trial)
+    for f, value in [("write", 1), ("write", 2), ("read", 1), ("read", 2)]:
+        recorder.invoke(0, Request(f, "kv.1", value))
+        recorder.complete(0, Completion(type=OpType.OK, value=value))
+    run.history.write_text("".join(f"{to_json(op)}\n" for op in recorder.history if op.index != missing))
+    assert check_run(run)["validity"] == validity
