@@ -54,6 +54,7 @@ from seatrial.harness.trial.live.phases import Collected, CouldNotRun, carry_out
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.live.quiet_check import convergence_timeout
 from seatrial.harness.trial.live.recovery import LONGER_WAIT
+from seatrial.harness.trial.runners.slow_start import announcing_start
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import omitted_obligations, with_generated
@@ -80,11 +81,11 @@ async def on_processes(
 ) -> tuple[Collected, Cluster]:
     """Start the processes, run the trial, and stop them."""
     async with AsyncExitStack() as stack:
-        console.phase("starting the cluster")
         spec = _spec(prepared.trial, run, prepared.plan)
         environment = of_processes(prepared.trial.environment)
         try:
-            cluster = await stack.enter_async_context(environment.start(spec, driver=prepared.driver))
+            with announcing_start(run, console.phase):
+                cluster = await stack.enter_async_context(environment.start(spec, driver=prepared.driver))
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error
         # The watchdog does not cover the start, because a driver may need a long time to build its system.
