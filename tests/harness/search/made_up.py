@@ -79,9 +79,11 @@ def searched(*runs, stored=(), kinds=("kill",), required=(), passes=3):
     for entry in stored:
         campaign.add_verification(entry, Verification(before=entry.reproduction, variations_needed=0, passes=passes))
     for seed, run in enumerate(runs):
-        episodes = [episode for one in run.examination.failures[:1] for episode in one.episodes]
-        plan = [fault.to_data() for number, episode in enumerate(episodes) for fault in episode.planned(number, 0)]
-        campaign.add(structs.replace(BASE, seed=seed, plan=tuple(plan)), run)
+        episodes = [events for one in run.examination.failures[:1] for events in one.events]
+        plan, _ = run_of(
+            *(" ".join(f"{one.fault}@{one.held_call or ''}" for one in some if one.targets) for some in episodes)
+        )
+        campaign.add(structs.replace(BASE, seed=seed, plan=tuple(fault.to_data() for fault in plan.faults)), run)
     return campaign
 
 

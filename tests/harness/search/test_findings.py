@@ -59,16 +59,6 @@ def test_the_faults_of_a_storm_count_until_the_symptom(time_ns, ids):
     assert [[one.id for one in some] for some in failure.events] == [ids]
 
 
-@pytest.mark.parametrize(
-    ("target", "targets", "pinned"), [("one", (2,), (2,)), ("one", (), "one"), ("all", (2,), "all")]
-)
-def test_only_a_random_target_is_replaced_by_the_node_that_was_hit(target, targets, pinned):
-    plan = FaultPlan.from_data([PLAN[0] | {"target": target}])
-    events = [event(0, "inject", targets=targets, held_site="file:1")]
-    failure = failure_of(problem(), plan, events)
-    assert [(fault.target, fault.when) for fault in failure.episodes[0].faults] == [(pinned, None)]
-
-
 def test_a_fault_without_an_effect_is_the_only_reason_that_is_no_doubt():
     doubts = tuple(Doubt(kind, kind.value) for kind in DoubtKind)
     assert doubt_of(RunSummary(doubts=doubts)) == "not-run; incomplete; condition; host; undecided"

@@ -28,7 +28,7 @@ def test_a_stored_finding_is_accepted_seen_again_or_no_longer_seen(tmp_path, mon
     assert (result["validity"], result["no_longer_seen"]) == ("INVALID", ["replica-divergence after kill"])
     assert "not seen replica-divergence after kill" in format_summary("store", result)
     assert [one.accepted for one in campaign.to_store(BASE)] == ["later", ""]
-    assert stored[0].trial_for(BASE).plan[0]["when"] == {"site": "file:00000000"}
+    assert stored[0].trial_for(BASE).plan[0]["when"] == {"site": "file"}
 
 
 @pytest.mark.parametrize(("passes", "label", "is_skipped"), [(8, "fixed   ", False), (7, "not seen", True)])

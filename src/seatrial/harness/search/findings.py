@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from typing import Final
 
 import msgspec
@@ -12,9 +11,7 @@ from seatrial.checkers.access import access_of
 from seatrial.checkers.problems import DoubtKind, Problem
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.faults.episodes import Episode
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
@@ -30,21 +27,18 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType
 
 NEW_LINES_MAX: Final = 200  # of one failure
-RANDOM_TARGETS: Final = (Target.ONE, Target.MINORITY, Target.HALF, Target.MAJORITY, Target.TRIGGER)
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """One problem of a run, with the faults that preceded it.
 
     Attributes:
-        episodes: The episodes up to the one that showed it, with the nodes and sites that the run chose.
-        events: The injections of those episodes' faults, by episode.
+        events: The injections of the episodes up to the one that showed it, by episode.
         lines: The kinds of log line that first appeared in the last of those episodes, or later, by their templates.
         explanation: What the run's verdict says about the affected operations, or "".
     """
 
     problem: Problem
-    episodes: Sequence[Episode] = ()
     events: Sequence[Sequence[FaultEvent]] = ()
     lines: Mapping[str, LogLine] = {}
     explanation: str = ""
@@ -147,9 +141,7 @@ def failure_of(problem: Problem, plan: FaultPlan, events: Sequence[FaultEvent]) 
         time_ns = min((event.time_ns for event in events if event.time_ns >= problem.written_ns), default=None)
     by_episode = _injections_by_episode(plan, events, problem.time_ns)
     injections = [of_episode for of_episode in by_episode if time_ns is None or of_episode[0].time_ns <= time_ns]
-    return Failure(
-        problem=problem, episodes=[_episode_of(of_episode, plan) for of_episode in injections], events=injections
-    )
+    return Failure(problem=problem, events=injections)
 
 
 def _injections_by_episode(
@@ -165,19 +157,6 @@ def _injections_by_episode(
         if is_planned or storms_until_ns is None or event.time_ns <= storms_until_ns:
             episodes.setdefault(episode, []).append(event)
     return list(episodes.values())
-
-
-def _episode_of(injections: Sequence[FaultEvent], plan: FaultPlan) -> Episode:
-    return Episode.of([_pinned(plan.faults[event.id], event) for event in injections if event.id < len(plan.faults)])
-
-
-def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
-    """Return the fault with the targets and the site that chance chose in this run, so that a repetition hits them."""
-    if fault.target in RANDOM_TARGETS and event.targets:
-        fault = replace(fault, target=event.targets)
-    if fault.when is not None and event.held_site:
-        fault = replace(fault, when=msgspec.structs.replace(fault.when, site=event.held_site))
-    return fault
 
 
 def _with_context(failure: Failure, lines: Mapping[str, LogLine], summary: RunSummary) -> Failure:
