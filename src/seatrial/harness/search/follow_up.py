@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 from msgspec import structs
 
+from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.finding_set import Finding
@@ -30,8 +31,11 @@ MEASURING_S: Final = 15.0
 VERIFYING_S: Final = 60.0
 SHARE_OF_BUDGET: Final = 0.1
 RUNS_MIN: Final = 5
-# Once all findings together have used this much time, and half of the budget, each gets only the fewest runs.
+# A finding gets only this share if the page shows it under another, if it has been shrunk before, or if all findings
+# together have used up their time. That is half of a long search's budget, and a multiple of a short one's.
+MINOR_SHARE: Final = 0.2
 TOTAL_S: Final = 150.0
+TOTAL_PER_BUDGET_MAX: Final = 3
 UNMEASURED_RUNS: Final = 5  # of an entry that cannot be shown to be fixed
 RUNS_WITHOUT_ACCEPTED_FAULTS: Final = 2
 
@@ -50,6 +54,7 @@ class FollowUp:
         self._note = note
         self._unclear: list[tuple[Attempt, Failure]] = []
         self._attempts: dict[bytes, Attempt] = {}  # by their encoded trials
+        self._shrunk: set[Signature] = set()
 
     def add(self, attempt: Attempt, failure: Failure) -> None:
         """Take note of a failure in a drawn trial."""
@@ -68,8 +73,9 @@ class FollowUp:
         if self._unclear:
             self._try_without_accepted_faults(*self._unclear.pop())
         elif finding := self._unshrunk():
-            self._shrink(finding)
-            self._measure(finding)
+            share = self._share_of(finding)
+            self._shrink(finding, Budget(share * SHRINKING_S, RUNS_MIN))
+            self._measure(finding, Budget(share * MEASURING_S, RUNS_MIN))
         if not self.is_due:
             self._attempts.clear()
         self._benches.remove_empty_directories()
@@ -109,24 +115,30 @@ class FollowUp:
 
         return replace(bench, run=run)
 
-    def _budget(self, seconds: float) -> Budget:
-        if self._benches.spent_s > max(TOTAL_S, self._budget_s / 2):
-            return Budget(seconds / 4, RUNS_MIN)
-        return Budget(max(seconds, SHARE_OF_BUDGET * self._budget_s * seconds / SHRINKING_S), RUNS_MIN)
+    def _share_of(self, finding: Finding) -> float:
+        """Return the multiple of the usual times that a finding gets."""
+        total_s = max(TOTAL_S, self._budget_s / 2)
+        if self._budget_s:
+            total_s = min(total_s, TOTAL_PER_BUDGET_MAX * self._budget_s)
+        is_leading = any(finding is first for first, *_ in self._findings.grouped())
+        if not is_leading or finding.signature in self._shrunk or self._benches.spent_s > total_s:
+            return MINOR_SHARE
+        return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
 
-    def _shrink(self, finding: Finding) -> None:
+    def _shrink(self, finding: Finding, budget: Budget) -> None:
         self._note(f"shrinking {finding.signature.describe()} from {plural(finding.example.faults, 'fault')}")
-        bench = self._bench(self._budget(SHRINKING_S), lambda: finding in self._findings.reported())
+        bench = self._bench(budget, lambda: finding in self._findings.reported())
         shrunk = shrink(finding.example, finding.signature, bench, self._announce)
+        self._shrunk.add(finding.signature)
         finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size
 
     def _announce(self, attempt: Attempt) -> None:
         self._note(f"found it again with {plural(attempt.faults, 'fault')}")
 
-    def _measure(self, finding: Finding) -> None:
+    def _measure(self, finding: Finding, budget: Budget) -> None:
         """Measure how often the finding's script fails. If one of these runs is smaller, the finding is due again."""
         example = finding.example
-        bench = self._bench(self._budget(MEASURING_S), lambda: finding.example is example)
+        bench = self._bench(budget, lambda: finding.example is example)
         is_reported = finding in self._findings.reported()
         reproduction = measure(example.trial, finding.signature, bench) if is_reported else Reproduction()
         if finding.example is example:
