@@ -21,8 +21,9 @@ $(STAMP): pyproject.toml requirements.lock
 
 install: $(STAMP) ## make .venv and install seatrial in it
 
-demo: $(STAMP)   ## a 30 s trial of our own 3-node cluster under partition, kill and pause
+demo: $(STAMP)   ## a sound 3-node cluster passes; then the README's search finds a bug, and its fix is verified
 	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
+	$(BIN)/python scripts/readme_story.py
 
 lint: $(STAMP)   ## ruff and mypy --strict
 	$(BIN)/ruff check --quiet .

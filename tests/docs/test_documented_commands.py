@@ -34,7 +34,8 @@ import pytest
 from seatrial.harness.drivers.compose.project import parser
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
+# `make demo` runs the commands of the README.
+PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
 LATEST_RELEASE = "6c81ff5d"
 Page = Path | zipfile.Path
 LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
