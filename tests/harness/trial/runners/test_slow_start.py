@@ -25,8 +25,6 @@ def test_a_slow_start_says_what_the_nodes_do(tmp_path, log, activity):
     async def start():
         said = asyncio.Queue()
         with announcing_start(run, said.put_nowait, period_s=0.001):
-            return [await asyncio.wait_for(said.get(), 60) for _ in range(2)]
+            return await asyncio.wait_for(said.get(), 60)
 
-    first, second = asyncio.run(start())
-    assert first == "starting the cluster"
-    assert activity in second
+    assert activity in asyncio.run(start())

@@ -7,7 +7,7 @@ is UNKNOWN, never VALID.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -54,7 +54,7 @@ from seatrial.harness.trial.live.phases import Collected, CouldNotRun, carry_out
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.live.quiet_check import convergence_timeout
 from seatrial.harness.trial.live.recovery import LONGER_WAIT
-from seatrial.harness.trial.runners.slow_start import announcing_start
+from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import omitted_obligations, with_generated
@@ -81,10 +81,12 @@ async def on_processes(
 ) -> tuple[Collected, Cluster]:
     """Start the processes, run the trial, and stop them."""
     async with AsyncExitStack() as stack:
+        console.phase(STARTING)
         spec = _spec(prepared.trial, run, prepared.plan)
         environment = of_processes(prepared.trial.environment)
         try:
-            with announcing_start(run, console.phase):
+            # Under the engine, a timer would measure virtual time.
+            with nullcontext() if prepared.trial.runs_in.has_engine else announcing_start(run, console.phase):
                 cluster = await stack.enter_async_context(environment.start(spec, driver=prepared.driver))
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error

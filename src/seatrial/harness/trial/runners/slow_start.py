@@ -20,7 +20,7 @@ QUOTE_MAX: Final = 100
 
 @contextmanager
 def announcing_start(run: RunDirectory, phase: Callable[[str], None], period_s: float = PERIOD_S) -> Iterator[None]:
-    """Announce the start, and then the newest line of the nodes' logs at intervals until the block ends."""
+    """Announce the newest line of the nodes' logs at intervals until the block ends."""
     loop = asyncio.get_running_loop()
     began = loop.time()
 
@@ -29,7 +29,6 @@ def announcing_start(run: RunDirectory, phase: Callable[[str], None], period_s: 
         phase(f"{STARTING} for {loop.time() - began:.0f} s: {_activity(run)}")
         timer = loop.call_later(period_s, announce)
 
-    phase(STARTING)
     timer = loop.call_later(period_s, announce)
     try:
         yield
