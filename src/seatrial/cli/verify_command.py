@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -41,7 +42,7 @@ from seatrial.harness.trial.shrinking.verification import Answer, Verification, 
 from seatrial.text.terminal import printable
 
 VALIDITIES: Final = {Answer.STILL_FAILS: "INVALID", Answer.CANNOT_TELL: "UNKNOWN", Answer.FIXED: "VALID"}
-MEASURING_SHARE: Final = 0.3  # of a finding's time, if its rate of failure has yet to be measured
+MEASURING_SHARE: Final = 0.3  # of a finding's time, if its rate of failure is not yet known well enough
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,16 +140,19 @@ def _subject(
 def _verify(subject: _Subject, benches: Benches, accepted: Collection[Signature], seconds: float) -> Verification:
     print(printable(f"verifying {subject.title}"), file=sys.stderr, flush=True)
     is_in_time = _for_seconds(seconds)
-    before = load_reproductions(subject.run).get(subject.signature)
-    if before is None:
-        before = _measure_with_bundle(subject, _for_seconds(MEASURING_SHARE * seconds))
-    return verify(
+    before = load_reproductions(subject.run).get(subject.signature, Reproduction())
+    check = partial(
+        verify,
         subject.trial,
-        before,
-        benches.bench(Budget(math.inf), is_in_time),
         counts=lambda signature: signature not in accepted,
         draw=similar_trials(subject.trial, subject.kinds),
     )
+    if before.is_too_vague:
+        first_run = check(before, benches.bench(Budget(math.inf, runs_max=1)))
+        if first_run.answer is Answer.STILL_FAILS:
+            return first_run
+        before = _measure_with_bundle(subject, before, _for_seconds(MEASURING_SHARE * seconds))
+    return check(before, benches.bench(Budget(math.inf), is_in_time))
 
 
 def _for_seconds(seconds: float) -> Callable[[], bool]:
@@ -157,13 +161,14 @@ def _for_seconds(seconds: float) -> Callable[[], bool]:
     return lambda: clock.now_us() < end_us
 
 
-def _measure_with_bundle(subject: _Subject, has_time: Callable[[], bool]) -> Reproduction:
-    """Measure how often a run that was not shrunk fails, with the programs in its bundle if it has one."""
+def _measure_with_bundle(subject: _Subject, so_far: Reproduction, has_time: Callable[[], bool]) -> Reproduction:
+    """Continue to measure how often a run's script fails, with the programs in its bundle if it has one."""
     bench = bench_of_bundle(subject.run)
     if bench is None:
-        return Reproduction()
+        return so_far
     print("measuring how often the bundled programs fail", file=sys.stderr, flush=True)
-    before = measure(with_stored_plan(subject.run.trial), subject.signature, replace(bench, has_time=has_time))
+    trial = with_stored_plan(subject.run.trial)
+    before = measure(trial, subject.signature, replace(bench, has_time=has_time), so_far)
     if before.failed:
         try:
             store_reproductions(subject.run, {subject.signature: before})

@@ -34,6 +34,16 @@ def test_a_script_is_measured_under_new_seeds_until_its_rate_is_known(period, ru
     assert measure(planned(["kill"]), LOST, bench) == Reproduction(*expected)
 
 
+def test_a_vague_measurement_is_continued_under_other_seeds():
+    bench, first = bench_of(lambda trial, _: [LOST] * (trial.seed % 6 == 0), runs=6)
+    vague = measure(planned(["kill"]), LOST, bench)
+    assert (vague, vague.is_too_vague) == (Reproduction(1, 6), True)
+    bench, later = bench_of(lambda trial, _: [LOST] * (trial.seed % 6 == 0))
+    continued = measure(planned(["kill"]), LOST, bench, vague)
+    assert (continued, continued.is_too_vague) == (Reproduction(8, 48), False)
+    assert not {one.trial.seed for one in first} & {one.trial.seed for one in later}
+
+
 def test_a_held_site_becomes_any_site_because_another_build_has_other_sites():
     trial = planned(["kill"], when={"site": "file:0000beef"}, ordered=True, episode=0)
     assert [fault["when"]["site"] for fault in next(with_new_seeds(trial)).plan] == ["file"] * 4

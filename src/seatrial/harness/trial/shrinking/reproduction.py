@@ -23,6 +23,7 @@ FORMAT: Final = 1
 FAILURES_ENOUGH: Final = 8
 RUNS_IF_ALL_FAIL: Final = 5
 RUNS_MAX: Final = 150
+PASSES_AFFORDABLE: Final = 80
 PASSES_MAX: Final = 1000
 SIGNIFICANCE: Final = 0.001  # the chance at most that an unchanged script passes as often as `passes_needed` says
 REPEATS_OF_A_RACE: Final = 4
@@ -53,14 +54,24 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                 return passes
         return None
 
+    @property
+    def is_too_vague(self) -> bool:
+        """Whether more runs of the old build are needed, or would save many runs of the new one."""
+        is_cut_short = self.failed < FAILURES_ENOUGH and self.runs < RUNS_MAX
+        return is_cut_short and (self.passes_needed or PASSES_MAX) > PASSES_AFFORDABLE
+
     def describe(self) -> str:
         return f"failed {self.failed} of {self.runs} times"
 
 
-def measure(trial: Trial, signature: Signature, bench: Bench) -> Reproduction:
+UNMEASURED: Final = Reproduction()
+
+
+def measure(trial: Trial, signature: Signature, bench: Bench, so_far: Reproduction = UNMEASURED) -> Reproduction:
     """Run a script under new seeds until its rate of failure is known well enough, or the bench has no more time."""
-    failed = runs = 0
-    for tried, attempt in enumerate(bench.attempts(with_new_seeds(trial)), start=1):
+    failed, runs = so_far.failed, so_far.runs
+    after_used_seeds = structs.replace(trial, seed=trial.seed + RUNS_MAX * runs)
+    for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds)), start=1):
         failed += signature in attempt.signatures
         runs += attempt.summary.was_checked
         if failed >= FAILURES_ENOUGH or failed == runs == RUNS_IF_ALL_FAIL or tried >= RUNS_MAX:
