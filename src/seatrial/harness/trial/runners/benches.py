@@ -24,6 +24,7 @@ from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.history import FaultEvent
 
 OVERDRAFT: Final = 4  # To make its fewest runs, a bench may spend this many times its budget.
+CHARGED_CORES: Final = 2  # Many concurrent runs are mostly speculative, and must not use up the budget.
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +98,9 @@ class Benches:
         by_place = {job.place: finished for job, finished in self._runner.run_all(jobs, self._root)}
         cpu_s = sum(finished.cpu_s for finished in by_place.values())
         is_virtual = trials[0].runs_in.has_engine and cpu_s > 0
-        self.spent_s += cpu_s if is_virtual else (self._clock.now_us() - began_us) / 1e6
+        self.spent_s += (
+            cpu_s * min(1, CHARGED_CORES / len(jobs)) if is_virtual else (self._clock.now_us() - began_us) / 1e6
+        )
         self._runs += len(jobs)
         attempts = [self._attempt_of(job.trial, by_place[job.place]) for job in jobs]
         for attempt in attempts:
