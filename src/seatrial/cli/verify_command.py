@@ -60,6 +60,7 @@ def verify_command(
     directory: Path,
     changes: Mapping[str, Any],
     *,
+    anomaly: str | None,
     binary: Path | None,
     budget_s: float,
     jobs: int | None,
@@ -67,7 +68,7 @@ def verify_command(
     json: bool,
 ) -> int:
     """Verify each finding in the directory of a search or a run, and return the exit status. Raises BadTrial."""
-    subjects = _subjects(directory, changes, binary)
+    subjects = _subjects(directory, anomaly, changes, binary)
     listing = Listing.of(directory) or Listing.around(subjects[0].run) or Listing()
     accepted = {finding.signature for finding in listing.accepted} - {subject.signature for subject in subjects}
     trial = subjects[0].trial
@@ -92,11 +93,12 @@ def verify_command(
     return EXIT_STATUS[VALIDITIES[answer]]
 
 
-def _subjects(directory: Path, changes: Mapping[str, Any], binary: Path | None) -> list[_Subject]:
-    """Return the failures in a directory, the most harmful first. Raises BadTrial."""
+def _subjects(directory: Path, anomaly: str | None, changes: Mapping[str, Any], binary: Path | None) -> list[_Subject]:
+    """Return the failures in a directory, the most harmful first, or only those with an anomaly. Raises BadTrial."""
     if listing := Listing.of(directory):
+        wanted = _with_anomaly([finding.signature for finding in listing.reported], anomaly)
         by_run: dict[Path, list[ListedFinding]] = {}  # Findings that share a run share its script.
-        for finding in listing.reported:
+        for finding in (finding for finding in listing.reported if finding.signature in wanted):
             by_run.setdefault(finding.run_in(directory).root, []).append(finding)
         if not by_run:
             raise BadTrial(f"the search in {directory} has no finding")
@@ -107,8 +109,17 @@ def _subjects(directory: Path, changes: Mapping[str, Any], binary: Path | None) 
     run = RunDirectory(directory.parent if directory.name == "trial.toml" else directory)
     if (run.root / SMALLEST).is_dir():
         run = RunDirectory(run.root / SMALLEST)
-    signatures = [*load_reproductions(run)] or _signatures_of(run)[:1]
-    return [_subject(run, signatures, "", changes, binary)]
+    measured = [] if anomaly else [*load_reproductions(run)]
+    return [_subject(run, measured or _with_anomaly(_signatures_of(run), anomaly)[:1], "", changes, binary)]
+
+
+def _with_anomaly(signatures: list[Signature], anomaly: str | None) -> list[Signature]:
+    """Return the signatures with this anomaly, or all if it is None. Raises BadTrial if only others exist."""
+    matching = [signature for signature in signatures if anomaly in (None, signature.anomaly)]
+    if signatures and not matching:
+        others = ", ".join(dict.fromkeys(signature.anomaly for signature in signatures))
+        raise BadTrial(f"--anomaly {anomaly}: the directory has only {others}")
+    return matching
 
 
 def _signatures_of(run: RunDirectory) -> list[Signature]:

@@ -108,7 +108,7 @@ def test_an_early_acknowledgement_is_found_shrunk_and_replayed(ledger, result_of
     assert finding["anomaly"] in ("lost-write", "nonlinearizable")
     replayed = result_of("run", Path(finding["run_directory"]) / "trial.toml")
     assert finding["message"] in [problem["message"] for problem in replayed["problems"]]
-    assert result_of("verify", finding["run_directory"])["answer"] == "still fails"
+    assert result_of("verify", finding["run_directory"], "--anomaly", finding["anomaly"])["answer"] == "still fails"
     assert [one["validity"] for one in replayed["checkers"] if one["checker"] == "replay"] == ["VALID"]
 
 

@@ -12,6 +12,7 @@ from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary
 def verify(
     directory: Annotated[Path, Argument(help="The directory of a search, or of a run that failed.")],
     *,
+    anomaly: Annotated[str | None, Option(help="Verify only the findings with this anomaly.")] = None,
     system_version: Annotated[str | None, Option(help="Test this version of the system instead.")] = None,
     system_binary: SystemBinary = None,
     option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
@@ -37,4 +38,6 @@ def verify(
     changes: dict[str, object] = {"options": dict(map(key_and_value, option or ()))}
     changes |= {} if system_version is None else {"version": system_version}
     budget_s = parse_duration(budget)
-    return verify_command(directory, changes, binary=system_binary, budget_s=budget_s, jobs=jobs, out=out, json=json)
+    return verify_command(
+        directory, changes, anomaly=anomaly, binary=system_binary, budget_s=budget_s, jobs=jobs, out=out, json=json
+    )
