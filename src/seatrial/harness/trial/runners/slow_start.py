@@ -23,6 +23,7 @@ def announcing_start(run: RunDirectory, phase: Callable[[str], None], period_s: 
     """Announce the newest line of the nodes' logs at intervals until the block ends."""
     loop = asyncio.get_running_loop()
     began = loop.time()
+    timer: asyncio.TimerHandle
 
     def announce() -> None:
         nonlocal timer
