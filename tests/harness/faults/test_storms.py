@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -23,8 +24,8 @@ THREE = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), has_engine=True
 LONG = (60_000, 60_000)
 
 
-def storms(faults, count=200):
-    scope = Scope(parse_kinds(faults), THREE)
+def storms(faults, count=200, setting=THREE):
+    scope = Scope(parse_kinds(faults), setting)
     return [draw_storm(scope, Rng(seed)).faults[0] for seed in range(count)]
 
 
@@ -40,9 +41,11 @@ def test_a_storm_depends_only_on_its_seed_and_survives_storage():
     assert all(FaultPlan.from_data([storm.to_data()]).faults == (storm,) for storm in drawn)
 
 
-def test_durations_span_orders_of_magnitude_and_every_cue_gets_reactions():
-    reactions = [reaction for storm in storms("kill,latency") for reaction in storm.build().reactions]
-    assert {reaction.on for reaction in reactions} == set(CueKind)
+@pytest.mark.parametrize(("has_operations", "unused"), [(True, set()), (False, {CueKind.OPERATION})])
+def test_durations_span_orders_of_magnitude_and_every_cue_gets_reactions(has_operations, unused):
+    drawn = storms("kill,latency", setting=replace(THREE, has_operations=has_operations))
+    reactions = [reaction for storm in drawn for reaction in storm.build().reactions]
+    assert {reaction.on for reaction in reactions} == set(CueKind) - unused
     assert min(reaction.duration_ms[0] for reaction in reactions) < 2
     assert max(reaction.duration_ms[1] for reaction in reactions) > 2000
 
