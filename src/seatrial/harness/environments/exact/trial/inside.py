@@ -11,6 +11,7 @@ import importlib
 import os
 import random
 import sys
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Literal, TypeAlias
 
@@ -110,7 +111,9 @@ def _warm_up() -> None:
 def main() -> None:
     """Become a template with the modules in the arguments. Each copy of it then carries out one order."""
     for module in sys.argv[1:]:
-        importlib.import_module(module)
+        # A driver may need a fetched library, which only the trial puts on the path. The trial imports it again.
+        with suppress(ModuleNotFoundError):
+            importlib.import_module(module)
     _warm_up()
     gc.freeze()  # A collection would copy all pages.
     control(Request.PARK)
