@@ -14,9 +14,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.environments.exact.execution import Settings, execute
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.search.directory import Listing
+from seatrial.harness.search.trials import exact_obstacle
+from seatrial.harness.trial.settings.model import Trial
 
 ROOT = Path(__file__).resolve().parents[1]
 README = ROOT / "README.md"
@@ -25,14 +26,6 @@ PLACE = ROOT / "runs/demo"
 STEP = re.compile(r"```sh\n(?P<commands>.*?)```\n\n```text\n.*?```", flags=re.DOTALL)
 FIRST_FINDING = re.compile(r".*?^seen .*?\n(?=\S)", flags=re.DOTALL | re.MULTILINE)
 TIMEOUT_S = 1800
-
-
-def obstacle() -> str:
-    """Return why this host cannot run the engine, or ""."""
-    try:
-        return execute(["/bin/true"], Settings(seed=0)).failure or ""
-    except CannotRunHere as error:
-        return str(error)
 
 
 def run_command(line: str) -> str:
@@ -70,7 +63,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--write", action="store_true")
     writes = parser.parse_args().write
-    if reason := obstacle():
+    if reason := exact_obstacle(Trial(), Driver(), has_named_faults=False):
         print(f"This host cannot run the README's search: {reason}")
         return
     shutil.rmtree(PLACE, ignore_errors=True)
