@@ -1,4 +1,4 @@
-"""What a search reads from the records of one run."""
+"""Tests the examination of the records of one run of a search."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""What a slow start says."""
+"""Tests the progress messages of a slow start."""
 
 import asyncio
 
