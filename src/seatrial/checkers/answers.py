@@ -43,6 +43,12 @@ def differing_paths(one: Fields, other: Fields, ignored: Collection[str] = ()) -
     return [path for path in paths if sorted(one.get(path, ())) != sorted(other.get(path, ()))]
 
 
+def counter_at(fields: Fields, path: str) -> int | None:
+    """Return the largest integer at a path, or None if it has none. JSON may quote large integers."""
+    texts = (text.strip('"') for text in fields.get(path, ()))
+    return max((int(text) for text in texts if text.removeprefix("-").isdecimal()), default=None)
+
+
 def reordered_paths(one: Fields, other: Fields) -> list[str]:
     """Return the paths that have the same values in another order."""
     unequal = (path for path in one if one[path] != other.get(path))

@@ -8,7 +8,7 @@ import json
 import re
 import shlex
 import struct
-from collections.abc import AsyncGenerator, Collection, Sequence
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from typing import Any
 
 from kafka.admin import KafkaAdminClient
@@ -19,6 +19,17 @@ from seatrial.systems.java import java_lacks
 
 JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, 0)  # size, API key, version, correlation id, empty client id
+HAS_KAFKA_PYTHON_3 = hasattr(KafkaAdminClient, "alter_partition_reassignments")
+SASL = "sasl.mechanism.inter.broker.protocol"
+LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="n" user_n="n";'
+
+
+def operations_clients() -> dict[str, type]:
+    if not HAS_KAFKA_PYTHON_3:
+        return {}
+    from seatrial.systems.kafka_operations import AdminOperations
+
+    return {"operations": AdminOperations}
 
 
 class Kafka(Driver):
@@ -37,12 +48,21 @@ class Kafka(Driver):
     links = "per_destination"
     start_timeout = 90
     survives_on_all_nodes = ("kill",)  # Kafka does not sync, and relies on a replica that keeps its power.
+    clients = operations_clients()
+    search_workloads: Sequence[str] = ("transactions", "groups", "consumers", "compacted")
     tunables = {
         "log.segment.bytes": (None, 1 << 20),
         "log.roll.ms": (None, 5000),
         "metadata.log.max.record.bytes.between.snapshots": (None, 4096),
         "replica.lag.time.max.ms": (None, 5000),
+        "authorizer.class.name": (None, "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        SASL: (None, None, "PLAIN"),
     }
+
+    def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
+        super().__init__(version, options)
+        if (version or "").startswith("3."):  # The consumer protocol is available from 4.0.
+            self.search_workloads = [name for name in self.search_workloads if name != "consumers"]
 
     def unavailable(self) -> str | None:
         return java_lacks(8 if (self.version or "").startswith("3.") else 17)
@@ -76,13 +96,31 @@ class Kafka(Driver):
             "inter.broker.listener.name": "BROKER",
             "log.dirs": node.directory / "logs",
             "offsets.topic.num.partitions": 1,
+            "offsets.topic.replication.factor": min(3, len(node.peers)),
+            "transaction.state.log.num.partitions": 1,
+            "transaction.state.log.replication.factor": min(3, len(node.peers)),
+            "transaction.state.log.min.isr": min(2, len(node.peers)),
             "default.replication.factor": len(node.peers),
             # By default, a starting broker exits after a minute without a controller, which would count as a crash.
             "initial.broker.registration.timeout.ms": 3_600_000,
             "log.cleaner.dedupe.buffer.size": 4_000_000,
+            **self.security_settings(),
             **self.options,
         }
         (node.directory / "conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+
+    def security_settings(self) -> dict[str, str]:
+        """Return what the tunables of security also need. Clients never log in, and may do everything."""
+        settings = {"super.users": "User:ANONYMOUS;User:n"} if "authorizer.class.name" in self.options else {}
+        if self.options.get(SASL) != "PLAIN":
+            return settings
+        return settings | {
+            "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,BROKER:SASL_PLAINTEXT,CLIENT:PLAINTEXT",
+            "sasl.enabled.mechanisms": "PLAIN",
+            "sasl.mechanism.controller.protocol": "PLAIN",
+            "listener.name.controller.plain.sasl.jaas.config": LOGIN,
+            "listener.name.broker.plain.sasl.jaas.config": LOGIN,
+        }
 
     def start(self, node: Node) -> list[object]:
         conf = shlex.quote(str(node.directory / "conf"))
@@ -104,7 +142,7 @@ class Kafka(Driver):
         return Status(leader=state["leaderId"] if state["leaderId"] in node.peers else None, term=state["leaderEpoch"])
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if not anomaly.startswith("lost"):
+        if not anomaly.startswith("lost") and anomaly != "answer-changed":
             return None
         if str(self.options.get("unclean.leader.election.enable")).lower() == "true":
             return "unclean.leader.election.enable lets a replica that is out of sync lead, which may lose records"
@@ -121,7 +159,7 @@ class MoveLeaders(Fault):
     every_s: float = 2
 
     def unavailable(self, cluster: Any) -> str | None:
-        if not hasattr(KafkaAdminClient, "alter_partition_reassignments"):
+        if not HAS_KAFKA_PYTHON_3:
             return f"{self.name} requires kafka-python 3.0.5 or later"
         return super().unavailable(cluster)
 

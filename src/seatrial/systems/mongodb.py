@@ -177,6 +177,7 @@ class MongoDb(Driver):
         client = Transactions.configured(concerns={**write, "readConcernLevel": isolation}, consistency=level)
         registers = Registers.configured(concerns={**write, "readConcernLevel": self.read_concern})
         self.clients = {"kv": registers, "txn": client, "bank": client}
+        self.search_workloads = ("txn", "bank") if level == "snapshot-isolation" else ("txn",)
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:

@@ -6,7 +6,8 @@ seatrial run --system nats --faults kill,partition
 import asyncio
 import json
 import re
-from collections.abc import Collection, Sequence
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
@@ -19,16 +20,25 @@ from nats.js.errors import BadRequestError, NotFoundError
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
 from seatrial.systems.nats_operations import PREFIX, StreamOperations
+from seatrial.systems.nats_streams import Queue, Stream
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
 NO_MESSAGE = 10037  # JetStream's error code for a subject without a message
+NOT_A_MEMBER = 10044
+ADMIN = "admin"  # the name and the password of the system account's user. Other clients need no login.
 
 
-async def connected(node: Node) -> Any:
+async def connected(node: Node, **login: str) -> Any:
     """Connect to a node. Fail at once if its port is closed, whereas the library would retry after two seconds."""
     _, writer = await asyncio.open_connection(*node.address("client"))
     writer.close()
-    return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1)
+    return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1, **login)
+
+
+async def configs_of(server: Any) -> list[Any]:
+    """Return the configurations of the workloads' streams, apart from the many of the declared operations."""
+    streams = await server.jetstream().streams_info()
+    return [stream.config for stream in streams if not stream.config.name.startswith(PREFIX)]
 
 
 async def monitored(node: Node, page: str, **parameters: str) -> httpx.Response:
@@ -74,7 +84,7 @@ class Registers(Client):
 
 
 class Nats(Driver):
-    """NATS with JetStream (2.15.1, or another version); options: sync_interval, storage, max_bytes."""
+    """NATS with JetStream (2.15.1, or another version); options: sync_interval, storage, max_bytes, cipher."""
 
     default_version = "2.15.1"
     program = "nats-server"
@@ -83,16 +93,29 @@ class Nats(Driver):
     client_ports = ("client", "monitor")
     service = Service("client", {"NATS_URL": "nats://{primary}"})
     links = "per_destination"  # the servers discover each other, so each has a single address
-    clients = {"kv": Registers, "operations": StreamOperations}
+    clients = {"kv": Registers, "stream": Stream, "queue": Queue, "operations": StreamOperations}
+    search_workloads = ("stream", "queue")
+    survives_disk_loss = True
     failover_time = 8
     leaders_share_terms = False
     rolls_back = True  # A server may reset a stream and fetch it again.
     restart_after_disk_errors = True  # After a failed write, a server disables JetStream and keeps running.
-    tunables = {"max_bytes": (None, 16 << 20)}  # With a size limit, NATS uses smaller message blocks.
+    tunables = {
+        "max_bytes": (None, 16 << 20),  # With a size limit, NATS uses smaller message blocks.
+        "cipher": (None, None, None, "chachapoly", "aes"),  # encrypts the stored data
+    }
     log_events = {"snapshot-transfer": "Catchup for stream", "snapshot-installed": "Catchup for stream .* complete"}
     maintenance = ("update-stream",)
     # With this max_bytes, NATS uses message blocks of 32 kB.
     explore_options = {"sync_interval": "always", "max_bytes": 120_000}
+
+    def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
+        super().__init__(version, options)
+        self.removals: Counter[int] = Counter()
+
+    def server_name(self, node: int) -> str:
+        """Return the name of a node. A new member gets a new one, because NATS bans a removed name for minutes."""
+        return f"n{node}-{self.removals[node]}" if self.removals[node] else f"n{node}"
 
     def packages(self) -> dict[str, Any]:
         version = self.version or self.default_version
@@ -104,13 +127,16 @@ class Nats(Driver):
 
     def configure(self, node: Node) -> None:
         # "2m" is the default of NATS. The option can also be "always".
-        sync_interval = self.options.get("sync_interval", "2m")
-        (node.directory / "nats.conf").write_text(f"jetstream {{ sync_interval: {sync_interval} }}\n")
+        jetstream = f"sync_interval: {self.options.get('sync_interval', '2m')}"
+        if "cipher" in self.options:
+            jetstream += f", cipher: {self.options['cipher']}, key: seatrial"
+        accounts = f"$SYS {{ users: [{{ user: {ADMIN}, password: {ADMIN} }}] }}"
+        (node.directory / "nats.conf").write_text(f"jetstream {{ {jetstream} }}\naccounts {{ {accounts} }}\n")
 
     def start(self, node: Node) -> list[object]:
         peer, client = node.address("peer"), node.address("client")
         server: list[object] = [
-            *(self.program, "--name", f"n{node.id}", "--addr", client.host, "--port", client.port),
+            *(self.program, "--name", self.server_name(node.id), "--addr", client.host, "--port", client.port),
             *("--http_port", node.address("monitor").port),  # on the same host
             *("--config", node.directory / "nats.conf", "--jetstream", "--store_dir", node.directory),
         ]
@@ -133,7 +159,7 @@ class Nats(Driver):
             return Status(applied=0)
         stream = min(streams, key=lambda stream: (stream["name"] == "KV_registers", stream["name"]))
         cluster, state = stream.get("cluster", {}), stream["state"]
-        leader = next((id for id in node.peers if cluster.get("leader") == f"n{id}"), None)
+        leader = next((id for id in node.peers if cluster.get("leader") == self.server_name(id)), None)
         # While a stream has no Raft group, as after a restart, its server names itself and lists no other replicas.
         if leader == node.id and len(node.peers) > 1 and not cluster.get("replicas"):
             leader = None
@@ -162,9 +188,20 @@ class Nats(Driver):
 
     async def transfer_leadership(self, leader: Node, successor: Node) -> None:
         async with await connected(leader) as server:
-            for stream in await server.jetstream().streams_info():
-                placement = json.dumps({"placement": {"preferred": f"n{successor.id}"}}).encode()
-                await server.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{stream.config.name}", placement, timeout=2)
+            for config in await configs_of(server):
+                placement = json.dumps({"placement": {"preferred": self.server_name(successor.id)}}).encode()
+                await server.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{config.name}", placement, timeout=2)
+
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        async with await connected(leader, user=ADMIN, password=ADMIN) as server:
+            peer = json.dumps({"peer": self.server_name(node.id)}).encode()
+            answer = json.loads((await server.request("$JS.API.SERVER.REMOVE", peer, timeout=2)).data)
+        if "error" in answer and answer["error"].get("err_code") != NOT_A_MEMBER:
+            raise ConnectionError(answer["error"]["description"])
+        self.removals[node.id] += 1
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        """Do nothing. A new server joins by itself, and gets a replica of each stream that lacks one."""
 
     async def send_invalid_requests(self, node: Node) -> None:
         """Publish messages whose preconditions do not hold, so that the server must reject them."""
@@ -183,6 +220,5 @@ class Nats(Driver):
 
     async def maintain(self, operation: str, node: Node) -> None:
         async with await connected(node) as server:
-            for stream in await server.jetstream().streams_info():
-                description = f"{stream.config.description or ''}+"
-                await server.jetstream().update_stream(stream.config.evolve(description=description))
+            for config in await configs_of(server):
+                await server.jetstream().update_stream(config.evolve(description=f"{config.description or ''}+"))

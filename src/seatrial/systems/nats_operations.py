@@ -1,8 +1,6 @@
-"""The operations of NATS JetStream on streams and consumers, from its API reference.
+"""The operations of NATS JetStream on streams and consumers, from its API reference."""
 
-seatrial search --system nats --workload kv,operations
-"""
-
+import asyncio
 import json
 from typing import Any
 
@@ -11,10 +9,16 @@ from nats import connect
 from seatrial.api import Client, Failed, operation
 
 PREFIX = "OPERATIONS_"  # of the names of the streams
+RETENTIONS = ("limits", "limits", "interest", "workqueue")
+REPLICAS_MAX = 5
+SECOND_NS = 10**9
+REPORT_S = 0.2  # A server reports all its streams at once, so one report answers the reads of this period.
 
 
 class StreamOperations(Client):
-    """Each key stands for a stream with one durable consumer."""
+    """Each key stands for a stream with a durable consumer and temporary ones."""
+
+    report: tuple[float, dict[str, Any]] | None = None  # its time, and the node's replicas by name
 
     async def open(self) -> None:
         self.server = await connect(f"nats://{self.node.address('client')}", allow_reconnect=False, connect_timeout=1)
@@ -26,57 +30,114 @@ class StreamOperations(Client):
         payload = b"" if body is None else json.dumps(body).encode()
         answer = json.loads((await self.server.request(subject, payload, timeout=self.timeout)).data)
         if error := answer.get("error"):
-            raise (Failed if 400 <= error["code"] < 500 else RuntimeError)(error["description"])
+            is_rejected = 400 <= error["code"] < 500 or error["description"] == "maximum messages exceeded"
+            raise (Failed if is_rejected else RuntimeError)(error["description"])
         return answer
 
-    async def describe(self, subject: str) -> Any:
-        try:
-            return await self.request(subject)
-        except Failed as rejection:
-            return {"error": str(rejection)}
+    async def update(self, key: str, **settings: Any) -> None:
+        config = (await self.request(f"$JS.API.STREAM.INFO.{PREFIX}{key}"))["config"]
+        await self.request(f"$JS.API.STREAM.UPDATE.{PREFIX}{key}", config | settings)
 
-    def config(self, key: str) -> dict[str, Any]:
-        return {"name": PREFIX + key, "subjects": [f"operations.{key}"], "num_replicas": min(3, len(self.nodes))}
+    async def add_consumer(self, key: str, name: str, **settings: Any) -> None:
+        body = {"stream_name": PREFIX + key, "config": {"name": name, **settings}}
+        await self.request(f"$JS.API.CONSUMER.CREATE.{PREFIX}{key}.{name}", body)
 
     @operation()
     async def create_stream(self, key: str, value: int) -> None:
-        await self.request(f"$JS.API.STREAM.CREATE.{PREFIX}{key}", self.config(key))
+        config = {
+            "name": PREFIX + key,
+            "subjects": [f"operations.{key}"],
+            "retention": RETENTIONS[value % len(RETENTIONS)],
+            "num_replicas": min(REPLICAS_MAX, len(self.nodes)),
+        }
+        await self.request(f"$JS.API.STREAM.CREATE.{PREFIX}{key}", config)
+        await self.request(f"operations.{key}", 0)  # Most operations do nothing on an empty stream.
 
     @operation()
-    async def publish(self, key: str, value: int) -> None:
+    async def publish(self, key: str, value: int) -> Any:
         await self.request(f"$JS.API.STREAM.INFO.{PREFIX}{key}")  # Without a stream, nothing rejects a message.
-        for _ in range(value):
-            await self.request(f"operations.{key}", value)
+        acknowledgements = [await self.request(f"operations.{key}", value) for _ in range(value)]
+        return {"last_seq": acknowledgements[-1]["seq"]}
 
     @operation()
     async def purge(self, key: str, value: int) -> None:
         await self.request(f"$JS.API.STREAM.PURGE.{PREFIX}{key}", {"keep": value} if value % 3 == 0 else None)
 
     @operation()
+    async def delete_message(self, key: str, value: int) -> None:
+        await self.request(f"$JS.API.STREAM.MSG.GET.{PREFIX}{key}", {"seq": value})  # This rejects a missing one.
+        await self.request(f"$JS.API.STREAM.MSG.DELETE.{PREFIX}{key}", {"seq": value, "no_erase": value % 2 == 0})
+
+    @operation()
     async def limit_messages(self, key: str, value: int) -> None:
-        await self.request(f"$JS.API.STREAM.UPDATE.{PREFIX}{key}", self.config(key) | {"max_msgs": value})
+        await self.update(key, max_msgs=value, discard="old" if value % 2 else "new")
+
+    @operation(expires=True)
+    async def limit_age(self, key: str, value: int) -> None:
+        await self.update(key, max_age=value * SECOND_NS, duplicate_window=SECOND_NS)
 
     @operation()
     async def create_consumer(self, key: str, value: int) -> None:
-        body = {"stream_name": PREFIX + key, "config": {"durable_name": "reader", "ack_policy": "explicit"}}
-        await self.request(f"$JS.API.CONSUMER.DURABLE.CREATE.{PREFIX}{key}.reader", body)
+        await self.add_consumer(key, "reader", durable_name="reader", ack_policy="explicit" if value % 3 else "none")
+
+    @operation(expires=True)
+    async def create_temporary_consumer(self, key: str, value: int) -> None:
+        """The server pushes messages to this connection, and deletes the consumer some time after it has closed."""
+        inbox = await self.server.subscribe(self.server.new_inbox())
+        settings = {"deliver_subject": inbox.subject, "inactive_threshold": value * SECOND_NS}
+        await self.add_consumer(key, f"guest{value}", ack_policy="explicit" if value % 2 else "none", **settings)
+
+    @operation(expires=True)  # A server stores acknowledgements later, and may deliver their messages again.
+    async def consume(self, key: str, value: int) -> None:
+        consumer = await self.request(f"$JS.API.CONSUMER.INFO.{PREFIX}{key}.reader")
+        inbox = await self.server.subscribe(self.server.new_inbox())
+        pull = json.dumps({"batch": value, "no_wait": True}).encode()
+        await self.server.publish(f"$JS.API.CONSUMER.MSG.NEXT.{PREFIX}{key}.reader", pull, reply=inbox.subject)
+        for _ in range(value):
+            message = await inbox.next_msg(self.timeout)
+            if not message.reply:  # This is a status, such as "no messages".
+                break
+            if consumer["config"]["ack_policy"] != "none":
+                await self.server.request(message.reply, b"+ACK", timeout=self.timeout)
+        await inbox.unsubscribe()
 
     @operation()
     async def delete_consumer(self, key: str, value: int) -> None:
         await self.request(f"$JS.API.CONSUMER.DELETE.{PREFIX}{key}.reader")
 
     @operation()
+    async def back_up(self, key: str, value: int) -> None:
+        await self.request(f"$JS.API.STREAM.INFO.{PREFIX}{key}")  # Without a stream, no server would respond.
+        inbox = await self.server.subscribe(self.server.new_inbox())
+        await self.request(f"$JS.API.STREAM.SNAPSHOT.{PREFIX}{key}", {"deliver_subject": inbox.subject})
+        while (chunk := await inbox.next_msg(self.timeout)).data:
+            if chunk.reply:
+                await chunk.respond(b"")
+        await inbox.unsubscribe()
+
+    @operation(resets=True)
     async def delete_stream(self, key: str, value: int) -> None:
         await self.request(f"$JS.API.STREAM.DELETE.{PREFIX}{key}")
 
-    @operation(reads=True)
-    async def stream_state(self, key: str) -> Any:
-        answer = await self.describe(f"$JS.API.STREAM.INFO.{PREFIX}{key}")
-        if "error" in answer:
-            return answer
-        return {name: answer["state"][name] for name in ("messages", "last_seq", "consumer_count")}
+    @operation(reads=True, grows=["last_seq"])
+    async def replica_state(self, key: str) -> Any:
+        """Ask the monitoring endpoint, because only a stream's leader answers the API."""
+        now = asyncio.get_running_loop().time()
+        if self.report is None or now - self.report[0] > REPORT_S:
+            response = await self.http.get(f"http://{self.node.address('monitor')}/jsz?consumers=true")
+            accounts = response.raise_for_status().json().get("account_details", ())
+            streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
+            self.report = now, {stream["name"]: stream for stream in streams}
+        if (replica := self.report[1].get(PREFIX + key)) is None:
+            if len(self.nodes) > REPLICAS_MAX:
+                raise Failed("another server may have the replica")
+            return None
+        consumers = [consumer["name"] for consumer in replica.get("consumer_detail", ())]
+        return {name: replica["state"][name] for name in ("messages", "last_seq")} | {"reader": "reader" in consumers}
 
     @operation(reads=True)
     async def consumer_state(self, key: str) -> Any:
-        answer = await self.describe(f"$JS.API.CONSUMER.INFO.{PREFIX}{key}.reader")
-        return answer if "error" in answer else {"pending": answer["num_pending"]}
+        try:
+            return {"pending": (await self.request(f"$JS.API.CONSUMER.INFO.{PREFIX}{key}.reader"))["num_pending"]}
+        except Failed as rejection:
+            return {"error": str(rejection)}

@@ -1,6 +1,6 @@
 """Clients for streams and queues of NATS JetStream. The driver is in nats_jetstream.py.
 
-seatrial run --system nats_jetstream.py:Nats --workload stream --client nats_streams.py:Stream --faults kill,partition
+seatrial run --system nats --workload stream --faults kill,partition
 """
 
 from contextlib import suppress

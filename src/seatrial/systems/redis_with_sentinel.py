@@ -114,6 +114,7 @@ class Redis(Driver):
     failover_time = 2
     links = "per_destination"
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
+    search_workloads = ("txn", "queue", "stream")
     tunables = {"repl_backlog_size": (None, "16kb")}
     log_events = {"snapshot-transfer": "REPLICA sync: receiving", "snapshot-installed": "sync: Finished with success"}
     maintenance = ("rewrite-aof",)

@@ -6,16 +6,17 @@ seatrial run --system zookeeper --faults kill,partition
 import asyncio
 import logging
 import re
-from collections.abc import Collection, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Collection, Mapping
+from contextlib import closing, suppress
 from typing import Any
 
 from kazoo import exceptions
 from kazoo.client import KazooClient
 
-from seatrial.api import Client, Driver, Failed, Node, Service, Status
+from seatrial.api import Driver, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
 from seatrial.systems.java import java_lacks
+from seatrial.systems.zookeeper_operations import Session, TreeOperations, refused
 
 # The library's threads can report a lost connection after the run's log is closed. This keeps that off the terminal.
 logging.getLogger("kazoo").addHandler(logging.NullHandler())
@@ -26,32 +27,20 @@ JAVA = (
     *("-XX:+IgnoreUnrecognizedVMOptions", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=4"),
     *("-XX:-UseDynamicNumberOfCompilerThreads", "-XX:-UsePerfData"),
 )
-REFUSED = (  # A server returns these errors before it proposes a change, so the request definitely failed.
-    exceptions.BadArgumentsError,
-    exceptions.BadVersionError,
-    exceptions.InvalidACLError,
-    exceptions.NoAuthError,
-    exceptions.NodeExistsError,
-    exceptions.NoNodeError,
-    exceptions.NotReadOnlyCallError,
-)
+SASL = "quorum.auth.enableSasl"
+SASL_SETTINGS = {  # Recent releases allow passwords only outside their FIPS mode.
+    "quorum.auth.learnerRequireSasl": "true",
+    "quorum.auth.serverRequireSasl": "true",
+    "fips-mode": "false",
+}
+LOGINS = """
+QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_peer="peer"; };
+QuorumLearner { org.apache.zookeeper.server.auth.DigestLoginModule required username="peer" password="peer"; };
+"""
 
 
-@contextmanager
-def refused() -> Iterator[None]:
-    try:
-        yield
-    except REFUSED as error:
-        raise Failed(repr(error)) from error
-
-
-class Registers(Client):
+class Registers(Session):
     """The client for `kv`. The data of each znode is a register."""
-
-    def open(self) -> None:  # type: ignore[override]  # blocking methods run in a thread
-        once = {"max_tries": 0}  # A request without a response must not be sent again.
-        self.zookeeper = KazooClient(str(self.node.address("client")), connection_retry=once, command_retry=once)
-        self.zookeeper.start(timeout=self.timeout)
 
     def read(self, key: str) -> Any:
         return self.found(key)[0]
@@ -85,10 +74,6 @@ class Registers(Client):
             return None, None
         return int(data), stat.version
 
-    def close(self) -> None:  # type: ignore[override]
-        self.zookeeper.stop()
-        self.zookeeper.close()
-
 
 class PlainReads(Registers):
     """A client that reads without a preceding write, as most applications do."""
@@ -111,7 +96,8 @@ class ZooKeeper(Driver):
     failover_time = 3
     leaders_share_terms = False
     client_ports = ("client",)
-    clients = {"kv": Registers}
+    clients = {"kv": Registers, "operations": TreeOperations}
+    survives_disk_loss = True
     start_timeout = 60
     explore_options = {"snapCount": 20, "preAllocSize": 64}  # The size is in kB.
     tunables = {
@@ -120,12 +106,15 @@ class ZooKeeper(Driver):
         "commitLogCount": (None, 5000, 50_000),
         "snapshotSizeFactor": (None, -1, 100),
         "autopurge.purgeInterval": (None, 1),  # In hours. A node also deletes old logs and snapshots at each start.
+        SASL: (None, None, True),
     }
     log_events = dict.fromkeys(("snapshot-transfer", "snapshot-installed"), "Getting a snapshot from leader")
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
         self.led: dict[int, int] = {}  # epoch -> its leader
+        self.configured: set[int] = set()
+        self.uses_sasl = str(self.options.get(SASL)).lower() == "true"
 
     def unavailable(self) -> str | None:
         return java_lacks(8 if re.match(r"3\.\d\.", self.version or "") else 17)
@@ -139,6 +128,11 @@ class ZooKeeper(Driver):
     def configure(self, node: Node) -> None:
         own, client = node.address("peer"), node.address("client")
         (node.directory / "myid").write_text(str(node.id))
+        if node.id not in self.configured:  # Without this file, an empty node does not vote until it has caught up.
+            (node.directory / "initialize").touch()
+            self.configured.add(node.id)
+        if self.uses_sasl:
+            (node.directory / "jaas.conf").write_text(LOGINS)
         settings = {
             "dataDir": node.directory,
             "clientPortAddress": client.host,
@@ -148,6 +142,7 @@ class ZooKeeper(Driver):
             "initLimit": 10,
             "syncLimit": 8,
             "fastleader.maxNotificationInterval": 1000,
+            **(SASL_SETTINGS if self.uses_sasl else {}),
             **self.options,
         }
         for other, at in node.peers.items():
@@ -161,8 +156,10 @@ class ZooKeeper(Driver):
         (node.directory / "hosts").write_text("".join(f"{host} node{other}\n" for other, host in known.items()))
 
     def start(self, node: Node) -> list[object]:
-        hosts = f"-Djdk.net.hosts.file={node.directory / 'hosts'}"
-        return [*JAVA, hosts, "org.apache.zookeeper.server.quorum.QuorumPeerMain", node.directory / "zoo.cfg"]
+        files = [f"-Djdk.net.hosts.file={node.directory / 'hosts'}"]
+        if self.uses_sasl:
+            files.append(f"-Djava.security.auth.login.config={node.directory / 'jaas.conf'}")
+        return [*JAVA, *files, "org.apache.zookeeper.server.quorum.QuorumPeerMain", node.directory / "zoo.cfg"]
 
     async def ready(self, node: Node) -> None:
         _, writer = await asyncio.open_connection(*node.address("client"))

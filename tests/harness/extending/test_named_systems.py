@@ -48,6 +48,22 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
     assert status == 0, said
 
 
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("system", "words"),
+    [
+        ("etcd", "--workload kv,operations --faults replace-node --option peer_auto_tls=true"),
+        ("kafka", "--workload log,operations --faults kill --option sasl.mechanism.inter.broker.protocol=PLAIN"),
+        ("nats", "--workload stream,operations --faults replace-node,wipe --option cipher=aes"),
+        ("openraft", "--faults replace-node"),
+        ("zookeeper", "--workload kv,operations --faults wipe --option quorum.auth.enableSasl=true"),
+    ],
+)
+def test_its_operations_and_members_pass_with_its_security_settings(system: str, words: str, tmp_path: Path) -> None:
+    status, said = exit_status(system, tmp_path, *words.split(), "--duration", "8s", "--rate", "20")
+    assert status == 0, said
+
+
 @pytest.mark.parametrize("system", BUILT_IN)
 def test_a_requested_version_is_fetched_or_rejected_but_never_ignored(system):
     driver = by_name(system, "98.7.6", {})

@@ -10,7 +10,7 @@ from seatrial.cli.parser import run_arguments
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.search.episodes import EPISODES
 from seatrial.harness.search.trials import Space, exact_obstacle
-from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
@@ -40,22 +40,6 @@ def test_some_trials_of_an_interpreter_run_without_the_engine_unless_the_user_ch
 
     assert environments(free, True) == ["exact", "exact", "local", "exact"]
     assert environments(free, False) == environments(chosen, True) == ["exact"] * 4
-
-
-def test_a_search_also_uses_the_workloads_that_a_run_omits():
-    assert set(Space.of(ETCD).base.workloads) - set(resolve(ETCD).workloads) == {"watch"}
-
-
-def test_an_option_for_some_workloads_keeps_the_search_to_those():
-    space = Space.of(ETCD | {"consistency": "sequential"})
-    assert space.base.workloads == ("kv", "set")
-
-
-def test_a_misspelled_workload_of_a_system_is_rejected_at_once(tmp_path):
-    system = tmp_path / "store.toml"
-    system.write_text('name = "s"\ncommand = ["true"]\nsearch_workloads = ["sett"]\nports = {peer = 7000, http = 8000}')
-    with pytest.raises(BadTrial, match="sett"):
-        Space.of({"system": str(system), "environment": "local", "faults": ("kill",)})
 
 
 def test_a_system_that_cannot_start_here_is_unknown(tmp_path, capsys):

@@ -46,8 +46,8 @@ def test_every_fault_and_size_gives_valid_trials_or_is_rejected_at_once(environm
     assert ("preempt" in searched) == (environment == "exact")
 
 
-def test_the_first_trial_has_every_kind_of_episode_and_the_second_five_nodes_and_large_values(trials):
-    assert {episode.purpose for episode in episodes_in(trials[:1])} == {one.purpose for one in GENERATORS}
+def test_two_trials_have_every_kind_of_episode_and_the_second_five_nodes_and_large_values(trials):
+    assert {episode.purpose for episode in episodes_in(trials[:2])} == {one.purpose for one in GENERATORS}
     assert [trial.nodes for trial in trials[:3]] == [3, 5, 1]
     assert [bool(trial.value_size) for trial in trials[:3]] == [False, True, False]
 

@@ -181,6 +181,7 @@ class Driver:
     failover_time: float | None = None
     # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
+    survives_disk_loss: bool = False  # True if one node may return with an empty disk; a search then injects `wipe`
     # True if the other nodes accept writes while one node is down, and False if they need not. With None, that is
     # required only of a system that reports terms and a commit index, and has done without the same node before.
     majority_serves: bool | None = None
@@ -235,7 +236,7 @@ class Driver:
     program: str = ""  # the name or path of the program under test, for reports
     version_command: Sequence[str] = ()  # a command that prints the program's version
     default_workloads: Sequence[str] = ()  # for a run that names none; empty means the first of `clients`
-    search_workloads: Sequence[str] = ()  # A search also uses these, one in each trial.
+    search_workloads: Sequence[str] = ()  # the other workloads that it supports; a search draws from all
     status_is_atomic: bool = False  # True if a status is one snapshot of the node's leader, term and indexes.
     test_hooks: bool = False  # True if the nodes filter messages on request, as `seatrial serve --test-hooks` does.
 

@@ -20,10 +20,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import httpx
+
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status, accepts
 from seatrial.harness.cluster.driver_calls import fetch, fetch_json, request
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.cluster.node import Node
+from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.package_managers import pip_command
 from seatrial.harness.workloads.etcd.operations import EtcdOperations
@@ -41,6 +43,9 @@ FLAGS: Mapping[str, int | str | bool] = {  # options with their defaults; the na
     "unsafe_no_fsync": False,
 }
 BATCH_LIMIT = "compaction_batch_limit"  # an option whose flag depends on the version
+CORRUPTION_CHECK = "corrupt_check_time"  # the period at which the leader compares the members' hashes
+PEER_TLS = "peer_auto_tls"
+OPTIONS = (*FLAGS, BATCH_LIMIT, CORRUPTION_CHECK, PEER_TLS)
 COMMAND_TIMEOUT_S = 60
 CATCH_UP_ENTRIES = 5000  # the log that etcd keeps behind a snapshot by default
 STALLED_S = 3.0  # Collecting the metrics disturbs a node, so only an applied index that stalls this long is checked.
@@ -68,10 +73,15 @@ class EtcdDriver(Driver):
     failover_time = 0.6
     leaders_share_terms = False
     default_workloads = ("kv", "set", "kv-txn")
-    search_workloads = ("watch",)
+    search_workloads = ("watch", "txn")
     clients: Mapping[str, type] = {"operations": EtcdOperations}
     maintenance = ("defragment", "compact")
-    tunables: Mapping[str, Sequence[object]] = {"snapshot_count": (None, 20, 500), "pre_vote": (None, None, False)}
+    tunables: Mapping[str, Sequence[object]] = {
+        "snapshot_count": (None, 20, 500),
+        "pre_vote": (None, None, False),
+        CORRUPTION_CHECK: (None, None, "5s"),
+        PEER_TLS: (None, None, None, True),
+    }
     log_events: Mapping[str, str] = {
         "snapshot-transfer": "receiving database snapshot",
         "snapshot-installed": '"applied snapshot"',
@@ -80,9 +90,10 @@ class EtcdDriver(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         for name in options or {}:
-            if name not in (*FLAGS, BATCH_LIMIT):
-                raise ValueError(unknown_name_message("option of etcd", name, (*FLAGS, BATCH_LIMIT)))
+            if name not in OPTIONS:
+                raise ValueError(unknown_name_message("option of etcd", name, OPTIONS))
         super().__init__(version, {**FLAGS, **(options or {})})
+        self._peer_scheme = "https" if str(self.options.get(PEER_TLS)).lower() == "true" else "http"
         self._node_of_member: dict[str, int] = {}
         self._added: set[int] = set()  # The nodes that have been added to the running cluster.
         self._behind: dict[int, tuple[int, float]] = {}  # node -> its applied index, and since when that has lagged
@@ -110,30 +121,41 @@ class EtcdDriver(Driver):
         self.version_command = (self.program, "--version")
 
     def start(self, node: Node) -> Sequence[object]:
-        members = ",".join(f"{_name(peer)}=http://{address}" for peer, address in sorted(node.peers.items()))
+        members = ",".join(f"{_name(peer)}={self._peer_url(address)}" for peer, address in sorted(node.peers.items()))
         client = self.http(node)
         return [
             self.program,
             *("--name", _name(node.id)),
             *("--data-dir", str(node.directory)),
-            *("--listen-peer-urls", f"http://{node.address()}"),
-            *("--initial-advertise-peer-urls", f"http://{node.peers[node.id]}"),
+            *("--listen-peer-urls", self._peer_url(node.address())),
+            *("--initial-advertise-peer-urls", self._peer_url(node.peers[node.id])),
             *("--listen-client-urls", client),
             *("--advertise-client-urls", client),
             *("--initial-cluster", members),
             *("--initial-cluster-state", "existing" if node.id in self._added else "new"),
             *("--initial-cluster-token", "seatrial"),
             *("--logger", "zap"),
-            *(f"--{name.replace('_', '-')}={str(value).lower()}" for name, value in sorted(self._flags().items())),
+            *(f"--{name.replace('_', '-')}={value}" for name, value in sorted(self._flags().items())),
         ]
+
+    def _peer_url(self, address: Address) -> str:
+        return f"{self._peer_scheme}://{address}"
 
     def _flags(self) -> dict[str, object]:
         """Return the options under the names that this version knows. Those that it lacks are left out."""
         release = tuple(map(int, re.findall(r"\d+", self.version or "")))
         prefix = "experimental_" if release < (3, 6) else ""
-        flags = {name: value for name, value in self.options.items() if name != BATCH_LIMIT}
+        plain = self.options.keys() - {BATCH_LIMIT, CORRUPTION_CHECK}
+        flags: dict[str, object] = {name: str(self.options[name]).lower() for name in plain}
         if BATCH_LIMIT in self.options and release >= (3, 4):
             flags[prefix + BATCH_LIMIT] = self.options[BATCH_LIMIT]
+        if CORRUPTION_CHECK in self.options and release >= (3, 5, 5):  # This release added the check of compactions.
+            period = self.options[CORRUPTION_CHECK]
+            flags |= {prefix + CORRUPTION_CHECK: period, f"{prefix}compact_hash_check_time": period}
+            if prefix:
+                flags["experimental_compact_hash_check_enabled"] = "true"
+            else:
+                flags["feature_gates"] = "CompactHashCheck=true"
         # With frequent snapshots, keep a short log. Otherwise only a follower that is very far behind receives one.
         count = str(self.options["snapshot_count"])
         if release >= (3, 5, 14) and count.isdecimal() and int(count) < CATCH_UP_ENTRIES:
@@ -176,11 +198,11 @@ class EtcdDriver(Driver):
     async def add_member(self, node: Node, leader: Node) -> None:
         self._added.add(node.id)
         if await self._member(node, leader) is None:
-            await self._call(leader, "cluster/member/add", peerURLs=[f"http://{node.peers[node.id]}"])
+            await self._call(leader, "cluster/member/add", peerURLs=[self._peer_url(node.peers[node.id])])
 
     async def _member(self, node: Node, leader: Node) -> str | None:
         members = (await self._call(leader, "cluster/member/list"))["members"]
-        return next((one["ID"] for one in members if f"http://{node.peers[node.id]}" in one["peerURLs"]), None)
+        return next((one["ID"] for one in members if self._peer_url(node.peers[node.id]) in one["peerURLs"]), None)
 
     async def status(self, node: Node) -> Status:
         # This status is not atomic. A new leader has been seen to report its predecessor's term.
@@ -227,7 +249,12 @@ class EtcdDriver(Driver):
 
         The JSON gateway offers only a hash of the whole database file, which changes during a compaction.
         """
-        answer = await fetch_json("GET", url := f"http://{node.address()}/members/hashkv", {"revision": 0})
+        url, body = f"{self._peer_url(node.address())}/members/hashkv", {"revision": 0}
+        if self._peer_scheme == "http":
+            answer = await fetch_json("GET", url, body)
+        else:  # Each member has signed its own certificate.
+            async with httpx.AsyncClient(verify=False, trust_env=False) as http:
+                answer = (await http.request("GET", url, json=body)).raise_for_status().json()
         if not isinstance(answer, dict) or "hash" not in answer:
             raise NoAnswer(f"{url} responded without the field 'hash': {answer!r:.100}")
         return f"revision {answer['header']['revision']} hash {answer['hash']}"

@@ -79,8 +79,8 @@ port = "http"
 variables = { STORE_URL = "http://{primary}" }    # {primary} follows the leader, and {nodes} lists all nodes
 
 [operations]                            # a table is a request of the workload `operations`, as under [client]
-create = { method = "PUT", path = "/tables/{key}" }       # optional: json or body, and expires = true
-describe = { path = "/tables/{key}", ignore = ["age"] }   # a GET, or reads = true, changes nothing
+create = { method = "PUT", path = "/tables/{key}" }       # optional: json or body, expires, resets
+describe = { path = "/tables/{key}", ignore = ["age"] }   # a GET, or reads = true; optional: grows
 snapshot = "http://{http_address}/snapshot"   # a URL to POST to, or a command: for the fault `maintenance`
 transfer_leadership = "http://{http_address}/transfer?to={other_node}"    # at the leader; {other_...} is the other node
 remove_member = ["mystore-cli", "remove", "{other_node}"]     # also add_member and send_invalid_requests
@@ -158,6 +158,8 @@ class TomlDriver(Driver):
         self._reader = StatusReader(self._system.status or StatusQuery())
         self._joined: set[int] = set()
         self.clients = clients_of(self._system, self._here, problems)
+        if self._system.client and not self.search_workloads:
+            self.search_workloads = [name for name in self._system.client.workloads if file_of(name) is None]
         if sender := operations_client(self._system, next(iter(self.clients.values()), None), problems):
             self.clients = {**self.clients, "operations": sender}
         # A companion can also use the ports of the other services, which are not known here.

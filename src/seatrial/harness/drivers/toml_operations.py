@@ -51,7 +51,16 @@ def _operation(name: str, entry: OperationTable, table: ClientTable, base: type[
         sender = _message_sender(name, reads=reads)
     else:
         sender = getattr(base, name.replace("-", "_"))
-    return Operation(name=name, send=sender, reads=reads, ignore=entry.ignore, expires=entry.expires, has_key=has_key)
+    return Operation(
+        name=name,
+        send=sender,
+        reads=reads,
+        ignore=entry.ignore,
+        grows=entry.grows,
+        expires=entry.expires,
+        resets=entry.resets,
+        has_key=has_key,
+    )
 
 
 def _http_sender(template: RequestTemplate, table: ClientTable, *, reads: bool) -> Send:

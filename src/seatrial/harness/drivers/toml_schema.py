@@ -111,7 +111,9 @@ class OperationTable(Table, frozen=True):
     body: Annotated[str | None, Meta(description="text in quotes")] = None
     reads: Annotated[bool | None, Meta(description="true or false")] = None
     ignore: Names = ()
+    grows: Names = ()
     expires: Flag = False
+    resets: Flag = False
 
 
 OperationEntry = Annotated[
@@ -151,6 +153,7 @@ class SystemFile(Table, frozen=True):
     start_timeout: Duration = 0
     failover_time: Duration = 0
     survives_on_all_nodes: Names = TOTAL_CRASHES
+    survives_disk_loss: Flag = False
     client_ports: Names = ()
     critical_processes: Names = ()
     unprivileged: Flag = False

@@ -16,6 +16,7 @@ from seatrial.harness.faults.episodes import Composer, Episode, Scope, name_of
 from seatrial.harness.faults.generators.absences import draw_absence
 from seatrial.harness.faults.generators.chains import draw_chain
 from seatrial.harness.faults.generators.contention import draw_contention
+from seatrial.harness.faults.generators.members import draw_lost_member
 from seatrial.harness.faults.generators.minorities import draw_minority
 from seatrial.harness.faults.generators.mixed import draw_mixed
 from seatrial.harness.faults.generators.obligations import PURPOSE as OBLIGATION
@@ -56,6 +57,7 @@ GENERATORS: Final = (
     MIXED,
     Generator(OBLIGATION, draw_obligation, run=0, search=2),
     Generator("minority", draw_minority, run=0, search=1),
+    Generator("member", draw_lost_member, run=0, search=2),
     Generator("tail", draw_tail, run=0, search=2),
     Generator("absence", draw_absence, run=0, search=3),
 )

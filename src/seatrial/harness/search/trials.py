@@ -32,17 +32,12 @@ from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.search.cover import covering
 from seatrial.harness.search.episodes import draw_episodes
 from seatrial.harness.search.quotas import within_quotas, written_bytes
+from seatrial.harness.search.workloads import supported_workloads, weighted_workloads
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
-from seatrial.harness.trial.settings.sizing import (
-    SHORTEST_S,
-    setting_of,
-    takes_value_size,
-    with_operations,
-    workloads_of,
-)
+from seatrial.harness.trial.settings.sizing import SHORTEST_S, setting_of, takes_value_size
 from seatrial.harness.trial.settings.table import option_text
 
 T = TypeVar("T")
@@ -53,9 +48,6 @@ OTHER_SIZES: Final = {1: 1, 5: 3}
 LARGE_VALUES_WEIGHTS: Final = {False: 11, True: 1}
 SMALLEST_WEIGHT: Final = 2  # of a tunable's smallest number, because a trial has too few writes for larger limits
 SMALL_LIMITS_WEIGHTS: Final = {True: 7, False: 3}
-REGISTER_WORKLOADS: Final = {"kv": 4, "set": 1.5}  # Any other workload has the weight 1.
-OPERATIONS: Final = "operations"
-OPERATIONS_WEIGHT: Final = 1.5  # relative to the heaviest workload
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
@@ -114,12 +106,14 @@ class Space:
             raise BadTrial("a search requires faults; omit --faults to use all that suit the system")
         if "faults" not in fixed and base.nodes >= 3 and base.runs_in.lacks(driver, "membership") is None:
             base = replace(base, faults=(*base.faults, "replace-node"))
+        if "faults" not in fixed and base.nodes >= 3 and driver.survives_disk_loss:
+            base = replace(base, faults=(*base.faults, "wipe"))
         if "faults" not in fixed and Latency.name in base.faults:
             base = replace(base, faults=(*base.faults, Reorder.name))
         if "faults" not in fixed and base.runs_in.has_engine:
             base = replace(base, faults=(*base.faults, Preempt.name))
         if "workloads" not in fixed:
-            base = replace(base, workloads=_single_workloads(base, driver))
+            base = replace(base, workloads=supported_workloads(base, driver))
         Prepared.of(base)
         space = cls(base=base, driver=driver, fixed=fixed, why_not_exact=obstacle)
         on_followers = [choice for choice in space.choices if choice.target in FOLLOWERS]
@@ -248,22 +242,7 @@ class Space:
         return sizes | {self.base.nodes: USUAL_SIZE_WEIGHT}
 
     def _workloads(self) -> dict[tuple[str, ...], float]:
-        """Return the combinations of workloads that trials may have, each with its weight.
-
-        Each workload runs alone. One without registers also runs with `set`, whose single writes show a loss best.
-        Declared operations run beside the first workload, which shows whether the cluster serves.
-        """
-        names = self.base.workloads
-        if "workloads" in self.fixed:
-            return {names: 1}
-        has_operations = OPERATIONS in names[1:]
-        names = tuple(name for name in names if name != OPERATIONS) if has_operations else names
-        weights: dict[tuple[str, ...], float] = {(name,): REGISTER_WORKLOADS.get(name, 1) for name in names}
-        if has_operations:
-            weights[names[0], OPERATIONS] = OPERATIONS_WEIGHT * max(weights.values())
-        if "set" in names:
-            weights |= {("set", name): 0.5 for name in names if name not in REGISTER_WORKLOADS}
-        return weights
+        return {self.base.workloads: 1} if "workloads" in self.fixed else weighted_workloads(self.base.workloads)
 
     def _with_large_values(self, trial: Trial, rng: Rng) -> Trial:
         """Return the trial with padded values, unless the user has chosen a size or a workload has no such values."""
@@ -292,27 +271,6 @@ def _weights_of(values: Sequence[object]) -> dict[int, float]:
         return dict.fromkeys(range(len(values)), 1)
     smallest = min(numbers)
     return {index: SMALLEST_WEIGHT if value == smallest else 1 for index, value in enumerate(values)}
-
-
-def _single_workloads(base: Trial, driver: Driver) -> tuple[str, ...]:
-    """Return the workloads from which each trial picks one. Raises BadTrial."""
-    implied = ("set",) if "kv" in base.workloads else ()
-    names = tuple(dict.fromkeys((*base.workloads, *implied, *driver.search_workloads)))
-    names = with_operations(replace(base, workloads=names), driver).workloads
-    Prepared.of(replace(base, workloads=names, faults=()))
-    suitable = tuple(name for name in names if name == OPERATIONS or _runs_alone(name, base, driver))
-    if not suitable:
-        raise BadTrial("--client and --consistency apply to different workloads; name them with --workload")
-    return suitable
-
-
-def _runs_alone(workload: str, base: Trial, driver: Driver) -> bool:
-    """Return false if an option, such as --consistency, applies only to the other workloads of a valid trial."""
-    try:
-        workloads_of(replace(base, workloads=(workload,)), driver)
-    except ValueError:
-        return False
-    return True
 
 
 def similar_trials(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:

@@ -16,7 +16,14 @@ from dataclasses import dataclass, replace
 from itertools import combinations
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers import Fields, describe_difference, differing_paths, fields_of, reordered_paths
+from seatrial.checkers.answers import (
+    Fields,
+    counter_at,
+    describe_difference,
+    differing_paths,
+    fields_of,
+    reordered_paths,
+)
 from seatrial.checkers.base import Anomaly
 from seatrial.checkers.operations import ANSWER_CHANGED, DIFFERENT_ANSWERS
 from seatrial.env import Rng
@@ -30,6 +37,7 @@ PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 2.0
 CHANGES_MAX: Final = 3  # A field that changes more often on one node is not merely catching up.
 EXPIRY_S_MAX: Final = 120.0
+AGE: Final = "age_s"  # In an anomaly's detail, the seconds since the earlier of its two answers.
 
 
 class Question(NamedTuple):
@@ -42,6 +50,7 @@ class Answer:
     node: int | None
     value: Json
     fields: Fields
+    seen_s: float  # by the clock of the event loop
 
     @property
     def speaker(self) -> str:
@@ -117,7 +126,7 @@ class AnswerWatch:
         for question, of_nodes in answers.items():
             if pair := self._disagreement(question, of_nodes):
                 return [self._different_answers(question, *pair, timeout)]
-        anomalies = await self._changed_answers(answers, timeout)
+        anomalies = await self._fallen_counters(answers, timeout) or await self._changed_answers(answers, timeout)
         self._remember(answers)
         return anomalies
 
@@ -169,6 +178,34 @@ class AnswerWatch:
             for path in self._difference(question, before.get(answer.node, answer), answer):
                 yield question, answer.node, path
 
+    async def _fallen_counters(self, answers: Answers, timeout: float) -> list[Anomaly]:
+        """Report a counter that stays below its peak. Unlike a whole answer, that holds after an interrupted change."""
+        self.recalled += sum(bool(of_nodes and self._floors(question)) for question, of_nodes in answers.items())
+        deadline = self._now() + timeout
+        while low := [question for question, of_nodes in answers.items() if self._fallen(question, of_nodes)]:
+            if self._now() >= deadline and (fallen := self._fallen(low[0], answers[low[0]])):
+                return [self._changed_answer(low[0], *fallen, "no change that resets it was sent")]
+            await asyncio.sleep(PAUSE_S_MAX)
+            answers = await self._ask(low)
+        return []
+
+    def _floors(self, question: Question) -> dict[str, Answer]:
+        """Return an answer with the highest value of each counter of a read, by the counter's path."""
+        read, record = self._read_of(question), self._requests.keys[question.key]
+        if record.was_reset or not read.has_key:
+            return {}
+        peaks = {path: peak for path, peak in record.peaks.items() if path in read.grows}
+        return {path: Answer(None, {path: top}, {path: [str(top)]}, seen_s) for path, (top, seen_s) in peaks.items()}
+
+    def _fallen(self, question: Question, answers: Sequence[Answer]) -> tuple[Answer, Answer, list[str]] | None:
+        """Return an earlier answer, one of these whose counter is lower or absent, and the path of that counter."""
+        for path, floor in self._floors(question).items():
+            for answer in answers:
+                value = counter_at(answer.fields, path)
+                if value is None or value < floor.value[path]:
+                    return floor, answer, [path]
+        return None
+
     async def _changed_answers(self, answers: Answers, timeout: float) -> list[Anomaly]:
         for question, of_nodes in answers.items():
             earlier = self._remembered.get(question)
@@ -181,7 +218,7 @@ class AnswerWatch:
             # All nodes may have been replaying their logs, so they are asked again.
             for latest in (await self._settled([question], timeout))[question][:1]:
                 if paths := self._difference(question, earlier, latest, self._expiring[question.f]):
-                    return [self._changed_answer(question, earlier, latest, paths)]
+                    return [self._changed_answer(question, earlier, latest, paths, "no change was sent in between")]
         return []
 
     async def _observe_expiry(self, question: Question, timeout: float) -> None:
@@ -204,14 +241,14 @@ class AnswerWatch:
 
     async def _ask(self, questions: Sequence[Question]) -> Answers:
         """Ask every node once. A node that gives no answer is omitted."""
-        nodes = self._requests.nodes
+        nodes, asked_s = self._requests.nodes, self._now()
         series = ([Request(f, key, node=node) for f, key in questions] for node in nodes)
         answers: dict[Question, dict[int | None, Answer]] = {question: {} for question in questions}
         for completions in await asyncio.gather(*map(self._send, series)):
             for question, completion in zip(questions, completions, strict=False):
                 if completion.type is OpType.OK:
                     fields = fields_of(completion.value, question.key.removeprefix(PREFIX))
-                    answers[question][completion.node] = Answer(completion.node, completion.value, fields)
+                    answers[question][completion.node] = Answer(completion.node, completion.value, fields, asked_s)
         return {question: list(by_node.values()) for question, by_node in answers.items()}
 
     async def _send(self, requests: Sequence[Request]) -> list[Completion]:
@@ -238,9 +275,12 @@ class AnswerWatch:
         )
         return self._anomaly(DIFFERENT_ANSWERS, question, text, (one, other), paths)
 
-    def _changed_answer(self, question: Question, earlier: Answer, latest: Answer, paths: list[str]) -> Anomaly:
-        text = f"the answer was {earlier.text}, and later {latest.text}, although no change was sent in between"
-        return self._anomaly(ANSWER_CHANGED, question, text, (earlier, latest), paths)
+    def _changed_answer(
+        self, question: Question, earlier: Answer, latest: Answer, paths: list[str], although: str
+    ) -> Anomaly:
+        text = f"the answer was {earlier.text}, and later {latest.text}, although {although}"
+        anomaly = self._anomaly(ANSWER_CHANGED, question, text, (earlier, latest), paths)
+        return replace(anomaly, detail={**anomaly.detail, AGE: self._now() - earlier.seen_s})
 
     def _anomaly(
         self, name: str, question: Question, text: str, pair: tuple[Answer, Answer], paths: list[str]

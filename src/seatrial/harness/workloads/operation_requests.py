@@ -6,14 +6,16 @@ damage. Each run uses its own subset of the changes.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
+from seatrial.checkers.answers import counter_at, fields_of
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.operations import Operation
-from seatrial.history import OpType
+from seatrial.history import Json, OpType
 
 PREFIX: Final = "operations."
 ACTIVE_KEYS: Final = 2
@@ -24,6 +26,13 @@ ALL_CHANGES_CHANCE: Final = 0.4
 KEPT_CHANCE: Final = 0.7  # for each change but the first, if a run does not use them all
 
 
+class Peak(NamedTuple):
+    """The highest value of a counter, and the event loop's time when an answer first had it."""
+
+    value: int
+    seen_s: float
+
+
 @dataclass(slots=True)
 class KeyRecord:
     """The operations that were sent for one key.
@@ -32,11 +41,15 @@ class KeyRecord:
         left: The number of changes before it retires.
         accepted: The changes that the system has acknowledged.
         is_final: Whether its state must stay as it is once it has retired. A change may arrive late, or expire.
+        peaks: The peak of each counter, by its path.
+        was_reset: Whether a change may have lowered its counters.
     """
 
     left: int = 0
     accepted: list[Request] = field(default_factory=list)
     is_final: bool = True
+    peaks: dict[str, Peak] = field(default_factory=dict)
+    was_reset: bool = False
 
 
 class OperationRequests:
@@ -96,13 +109,24 @@ class OperationRequests:
         if completion.timed_out:
             self.timed_out[request.f, request.node] = request
         operation = self.operations[request.f]
+        if completion.type is OpType.OK and operation.has_key:
+            self._note_counters(request.key or "", completion.value)
         if operation.reads or completion.type is OpType.FAIL:
             return
         record = self.keys[request.key or ""]
         if completion.type is OpType.OK:
             record.accepted.append(request)
-        if not operation.has_key:
-            for other in self.keys.values():
-                other.is_final = False
-        elif operation.expires or completion.type is OpType.INFO:
-            record.is_final = False
+        is_unsettled = operation.expires or completion.type is OpType.INFO
+        for affected in [record] if operation.has_key else self.keys.values():
+            affected.was_reset |= operation.resets
+            if is_unsettled or not operation.has_key:
+                affected.is_final = False
+
+    def _note_counters(self, key: str, answer: Json) -> None:
+        paths = [path for read in self.reads for path in read.grows]
+        fields = fields_of(answer, key.removeprefix(PREFIX)) if paths else {}
+        peaks = self.keys[key].peaks
+        for path in paths:
+            value = counter_at(fields, path)
+            if value is not None and (path not in peaks or value > peaks[path].value):
+                peaks[path] = Peak(value, asyncio.get_running_loop().time())

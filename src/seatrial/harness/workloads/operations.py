@@ -26,7 +26,9 @@ class Operation:
     send: Callable[..., Any]
     reads: bool = False
     ignore: Sequence[str] = ()
+    grows: Sequence[str] = ()
     expires: bool = False
+    resets: bool = False
     has_key: bool = True
 
     @property
@@ -35,7 +37,14 @@ class Operation:
         return f"{DECLARED_READ if self.reads else DECLARED_CHANGE}{self.name}"
 
 
-def operation(*, reads: bool = False, ignore: Sequence[str] = (), expires: bool = False) -> Callable[[Method], Method]:
+def operation(
+    *,
+    reads: bool = False,
+    ignore: Sequence[str] = (),
+    grows: Sequence[str] = (),
+    expires: bool = False,
+    resets: bool = False,
+) -> Callable[[Method], Method]:
     """Declare a method of a `Client` as one of the system's operations, which the workload `operations` sends.
 
     The method receives a key such as "n7", and must concern only that key. One that changes state also receives a
@@ -45,14 +54,18 @@ def operation(*, reads: bool = False, ignore: Sequence[str] = (), expires: bool 
     Args:
         reads: Whether the operation only reads.
         ignore: The paths of the fields of a read's answer that may differ between nodes or over time.
+        grows: The paths of its counters, which never fall below a value in an earlier answer, also that of a change.
         expires: Whether the result of a change disappears or changes by itself.
+        resets: Whether a change may lower or remove a counter.
     """
-    if isinstance(ignore, str):
-        raise TypeError(f"ignore must be a list of paths, such as [{ignore!r}]")
+    for name, paths in (("ignore", ignore), ("grows", grows)):
+        if isinstance(paths, str):
+            raise TypeError(f"{name} must be a list of paths, such as [{paths!r}]")
 
     def declare(method: Method) -> Method:
         name = method.__name__.replace("_", "-")
-        setattr(method, _MARK, Operation(name=name, send=method, reads=reads, ignore=ignore, expires=expires))
+        one = Operation(name=name, send=method, reads=reads, ignore=ignore, grows=grows, expires=expires, resets=resets)
+        setattr(method, _MARK, one)
         return method
 
     return declare

@@ -29,10 +29,11 @@ def now():
 class Store:
     """Tables on three replicas. `extra` adds fields to an answer, and a table disappears after `lifetime_s`."""
 
-    def __init__(self, *, extra=lambda node: {}, lifetime_s=1e9, ignore=(), survives=("kill",)):
+    def __init__(self, *, extra=lambda node: {}, lifetime_s=1e9, ignore=(), survives=("kill",), grows=(), resets=False):
         self.replicas = {node.id: {} for node in NODES}
         self.driver = type("Tables", (Driver,), {"survives_on_all_nodes": survives})()
         self.extra, self.purge_s, self.snapshot_s = extra, 0, 0
+        self.purge_forgets = False
         store = self
 
         class Tables(Client):
@@ -46,14 +47,16 @@ class Store:
                 for table in store.copies(key):
                     table["rows"].append(value)
                     table["next"] += 1
+                return {"next": table["next"]}
 
-            @operation()
+            @operation(resets=resets)
             async def purge(self, key, value):
                 await asyncio.sleep(store.purge_s)
                 for table in store.copies(key):
                     table["rows"].clear()
+                    table["next"] = 1 if store.purge_forgets else table["next"]
 
-            @operation(reads=True, ignore=ignore)
+            @operation(reads=True, ignore=ignore, grows=grows)
             async def describe(self, key):
                 table = store.replicas[self.node.id].get(key)
                 return table and now() < table["until"] and deepcopy(table) | store.extra(self.node.id)
@@ -149,6 +152,34 @@ def test_the_order_of_a_list_is_reported_and_not_compared():
 def test_answers_must_survive_only_if_the_system_claims_durability(survives, names):
     verdict, omissions, _ = Store(survives=survives).after(lambda store: store.forget_counters(1, 2, 3))
     assert (names_in(verdict), bool(omissions)) == (names, not survives)
+
+
+@pytest.mark.parametrize(
+    ("declared", "forgets", "names"),
+    [
+        ({"grows": ["next"]}, True, ["answer-changed"]),
+        ({"grows": ["next"]}, False, []),
+        ({"grows": ["next"], "resets": True}, True, []),
+        ({}, True, []),
+    ],
+)
+def test_a_declared_counter_may_fall_only_after_a_change_that_resets_it(declared, forgets, names):
+    verdict, _, _ = Store(**declared).after(lambda store: vars(store).update(purge_forgets=forgets))
+    assert names_in(verdict) == names
+    assert all("next differs" in anomaly.message for anomaly in verdict.anomalies)
+
+
+def test_a_counter_may_be_low_while_all_nodes_recover():
+    def replay_logs(store):
+        end = now() + 20
+        store.extra = lambda node: {"next": 0} if now() < end else {}
+
+    assert not Store(grows=["next"]).after(replay_logs)[0].anomalies
+
+
+def test_a_changed_answer_is_dated_from_the_earlier_one_so_that_the_faults_between_can_explain_it():
+    (anomaly,) = Store().after(lambda store: store.forget_counters(1, 2, 3))[0].anomalies
+    assert anomaly.detail["last_ns"] - anomaly.detail["first_ns"] >= 40e9
 
 
 def test_state_that_expires_without_a_fault_is_not_lost():

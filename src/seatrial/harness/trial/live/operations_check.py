@@ -20,6 +20,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.faults.operations import UNANSWERED, has_timed_out
 from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.workloads.answer_watch import AGE
 from seatrial.harness.workloads.base import Endpoint, Request, Workload
 from seatrial.harness.workloads.operation_requests import OperationRequests
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
@@ -86,7 +87,7 @@ class OperationsCheck:
         if self._workload is not None and self._watch is not None:
             keys = self._keys_to_check(self._workload.requests, FINAL_KEYS if is_final else OLD_KEYS)
             anomalies = await self._watch.check(keys, self._timeout)
-            self._anomalies += [replace(one, time_ns=self._collected.recorder.now_ns()) for one in anomalies]
+            self._anomalies += map(self._dated, anomalies)
         await self._repeat_unanswered()
         record = OperationsRecord(
             anomalies=tuple(self._anomalies),
@@ -96,6 +97,13 @@ class OperationsCheck:
         if (watch := self._watch) is not None:
             record = replace(record, compared=watch.compared, recalled=watch.recalled, ignored=watch.ignored)
         self._collected.observe(operations=record)
+
+    def _dated(self, anomaly: Anomaly) -> Anomaly:
+        """Return the anomaly with its time. Any fault since its earlier answer, if it has one, may have caused it."""
+        now_ns, detail = self._collected.recorder.now_ns(), dict(anomaly.detail)
+        if AGE in detail:
+            detail |= {"first_ns": now_ns - round(detail.pop(AGE) * 1e9), "last_ns": now_ns}
+        return replace(anomaly, time_ns=now_ns, detail=detail)
 
     def _keys_to_check(self, requests: OperationRequests, old_keys: int) -> list[str]:
         """Retire the keys in use. Return samples of those that are new since the last check, and of the others."""

@@ -104,17 +104,21 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
 
 
 def with_operations(trial: Trial, driver: Driver) -> Trial:
-    """Return the trial with the workload `operations` too, if the user's system or client declares any.
-
-    A named system lists that workload among its `search_workloads` instead.
-    """
-    is_named = trial.system in (*systems.DRIVERS, *systems.BUILT_IN)
-    is_declared = (
-        Settings(client=trial.client, clients={} if is_named else driver.clients).operations_client() is not None
-    )
+    """Return the trial with the workload `operations` too, if its system or client declares any."""
+    is_declared = Settings(client=trial.client, clients=driver.clients).operations_client() is not None
     if not is_declared or "operations" in trial.workloads:
         return trial
     return replace(trial, workloads=(*trial.workloads, "operations"))
+
+
+def declared_workloads(trial: Trial, driver: Driver) -> list[str]:
+    """Return the driver's `search_workloads`, except those whose own client --client would replace."""
+    if not trial.client:
+        return list(driver.search_workloads)
+    is_named = trial.system in (*systems.DRIVERS, *systems.BUILT_IN)
+    with_own_client = driver.search_workloads if is_named else driver.clients
+    replaced = {name for name in with_own_client if takes(name, "--client")}
+    return [name for name in driver.search_workloads if name not in replaced]
 
 
 def takes_value_size(trial: Trial) -> bool:

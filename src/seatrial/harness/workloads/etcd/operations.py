@@ -1,6 +1,6 @@
-"""etcd's operations on keys, leases, users and roles, for the workload `operations`.
+"""etcd's operations on keys, leases, users, roles and backups, for the workload `operations`.
 
-Source: the KV, Lease and Auth services of etcd's API reference.
+Source: the KV, Lease, Auth and Maintenance services of etcd's API reference.
 """
 
 from __future__ import annotations
@@ -64,6 +64,10 @@ class EtcdOperations(Client):
         await self._post("kv/put", key=_child(key, value), value=encode("plain"))
 
     @operation()
+    async def renew_lease(self, key: str, value: int) -> None:
+        await self._post("lease/keepalive", ID=_lease(key))
+
+    @operation()
     async def revoke_lease(self, key: str, value: int) -> None:
         await self._post("lease/revoke", ID=_lease(key))
 
@@ -90,6 +94,16 @@ class EtcdOperations(Client):
     @operation()
     async def grant_role(self, key: str, value: int) -> None:
         await self._post("auth/user/grant", user=key, role=key)
+
+    @operation()
+    async def delete_user(self, key: str, value: int) -> None:
+        await self._post("auth/user/delete", name=key)
+
+    @operation()
+    async def back_up(self, key: str, value: int) -> None:
+        response = await self.http.request("POST", f"{self.node.http}/v3/maintenance/snapshot", json={})
+        if response.status_code != 200:
+            raise PlainError(f"HTTP status {response.status_code}")
 
     @operation(reads=True)
     async def range(self, key: str) -> Json:
