@@ -213,7 +213,9 @@ bool export_files(void);
 bool copy_tree(int from, int to);
 
 /* scheduler.c */
-extern bool io_happened;
+extern bool io_happened, sockets_are_shared;
+void note_traffic(int node);
+bool may_have_woken(int node);
 void set_stalls(u64 one_in, u64 longest);
 _Noreturn void schedule(void);
 Handler call_sched_yield;

@@ -29,13 +29,17 @@ static int poll_now(struct pollfd *list, size_t count) {
     }
 }
 
+static bool may_be_ready(const Thread *t) {
+    return t->blocked && t->watched_count && may_have_woken(t->process->node);
+}
+
 /* All descriptors belong to the sandbox, so their readiness changes only through the engine's own steps. */
 void wake_ready_threads(void) {
     static struct pollfd *all;
     static size_t capacity;
     size_t count = 0;
     EACH_THREAD(t) {
-        if (!t->blocked || !t->watched_count) continue;
+        if (!may_be_ready(t)) continue;
         if (count + t->watched_count > capacity) {
             capacity = 2 * (count + t->watched_count);
             all = resize(all, capacity, sizeof *all);
@@ -46,7 +50,7 @@ void wake_ready_threads(void) {
     if (!count || !poll_now(all, count)) return;
     count = 0;
     EACH_THREAD(t) {
-        if (!t->blocked) continue;
+        if (!may_be_ready(t)) continue;
         for (size_t i = 0; i < t->watched_count; i++)
             if (all[count + i].revents) t->blocked = false;
         count += t->watched_count;

@@ -25,8 +25,19 @@
 #define EMPTY_POLLS_FREE 4
 #define YIELD_NS_MAX MILLISECOND
 
-bool io_happened; /* A descriptor may have become ready. */
+bool io_happened;        /* Any descriptor may have become ready. */
+bool sockets_are_shared; /* A process uses a TCP socket of another node. */
+static bool any_traffic, had_traffic[NODES];
 static u64 stall_one_in, stall_longest;
+
+/* TCP traffic can make only the descriptors of the socket's own node ready. Polling all others would cost a tenth. */
+void note_traffic(int node) {
+    any_traffic = had_traffic[node] = true;
+}
+
+bool may_have_woken(int node) {
+    return io_happened || sockets_are_shared || had_traffic[node];
+}
 
 void set_stalls(u64 one_in, u64 longest) {
     stall_one_in = one_in;
@@ -170,11 +181,12 @@ static void handle_events(void) {
         options.branch_at = NEVER;
     }
     if (next_timer <= NOW) fire_timers();
-    if (io_happened) collect_segments();
+    if (io_happened || any_traffic) collect_segments();
     if (next_segment <= NOW) deliver_segments();
     if (next_datagram <= NOW) deliver_datagrams();
-    if (io_happened) wake_ready_threads();
-    io_happened = false;
+    if (io_happened || any_traffic) wake_ready_threads();
+    if (any_traffic) memset(had_traffic, 0, sizeof had_traffic);
+    io_happened = any_traffic = false;
 }
 
 _Noreturn void schedule(void) {

@@ -169,6 +169,7 @@ static long accept_inet(Thread *t, Socket *listener, int fd) {
     if (result < 0) return result;
     Socket *accepted = listener->next_pending;
     MUST(accepted);
+    sockets_are_shared |= accepted->node != t->process->node;
     listener->next_pending = accepted->next_pending;
     register_socket(t, result, accepted);
     int copy = borrow(t, result);

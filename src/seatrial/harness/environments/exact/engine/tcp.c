@@ -48,6 +48,7 @@ u64 next_segment = NEVER;
 static Connection *connections;
 static int senders = -1; /* An epoll instance with the ends that the engine reads from. */
 static size_t connection_count;
+static bool window_has_opened;
 
 static bool can_send(const End *end) {
     if (end->sent_last) return false;
@@ -61,6 +62,7 @@ static void update_reading(End *end) {
     struct epoll_event event = {can_send(end) ? EPOLLIN : EPOLLET, {.ptr = end}};
     if (event.events == end->events) return;
     MUST(!epoll_ctl(senders, end->events ? EPOLL_CTL_MOD : EPOLL_CTL_ADD, end->fd, &event));
+    window_has_opened |= end->events == EPOLLET;
     end->events = event.events;
 }
 
@@ -134,7 +136,7 @@ static void close_end(End *end) {
     close(end->fd);
     end->fd = -1;
     end->sent_last = true;
-    io_happened = true;
+    note_traffic(end->socket->node);
     next_segment = NOW;
 }
 
@@ -244,6 +246,7 @@ static bool was_aborted(const End *end) {
 static void collect_from(End *end) {
     static char data[SEGMENT_BYTES];
     ssize_t size = 1;
+    note_traffic(end->socket->node);
     while (size > 0 && can_send(end)) {
         size = read(end->fd, data, sizeof data);
         if (size > 0) enqueue(end, DATA, data, size);
@@ -299,7 +302,7 @@ static long hand_over(End *to, const char *data, size_t size) {
 
 /* Return whether the segment is done with. */
 static bool deliver(Segment *segment, End *to) {
-    io_happened = true;
+    note_traffic(to->socket->node);
     note_answer(&to->timers);
     if (segment->kind == RESET) {
         break_end(to, ECONNRESET);
@@ -391,5 +394,6 @@ void deliver_segments(void) {
         connection_count--;
         free(connection);
     }
-    if (io_happened) collect_segments(); /* A window may have opened. */
+    if (window_has_opened) collect_segments();
+    window_has_opened = false;
 }

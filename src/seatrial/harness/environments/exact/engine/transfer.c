@@ -245,6 +245,16 @@ static bool discards(const Transfer *x) {
     return x->flags & MSG_TRUNC && x->socket && x->socket->type == SOCK_STREAM;
 }
 
+/* A read from a TCP socket wakes nobody, because the engine itself retries a delivery to a full one. */
+static void note_transfer(const Thread *t, const Transfer *x) {
+    if (!x->socket || x->socket->type != SOCK_STREAM) {
+        io_happened = true;
+        return;
+    }
+    sockets_are_shared |= x->socket->node != t->process->node;
+    if (x->writing) note_traffic(x->socket->node);
+}
+
 static long attempt(Thread *t, Transfer *x) {
     bool is_file = S_ISREG(x->status.st_mode);
     size_t left = total_size(x), size = is_file ? left : MIN(left, STREAM_BYTES_MAX);
@@ -254,7 +264,7 @@ static long attempt(Thread *t, Transfer *x) {
     if (done == -EPIPE && !(x->flags & MSG_NOSIGNAL))
         send_signal(t->process, t->tid, &(siginfo_t){.si_signo = SIGPIPE, .si_code = SI_QUEUE});
     if (done < 0) return done;
-    io_happened |= !is_file;
+    if (!is_file) note_transfer(t, x);
     if (x->writing) digest_written(data, done);
     else if (!discards(x) && !move_bytes(t, x, data, MIN((size_t)done, size))) return -EFAULT;
     return done;
