@@ -57,7 +57,7 @@ class Store(KvWorkload):
         pass
 
 
-def run(*, has_spares=True, stall_s=2.0, rate=300.0, in_storm=False, cue=None):
+def run(*, has_spares=True, stall_s=2.0, rate=300.0, in_storm=False, cue=None, load=1):
     """Run the workload for five seconds. The cue is emitted every tenth of a second."""
 
     async def main(network):
@@ -65,7 +65,7 @@ def run(*, has_spares=True, stall_s=2.0, rate=300.0, in_storm=False, cue=None):
         store.stall_s = stall_s
         shape, loop = LoadShape(), asyncio.get_running_loop()
         if in_storm:
-            shape.storm_loads = {0: 1}
+            shape.storm_loads = {0: load}
             shape.on_fault(FaultEvent(time_ns=0, type="inject", id=0, fault="storm", description="storm", targets=()))
         for tenth in range(1, 50) if cue else ():
             loop.call_later(tenth / 10, follow_cue, shape, cue)
@@ -109,8 +109,11 @@ def spare_requests(**settings):
     return Counter(op.node for op in history if op.type is OpType.INVOKE and op.node is not None)
 
 
-def test_an_election_causes_no_requests_which_would_give_each_new_leader_entries_of_its_own_term():
-    assert not spare_requests(stall_s=0, cue=Cue(CueKind.ELECTION, 2), in_storm=True)
+@pytest.mark.parametrize(("load", "expected"), [(0.3, {"read"}), (1, {"read", "write"})])
+def test_a_new_leader_is_read_and_only_a_busy_storm_gives_it_entries_of_its_own_term(load, expected):
+    _, history = run(stall_s=0, cue=Cue(CueKind.ELECTION, 2), in_storm=True, load=load)
+    assert {op.f for op in history if op.node == 2} == expected
+    assert not spare_requests(stall_s=0, cue=Cue(CueKind.ELECTION, 2))
 
 
 def test_a_storm_sends_fewer_spare_requests_while_nothing_commits():

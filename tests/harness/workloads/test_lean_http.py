@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from seatrial.harness.workloads.http_outcomes import CONNECT_S, open_client
-from seatrial.harness.workloads.lean_http import LeanHttp
+from seatrial.harness.workloads.lean_http import LeanHttp, SpareConnections
 
 STATUSES = ["HTTP/1.1 200 OK", "HTTP/1.0 404 Not Found", "HTTP/1.1 200", "HTTP/1.1 503 ", "HTTP/1.1 204 No Content"]
 BODIES = [
@@ -159,3 +159,26 @@ def test_a_busy_event_loop_does_not_turn_an_accepted_connection_into_a_timeout()
 
     with asyncio.Runner(loop_factory=BusyLoop) as runner:
         assert runner.run(busy_exchange()) == ([b"/a?b=1"], 200, b"17", None)
+
+
+def test_a_client_takes_over_the_connection_of_one_that_has_just_ended_and_the_last_is_closed():
+    async def connections_of_three_clients():
+        opened, closed = [], asyncio.Event()
+
+        async def respond(reader, writer):
+            opened.append(writer)
+            while await reader.read(1000):
+                writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            closed.set()
+            writer.close()
+
+        async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+            spares = SpareConnections()
+            for _ in range(3):
+                client = LeanHttp(answer_s=60, spares=spares)
+                await client.request("GET", f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/")
+                await client.aclose()
+            await asyncio.wait_for(closed.wait(), 60)
+        return len(opened)
+
+    assert asyncio.run(connections_of_three_clients()) == 1

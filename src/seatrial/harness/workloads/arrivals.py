@@ -1,9 +1,9 @@
 """Keeps requests arriving at every node while a workload's clients wait for responses.
 
 A client sends one request at a time, so all of them soon wait for the one node that does not respond. Spare clients
-then send the requests that the others miss, to each node in turn.
+then send the requests that the others miss, to each node in turn. They also run the errands of `handovers`.
 
-Invariant: a node gets at most `RATE_PER_NODE` such requests per second, and has at most `PENDING_MAX` in flight.
+Invariant: a node gets at most `RATE_PER_NODE` missed requests per second, and has at most `PENDING_MAX` in flight.
 A spare client that is not needed has no connection, because each may occupy one of the node's few workers.
 """
 
@@ -17,6 +17,7 @@ from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
+from seatrial.harness.workloads.handovers import Errand, Need
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import OpType
 from seatrial.lifetimes.cancellation import cancel_and_wait
@@ -35,6 +36,7 @@ class _Lane:
     node: int | None
     idle: list[Client] = field(default_factory=list)
     pending: int = 0
+    stranded_key: str | None = None
     idle_since: dict[Client, float] = field(default_factory=dict)  # of the idle clients that may be connected
 
 
@@ -94,14 +96,33 @@ class Arrivals:
                 del lane.idle_since[client]
                 await client.reconnect()  # It connects again only for its next request.
 
-    def _send_to(self, lane: _Lane) -> None:
+    def send_errand(self, errand: Errand) -> None:
+        """Send the request that an errand needs, unless the clients cannot address its node."""
+        for lane in self._lanes:
+            if lane.node == errand.node:
+                self._send_to(lane, errand.need)
+
+    def _request_for(self, lane: _Lane, need: Need | None) -> Request:
+        registers = self._workload.registers
+        if need is None:
+            return registers.probe(lane.node)
+        if need in (Need.WRITE, Need.STRANDED_WRITE):
+            write = registers.single_write(lane.node)
+            lane.stranded_key = write.key if need is Need.STRANDED_WRITE else lane.stranded_key
+            return write
+        key = registers.last_written_key or registers.keys[0]
+        if need is Need.READ_OF_STRANDED:
+            key, lane.stranded_key = lane.stranded_key or key, None
+        return Request("read", key, node=lane.node)
+
+    def _send_to(self, lane: _Lane, need: Need | None = None) -> None:
         """Start a request to one node from a spare client, unless too many are already waiting for that node."""
         if lane.pending >= self._pending_max:
             return
         lane.pending += 1
         client = lane.idle.pop() if lane.idle else self._new_spare_client()
         lane.idle_since.pop(client, None)
-        self._sending.add(asyncio.ensure_future(self._send(lane, client)))
+        self._sending.add(asyncio.ensure_future(self._send(lane, client, need)))
 
     def _new_spare_client(self) -> Client:
         """Create another spare client, with a number that no ordinary client has."""
@@ -110,9 +131,9 @@ class Arrivals:
         self._opened.append(self._workload.client(self._endpoints, number, self._rng.child(f"spare {number}")))
         return self._opened[-1]
 
-    async def _send(self, lane: _Lane, client: Client) -> None:
+    async def _send(self, lane: _Lane, client: Client, need: Need | None) -> None:
         """Send one read or write to the lane's node, and then put the client back among the lane's idle clients."""
-        request = self._workload.registers.probe(lane.node)
+        request = self._request_for(lane, need)
         completion = await self._perform(client, request)
         self._workload.registers.completed(request, completion)
         if completion.type is OpType.INFO:  # The outcome is unknown, so the connection may be broken.

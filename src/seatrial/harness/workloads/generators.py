@@ -147,6 +147,10 @@ class RegisterGenerator:
             return Request("read", self._written.name, node=node)
         return self.single_write(node)
 
+    @property
+    def last_written_key(self) -> str | None:
+        return None if self._written is None else self._written.name
+
     def _key_at_risk(self) -> _Key | None:
         """Sometimes return the key of the last acknowledged write, as the target of a read. Otherwise return None.
 

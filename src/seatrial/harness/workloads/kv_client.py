@@ -143,6 +143,8 @@ class KvClient:
         except (TimeoutError, httpx.HTTPError) as error:
             cause = error if isinstance(error, httpx.HTTPError) else httpx.ReadTimeout("the response timed out")
             return after_exception(request.f, cause, node=exchanges.redirected_to or at.id), ""
+        if exchanges.redirected_to and request.node is None:
+            self._nodes.follow_redirect(exchanges.redirected_to)
         node = exchanges.redirected_to or at.id
         match method, response.status_code:
             case "GET", 200:

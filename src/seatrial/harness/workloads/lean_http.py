@@ -12,7 +12,9 @@ import asyncio
 import os
 import re
 import socket
+from collections import defaultdict
 from collections.abc import Mapping
+from itertools import chain
 from json import dumps
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
@@ -23,6 +25,7 @@ from seatrial.harness.workloads.http_outcomes import ANSWER_S, CONNECT_S
 from seatrial.harness.workloads.http_responses import Response, read_response
 from seatrial.inputs.addresses import parse_address
 
+SPARE_S: Final = 0.1
 _JSON: Final = {"content-type": "application/json"}
 _IPV4: Final = re.compile(r"\d+\.\d+\.\d+\.\d+")
 _UNRESERVED: Final = re.compile(r"[A-Za-z0-9_.~-]*")
@@ -79,6 +82,32 @@ class _BareSocket:
         self._socket.close()
 
 
+class SpareConnections:
+    """The connections of clients that have just ended, for the next clients. A check uses many for one request each.
+
+    They are closed after `SPARE_S`, because each may occupy one of a node's few workers.
+    """
+
+    def __init__(self) -> None:
+        self._streams: defaultdict[str, list[_Stream]] = defaultdict(list)
+        self._closing: asyncio.TimerHandle | None = None
+
+    def add(self, netloc: str, stream: _Stream) -> None:
+        self._streams[netloc].append(stream)
+        if self._closing is None:
+            self._closing = asyncio.get_running_loop().call_later(SPARE_S, self._close)
+
+    def take(self, netloc: str) -> _Stream | None:
+        streams = self._streams[netloc]
+        return streams.pop() if streams else None
+
+    def _close(self) -> None:
+        for stream in chain.from_iterable(self._streams.values()):
+            stream.close()
+        self._streams.clear()
+        self._closing = None
+
+
 class LeanHttp:
     """An HTTP client with one lazily opened connection per host and port.
 
@@ -88,7 +117,10 @@ class LeanHttp:
     `reuse` to False if the network can duplicate data. Each request then gets a new connection.
     """
 
-    def __init__(self, *, answer_s: float = ANSWER_S, reuse: bool = True) -> None:
+    def __init__(
+        self, *, answer_s: float = ANSWER_S, reuse: bool = True, spares: SpareConnections | None = None
+    ) -> None:
+        self._spares = spares
         self._answer_s = answer_s
         self._reuse = reuse
         self._open: dict[str, _Stream] = {}
@@ -112,8 +144,8 @@ class LeanHttp:
         body = content or b""
         lines = [f"{method} {path} HTTP/1.1", f"host: {parts.netloc}", f"content-length: {len(body)}"]
         lines += [f"{name}: {value}" for name, value in (headers or {}).items()]
-        known = self._open.get(parts.netloc)
-        connection = await self._connection(parts.netloc)
+        known = self._reusable(parts.netloc)
+        connection = known or await self._connect(parts.netloc)
         try:
             async with asyncio.timeout(self._answer_s):
                 await connection.send("\r\n".join([*lines, "", ""]).encode() + body)
@@ -132,10 +164,13 @@ class LeanHttp:
         """Send a JSON body. Raises the same exceptions as `request`."""
         return await self.request("POST", url, content=dumps(json).encode(), headers=_JSON)
 
-    async def _connection(self, netloc: str) -> _Stream | _BareSocket:
+    def _reusable(self, netloc: str) -> _Stream | None:
+        if self._spares and netloc not in self._open and (spare := self._spares.take(netloc)):
+            self._open[netloc] = spare
         known = self._open.get(netloc)
-        if known is not None and known.is_reusable:
-            return known
+        return known if known is not None and known.is_reusable else None
+
+    async def _connect(self, netloc: str) -> _Stream | _BareSocket:
         host, port = parse_address(netloc)
         try:
             async with asyncio.timeout(CONNECT_S):
@@ -156,8 +191,12 @@ class LeanHttp:
         connection.close()
 
     async def aclose(self) -> None:
-        for netloc, stream in list(self._open.items()):
-            self._drop(netloc, stream)
+        streams, self._open = self._open, {}
+        for netloc, stream in streams.items():
+            if self._spares and stream.is_reusable:
+                self._spares.add(netloc, stream)
+            else:
+                stream.close()
 
 
 def _query_of(params: Mapping[str, str]) -> str:

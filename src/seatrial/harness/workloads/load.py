@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.workloads.base import Client, Completion, Request
+from seatrial.harness.workloads.handovers import Handovers
 from seatrial.history import FaultEvent, Json
 
 BURST_CHANCE: Final = 1 / 3  # The probability of a burst after each injection and each heal.
@@ -34,6 +35,8 @@ WAIT_S_MIN: Final = 0.01
 TURNS_S: Final = 8.0  # While the load is eased, each client has one turn in this time.
 STALL_FAILOVERS: Final = 0.3  # without an election or a commit
 STALLED_SHARE: Final = 0.3
+# From this load on, a storm's new leaders get a write at once. Some bugs need a leader that has written nothing.
+BUSY_LOAD: Final = 0.6
 _WRITES: Final = frozenset({"write", "append", "enqueue"})
 
 
@@ -83,6 +86,7 @@ class LoadShape:
         self._tested: set[str] = set()  # the kinds of fault that have taken effect under load
         self._need_load: set[int] = set()  # the ids of the active faults that rule out a quiet period
         self.storm_loads: Mapping[int, float] = {}  # by the id of each storm: the factor of the request rate in it
+        self.handovers = Handovers()
         self._storm: int | None = None
         self.floods: Mapping[int, int] = {}  # by the id of a fault: the writes of the flood that it begins with
         self.on_flood: Callable[[Flood], None] | None = None
@@ -109,15 +113,24 @@ class LoadShape:
 
         A storm (a rapid series of faults) has a steady load, so the events of other faults are ignored during it.
         """
-        if event.type == "inject" and event.id in self.floods and event.targets and self.on_flood:
-            self.on_flood(Flood(event.targets[0], self.floods[event.id]))
+        if event.type == "inject" and event.id in self.floods:
+            self._flood(event)
         is_storm_event = event.id in self.storm_loads
         if self._storm is not None and not is_storm_event:
+            self.handovers.on_fault(event)
             return
         if is_storm_event:
             self._storm = event.id if event.type == "inject" else None
+            self.handovers.is_active = self._storm is not None
+            self.handovers.writes_at_election = self.storm_loads[event.id] * max(1, self.failover_s) >= BUSY_LOAD
             self.wake()  # A storm may use fewer clients, so the waiting ones must check again whether they may send.
         self._follow(event)
+
+    def _flood(self, event: FaultEvent) -> None:
+        """Flood the fault's first target. A storm has none, and floods the leader."""
+        node = event.targets[0] if event.targets else self.handovers.leader
+        if self.on_flood and node is not None:
+            self.on_flood(Flood(node, self.floods[event.id]))
 
     def _follow(self, event: FaultEvent) -> None:
         """Start a burst of requests, or start or end a period without requests, if the event calls for that."""

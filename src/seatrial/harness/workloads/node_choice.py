@@ -9,9 +9,12 @@ from __future__ import annotations
 import itertools
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request
+
+STAY_CHANCE: Final = 0.5
 
 
 class NodeChoice:
@@ -36,6 +39,11 @@ class NodeChoice:
         """Return the endpoint of the node with the id `pinned`, or of the client's current node if `pinned` is None."""
         node, self._current = self._current, self._home or self._current
         return self._endpoints[node if pinned is None else pinned]
+
+    def follow_redirect(self, node: int) -> None:
+        """Sometimes stay with the node that a request was redirected to, which halves the cost of the next ones."""
+        if self._rng.chance(STAY_CHANCE):
+            self._current = node
 
     def move_on(self) -> None:
         """Switch to another node if there is one."""

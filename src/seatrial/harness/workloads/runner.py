@@ -75,12 +75,14 @@ async def run_workload(
     if isinstance(workload, KvWorkload) and workload.has_spares and not workload.needs_quiet:
         arrivals = Arrivals(workload, endpoints, rng.child("spares"), load.perform)
         tasks.append(asyncio.ensure_future(arrivals.run(load.missed_rate, stop)))
+        shape.handovers.listeners.append(arrivals.send_errand)
         if shape.floods:
             floods = Floods(workload, endpoints, rng.child("floods"), load.perform)
             tasks.append(asyncio.ensure_future(floods.run(shape, stop)))
     try:
         await _all_ended(tasks, stop, shape)
     finally:
+        shape.handovers.listeners.clear()
         await cancel_and_wait(tasks)
         await asyncio.gather(*(client.close() for client in clients))
     for task in tasks:

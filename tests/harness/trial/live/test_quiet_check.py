@@ -451,7 +451,7 @@ async def test_a_cluster_that_never_serves_again_is_an_outage_although_the_clien
 @in_virtual_time
 async def test_a_retry_that_was_applied_twice_counts_without_the_final_audit():
     async with Bench() as bench:
-        bench.quiet.retries = RetryCheck(bench.workload, NODES, Rng(1))  # This store has no sessions.
+        bench.quiet.retries = RetryCheck(bench.workload, NODES, Rng(1), lambda: 0)  # This store has no sessions.
         await bench.live.before_episode(KILL)
         bench.heal()
         await bench.live.after_episode()

@@ -43,7 +43,7 @@ def test_only_a_retry_that_is_applied_again_is_an_anomaly(after_failover, expect
     workload.generator(Rng(1))
 
     async def retried():
-        check = RetryCheck(workload, NODES, Rng(1))
+        check = RetryCheck(workload, NODES, Rng(1), lambda: 0)
         await check.prepare()
         store.sessions = after_failover(store.sessions)
         await check.retry("a failover")

@@ -110,6 +110,7 @@ class Audit:
         self._nodes = workload.addressed_nodes(endpoints)
         self._sent: defaultdict[str | None, list[Json]] = defaultdict(list)  # the fresh values of each key
         self._accepted: defaultdict[str | None, dict[int | None, Json]] = defaultdict(dict)  # by key and node
+        self._was_redirected = False
         self._clients: dict[tuple[int | None, int], Client] = {}
 
     async def check_keys_in_use(self, count: int) -> None:
@@ -150,7 +151,8 @@ class Audit:
 
     def _keys_for_every_node(self, keys: Sequence[str]) -> Sequence[str]:
         """If one leader serves all keys, a few of them show that the other nodes pass requests on to it."""
-        has_one_server = self._workload.is_leader_only and not self._workload.needs_quiet and len(keys) <= KEYS_MIN
+        passes_requests_on = self._workload.is_leader_only or self._was_redirected
+        has_one_server = passes_requests_on and not self._workload.needs_quiet and len(keys) <= KEYS_MIN
         return keys[:SPARE_KEYS] if has_one_server and not self._registers.has_several_writers else keys
 
     def _spare_keys(self, count: int) -> list[str]:
@@ -276,6 +278,7 @@ class Audit:
         elif request.f == "write":
             self._accepted[request.key][request.node] = request.value
             self._registers.writers.add(request.node)
+            self._was_redirected |= request.node is not None and outcome.node not in (None, request.node)
         return outcome
 
     def _client(self, node: int | None, number: int) -> Client:

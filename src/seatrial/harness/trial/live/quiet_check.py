@@ -87,7 +87,10 @@ class QuietCheck:
         self._now = asyncio.get_running_loop().time
         self._writer: int | None = None  # the node that accepted the last write of a check
         self._last_statuses: StatusByNode = {}
-        self.retries = RetryCheck(self.retrying, self.endpoints, self.rng.child("retries")) if self.retrying else None
+        self.retries: RetryCheck | None = None
+        if self.retrying:
+            now_ns = self.collected.recorder.now_ns
+            self.retries = RetryCheck(self.retrying, self.endpoints, self.rng.child("retries"), now_ns)
         self.operations = OperationsCheck(
             self.cluster,
             self.workloads,

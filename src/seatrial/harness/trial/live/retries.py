@@ -7,7 +7,7 @@ write again, as if the response had been lost. The system may refuse it, but mus
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Anomaly
@@ -22,7 +22,10 @@ SESSION_S: Final = 30.0  # A system may forget an older session.
 class RetryCheck:
     """The retries of one run. `checked` counts those whose effect was observed."""
 
-    def __init__(self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng) -> None:
+    def __init__(
+        self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng, now_ns: Callable[[], int]
+    ) -> None:
+        self._now_ns = now_ns
         self.anomalies: list[Anomaly] = []
         self.checked = 0
         self._workload = workload
@@ -58,7 +61,9 @@ class RetryCheck:
                 f"after {after}, a write of {first.value} to key {first.key} was sent again with the same session and "
                 f"sequence number; it was applied a second time, and replaced the later value {second.value}"
             )
-            self.anomalies.append(Anomaly(name="retry-applied-twice", message=message, key=first.key))
+            self.anomalies.append(
+                Anomaly(name="retry-applied-twice", message=message, key=first.key, time_ns=self._now_ns())
+            )
 
     async def _succeeds(self, request: Request) -> Completion | None:
         """Try each node until one acknowledges the request. Equal requests have the same session and sequence."""

@@ -39,6 +39,9 @@ def follow_cue(shape: LoadShape, cue: Cue) -> None:
         shape.on_progress()
     if cue.kind is CueKind.COMMIT:
         shape.on_commit()
+        shape.handovers.on_commit(cue.node)
+    if cue.kind is CueKind.ELECTION:
+        shape.handovers.on_election(cue.node)
 
 
 def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> LoadShape:

@@ -20,7 +20,7 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.sizing import plan_for, workloads_of
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
-from seatrial.harness.workloads.lean_http import LeanHttp
+from seatrial.harness.workloads.lean_http import LeanHttp, SpareConnections
 from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.inputs import plugins
@@ -121,7 +121,8 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     # Faults between clients and nodes can duplicate a response, so connections must not be reused under them.
     may_duplicate = any(by_name(fault.kind).needs == "clients" for fault in plan.faults)
     reuse = trial.rate is not None and not may_duplicate
-    fast_http = None if trial.runs_in.is_simulated else partial(LeanHttp, reuse=reuse)
+    spares = SpareConnections() if trial.runs_in.has_engine else None  # There, a connection costs two requests.
+    fast_http = None if trial.runs_in.is_simulated else partial(LeanHttp, reuse=reuse, spares=spares)
     set_load(workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http)
     for workload in workloads:
         if isinstance(workload, KvWorkload):  # A seed of the simulator must keep its history.
