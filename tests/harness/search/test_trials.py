@@ -1,7 +1,9 @@
 """The trials that a search draws: each is valid, and a few have every kind of episode, size and scale."""
 
+import math
 from collections import Counter
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 
@@ -10,6 +12,7 @@ from seatrial.harness.faults import registry
 from seatrial.harness.faults.catalogue import GENERATORS
 from seatrial.harness.faults.episodes import episodes_of
 from seatrial.harness.faults.plan import FaultPlan, Load
+from seatrial.harness.search.episodes import SMALL
 from seatrial.harness.search.trials import Space, Unusable
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -24,7 +27,7 @@ def episodes_in(trials):
 
 @pytest.fixture(scope="module")
 def trials():
-    return list(map(Space.of(ETCD).trial, range(69)))
+    return list(map(Space.of(ETCD).trial, range(300)))
 
 
 @pytest.mark.full
@@ -46,17 +49,25 @@ def test_every_fault_and_size_gives_valid_trials_or_is_rejected_at_once(environm
     assert ("preempt" in searched) == (environment == "exact")
 
 
-def test_two_trials_have_every_kind_of_episode_and_the_second_five_nodes_and_large_values(trials):
-    assert {episode.purpose for episode in episodes_in(trials[:2])} == {one.purpose for one in GENERATORS}
+def test_the_first_trials_have_every_kind_of_episode_and_the_second_five_nodes_and_large_values(trials):
+    assert {episode.purpose for episode in episodes_in(trials[:10])} == {one.purpose for one in GENERATORS}
     assert [trial.nodes for trial in trials[:3]] == [3, 5, 1]
     assert [bool(trial.value_size) for trial in trials[:3]] == [False, True, False]
 
 
 def test_the_kinds_of_episode_follow_their_weights():
-    cycle = sum(generator.search for generator in GENERATORS)
-    episodes = episodes_in(map(Space.of(ETCD | {"nodes": 3, "workloads": ("watch",)}).trial, range(cycle)))
-    turns = len(episodes) // cycle
+    cycle = sum(generator.search * generator.cost for generator in GENERATORS)
+    space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch",), "seed": 0})
+    episodes = episodes_in(map(space.trial, range(math.lcm(cycle, SMALL) // SMALL)))
+    turns = math.lcm(cycle, SMALL) // cycle
     assert Counter(episode.purpose for episode in episodes) == {one.purpose: one.search * turns for one in GENERATORS}
+
+
+def test_trials_are_small_unless_the_user_counts_them_or_a_start_is_expensive():
+    timed = Space.of(ETCD | {"seed": 0})
+    counted, on_processes = replace(timed, counts_trials=True), Space.of(ETCD | {"environment": "local", "seed": 0})
+    assert len(episodes_in([timed.trial(0)])) <= 4
+    assert len(episodes_in([counted.trial(0)])) >= 8 and len(episodes_in([on_processes.trial(0)])) >= 8
 
 
 def test_backlogs_outages_and_tails_span_orders_of_magnitude(trials):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -65,7 +66,7 @@ def search(
     if budget is None and repeat is None:
         budget = "10m"
     budget_s = None if budget is None else parse_duration(budget)
-    space = Space.of(changes, system_binary, upgrade_from)
+    space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
     repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs_for(space.base, jobs), on=on)
     return search_command(
         space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov, resume=resume

@@ -35,31 +35,33 @@ class Generator:
         generate: Returns a random episode, or None if the scope allows none. That must not depend on chance.
         run: Its weight in the time that a plan of `run` has left after the obligations.
         search: Its weight in the number of a search's episodes.
+        cost: Its typical CPU time, relative to the other kinds.
     """
 
     purpose: str
     generate: Callable[[Scope, Rng], Episode | None]
     run: int
     search: int
+    cost: int
 
     def draw(self, scope: Scope, rng: Rng) -> Episode | None:
         episode = self.generate(scope, rng)
         return episode and replace(episode, purpose=self.purpose)
 
 
-MIXED: Final = Generator("mixed", draw_mixed, run=1, search=3)
+MIXED: Final = Generator("mixed", draw_mixed, run=1, search=4, cost=1)
 # A plan has its episodes in this order. Those that leave much data come last, because it slows the others down.
 # A new weight for `run` changes the plan of every seed.
 GENERATORS: Final = (
-    Generator("contention", draw_contention, run=0, search=2),
-    Generator("storm", draw_storm, run=3, search=9),
-    Generator("chain", draw_chain, run=0, search=6),
+    Generator("contention", draw_contention, run=0, search=2, cost=6),
+    Generator("storm", draw_storm, run=3, search=18, cost=3),
+    Generator("chain", draw_chain, run=0, search=10, cost=1),
     MIXED,
-    Generator(OBLIGATION, draw_obligation, run=0, search=2),
-    Generator("minority", draw_minority, run=0, search=1),
-    Generator("member", draw_lost_member, run=0, search=2),
-    Generator("tail", draw_tail, run=0, search=2),
-    Generator("absence", draw_absence, run=0, search=3),
+    Generator(OBLIGATION, draw_obligation, run=0, search=2, cost=2),
+    Generator("minority", draw_minority, run=0, search=2, cost=4),
+    Generator("member", draw_lost_member, run=0, search=2, cost=3),
+    Generator("tail", draw_tail, run=0, search=3, cost=2),
+    Generator("absence", draw_absence, run=0, search=3, cost=5),
 )
 
 

@@ -30,7 +30,7 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.search.cover import covering
-from seatrial.harness.search.episodes import draw_episodes
+from seatrial.harness.search.episodes import LARGE, SMALL, draw_episodes
 from seatrial.harness.search.quotas import within_quotas, written_bytes
 from seatrial.harness.search.workloads import supported_workloads, weighted_workloads
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -52,7 +52,7 @@ SEQUENCE: Final = 512  # The settings repeat after this many trials.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
 REAL_TIME_PERIOD: Final = 4  # One in this many trials of an interpreted system runs without the engine.
-RATE: Final = 20.0  # outside the bursts, after the last episode
+RATE: Final = 10.0  # outside the bursts, after the last episode
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,13 +81,15 @@ NOTHING_UNUSABLE: Final = Unusable()
 class Space:
     """The trials from which a search draws. They share the settings of `base` that the user has `fixed`.
 
-    `why_not_exact` is the reason why the search did not choose `--env exact`, or "".
+    `why_not_exact` is the reason why the search did not choose `--env exact`, or "". `counts_trials` is whether the
+    user limits the number of trials and not their time, so that small trials would test less.
     """
 
     base: Trial
     driver: Driver
     fixed: Collection[str]
     why_not_exact: str = ""
+    counts_trials: bool = False
 
     @classmethod
     def of(cls, options: Mapping[str, Any], binary: Path | None = None, upgrade_from: str | None = None) -> Self:
@@ -129,6 +131,12 @@ class Space:
     def kinds(self) -> list[str]:
         return list(dict.fromkeys(by_name(choice.kind).name for choice in self.choices))
 
+    @property
+    def _size(self) -> int:
+        """Small trials show a failure soon, and try many settings. They pay only if a cluster's start is cheap."""
+        starts_cheaply = self.base.runs_in.has_engine and not self.driver.start_timeout
+        return SMALL if starts_cheaply and not self.counts_trials else LARGE
+
     def for_seed(self, seed: int, *, is_interpreted: bool) -> Space:
         """Return the space from which to draw this seed's trial: this one, or at intervals one without the engine.
 
@@ -162,11 +170,18 @@ class Space:
         not_avoided = [choice for choice in possible if by_name(choice.kind).name not in avoided]
         scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
-        plan = plan_of(draw_episodes(scope, number, rng, needs_every_fault="faults" in self.fixed))
+        needs_every_fault = "faults" in self.fixed
+        turn = self._turn_of(number)
+        plan = plan_of(draw_episodes(scope, turn, self._size, rng, needs_every_fault=needs_every_fault))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
         tunables = self._option_texts(settings, written_bytes(plan, RATE, trial.value_size))
         return with_plan(replace(trial, faults=(), tunables=tunables), plan)
+
+    def _turn_of(self, number: int) -> int:
+        """Return the number of a trial among its like. Single nodes count apart, because they allow fewer episodes."""
+        is_single = self._sequence[number].nodes == 1
+        return sum((self._sequence[earlier].nodes == 1) == is_single for earlier in range(number))
 
     def _trial_without_plan(self, seed: int, settings: Settings, unusable: Unusable, rng: Rng) -> Trial:
         """Return the base trial with this seed and these settings, apart from the `unusable` ones."""
