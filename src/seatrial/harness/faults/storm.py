@@ -96,11 +96,13 @@ class Struck(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         cue_ms: The time of its cue, from the start of the storm.
         previous_cue_ms: That of the last cue of the same sort before it, or 0.
+        ended_term_ms: If it was the first outage of a leader, the time of that leader's election, or 0.
     """
 
     step: Step
     cue_ms: float
     previous_cue_ms: float = 0
+    ended_term_ms: float | None = None
 
 
 class Storm(Fault):

@@ -145,6 +145,7 @@ class StormRunner:
         self._script = ScriptFollower(storm.script, self._take_step)
         self._last_cues: dict[tuple[CueKind, str], float] = {}  # the time of the last cue of each sort
         self._last_strike: Strike | None = None
+        self._elected_at: float | None = self._began_at  # of the leader, until it is taken out
 
     async def run(self, until_end: Callable[[], Awaitable[object]]) -> None:
         """React to cues until `until_end` returns or the cluster is dead, and then undo all faults."""
@@ -203,7 +204,9 @@ class StormRunner:
         Rules react to a commit only if it is the first after a pause in the commits.
         """
         now = self._loop.time()
-        self._counted["elections"] += cue.kind is CueKind.ELECTION
+        if cue.kind is CueKind.ELECTION:
+            self._counted["elections"] += 1
+            self._elected_at = now
         if cue.kind in (CueKind.ELECTION, CueKind.COMMIT):
             self._on_progress(cue)
         if cue.kind is CueKind.COMMIT:
@@ -317,8 +320,17 @@ class StormRunner:
             duration_ms=duration_ms,
         )
         cue_ms, previous_ms = ((at - self._began_at) * 1000 for at in (occurrence.at, occurrence.previous_at))
-        record = Struck(step=step, cue_ms=cue_ms, previous_cue_ms=max(0, previous_ms))
+        ended_term_ms = self._end_term(fault, nodes)
+        record = Struck(step=step, cue_ms=cue_ms, previous_cue_ms=max(0, previous_ms), ended_term_ms=ended_term_ms)
         return Strike(kind=rule.kind, fault=fault, nodes=nodes, cause=cue.sentence if cue.node else "", record=record)
+
+    def _end_term(self, fault: Fault, nodes: tuple[int, ...]) -> float | None:
+        """Return the value of `Struck.ended_term_ms` for a fault that begins now."""
+        hits_whole_leader = self._cluster.cues.leader in nodes and not getattr(fault, "peers", None)
+        if self._elected_at is None or not (fault.takes_out and hits_whole_leader):
+            return None
+        elected_at, self._elected_at = self._elected_at, None
+        return (elected_at - self._began_at) * 1000
 
     def _role_of(self, nodes: tuple[int, ...], cue: Cue) -> Aim:
         """Return the most specific aim that can select these nodes."""

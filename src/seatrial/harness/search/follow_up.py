@@ -21,13 +21,14 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, measure, store_reproductions
 from seatrial.harness.trial.shrinking.script import Script, without_kinds
-from seatrial.harness.trial.shrinking.shrink import shrink
+from seatrial.harness.trial.shrinking.shrink import FEW_FAULTS, shrink
 from seatrial.harness.trial.shrinking.verification import verify
 from seatrial.text.wording import plural
 
 # These times are for each finding, and come on top of the search's budget. A long search gives each a share of that.
-SHRINKING_S: Final = 45.0
-MEASURING_S: Final = 15.0
+SHRINKING_S: Final = 40.0
+SHRINKING_OVERTIME: Final = 3  # times as long, while the script is too long to be understood
+MEASURING_S: Final = 20.0
 VERIFYING_S: Final = 60.0
 SHARE_OF_BUDGET: Final = 0.1
 RUNS_MIN: Final = 5
@@ -74,7 +75,7 @@ class FollowUp:
             self._try_without_accepted_faults(*self._unclear.pop())
         elif finding := self._unshrunk():
             share = self._share_of(finding)
-            self._shrink(finding, Budget(share * SHRINKING_S, RUNS_MIN))
+            self._shrink(finding, share * SHRINKING_S)
             self._measure(finding, Budget(share * MEASURING_S, RUNS_MIN))
         if not self.is_due:
             self._attempts.clear()
@@ -125,9 +126,14 @@ class FollowUp:
             return MINOR_SHARE
         return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
 
-    def _shrink(self, finding: Finding, budget: Budget) -> None:
+    def _shrink(self, finding: Finding, seconds: float) -> None:
         self._note(f"shrinking {finding.signature.describe()} from {plural(finding.example.faults, 'fault')}")
-        bench = self._bench(budget, lambda: finding in self._findings.reported())
+        usual = self._benches.bench(Budget(seconds, RUNS_MIN))
+
+        def is_wanted() -> bool:
+            return finding in self._findings.reported() and (usual.has_time() or finding.example.faults > FEW_FAULTS)
+
+        bench = self._bench(Budget(SHRINKING_OVERTIME * seconds, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, self._announce)
         self._shrunk.add(finding.signature)
         finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size

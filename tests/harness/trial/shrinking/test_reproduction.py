@@ -3,7 +3,7 @@
 from itertools import combinations
 
 import pytest
-from tests.harness.trial.shrinking.pretend import LOST, bench_of, planned
+from tests.harness.trial.shrinking.pretend import LOST, bench_of, planned, storming
 
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.model import BadTrial
@@ -47,6 +47,14 @@ def test_a_vague_measurement_is_continued_under_other_seeds():
 def test_a_held_site_becomes_any_site_because_another_build_has_other_sites():
     trial = planned(["kill"], when={"site": "file:0000beef"}, ordered=True, episode=0)
     assert [fault["when"]["site"] for fault in next(with_new_seeds(trial)).plan] == ["file"] * 4
+
+
+def test_a_run_repeats_a_short_script_but_no_long_one_and_no_random_storm():
+    def planned_faults(trial):
+        return len(next(with_new_seeds(trial)).plan)
+
+    episodes = [planned(["kill"] * faults, ordered=True, episode=0) for faults in (2, 8, 9)]
+    assert [*map(planned_faults, episodes), planned_faults(storming(["kill"]))] == [8, 16, 9, 1]
 
 
 def test_measurements_are_stored_and_a_damaged_file_is_named(tmp_path):

@@ -8,7 +8,7 @@ from tests.harness.trial.shrinking.pretend import injections_of, planned, stormi
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.faults.storm import Aim, Step, Struck
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.shrinking.script import Fidelity, Script, without_kinds
+from seatrial.harness.trial.shrinking.script import Fidelity, Script, TermEnds, without_kinds
 
 
 def script_of(*strikes):
@@ -38,7 +38,7 @@ def steps_of(trial):
 
 def test_each_step_waits_for_its_cue_for_about_as_long_as_the_run_did():
     assert steps_of(SCRIPT.part(SCRIPT.faults, Fidelity())) == [
-        ("clock", [1000, 1000], "node"),  # A healthy cluster has no election to wait for.
+        ("clock", [100, 100], "node"),  # A healthy cluster has no election to wait for.
         ("log", [0, 1900], "other"),
         (None, None, "previous"),
         ("commit", [2400, 4500], "leader"),  # It did not take the first commit in the run either.
@@ -46,6 +46,25 @@ def test_each_step_waits_for_its_cue_for_about_as_long_as_the_run_did():
     assert steps_of(SCRIPT.part(SCRIPT.faults[2:], Fidelity(gaps=False, warm_up=3))) == [
         ("log", [3000, 4500], "other"),
         ("commit", [0, 2500], "leader"),
+    ]
+
+
+def test_a_fault_that_ended_a_term_can_follow_the_election_instead_of_its_own_cue():
+    script = script_of((CueKind.CLOCK, 1000, 0, Aim.ONE, 1), (CueKind.LOG, 1700, 0, Aim.NODE, 2))
+    faults = [
+        replace(fault, struck=msgspec.structs.replace(fault.struck, ended_term_ms=elected_ms))
+        for fault, elected_ms in zip(script.faults, (0, 1500), strict=True)
+    ]
+
+    def second_step(term_ends):
+        (storm,) = Script(script.trial, faults).part(faults, Fidelity(term_ends=term_ends)).plan
+        step = storm["settings"]["script"][1]
+        return step["on"], step["delay_ms"], step["aim"]
+
+    assert list(map(second_step, TermEnds)) == [
+        ("log", 5, "node"),
+        ("election", 205, "leader"),
+        ("election", 30, "leader"),
     ]
 
 

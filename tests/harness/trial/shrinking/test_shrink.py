@@ -87,11 +87,22 @@ def test_a_failure_that_needs_no_fault_is_seen_in_one_run():
 
 def test_the_faults_after_the_anomaly_are_never_tried():
     def rule(trial, kinds):
-        return [Problem(signature=LOST, message="", time_ns=5 * 10**9)] * (kinds[:2] == ["cut", "kill"])
+        return [Problem(signature=OTHER, message="", time_ns=5 * 10**9)] * (kinds[:2] == ["cut", "kill"])
 
     bench, made = bench_of(rule)
-    assert shrink(attempt(planned(["cut", "kill", *["pause"] * 20]), rule), LOST, bench).attempt.faults == 2
+    assert shrink(attempt(planned(["cut", "kill", *["pause"] * 20]), rule), OTHER, bench).attempt.faults == 2
     assert not any("pause" in kinds_of(one) for one in made)
+
+
+def test_the_faults_after_a_lost_write_are_tried_because_they_may_have_lost_it():
+    def rule(trial, kinds):
+        loss = Problem(signature=LOST, message="", time_ns=10**9, written_ns=10**9)
+        return [loss] * bool(needing("cut", "kill")(trial, kinds))
+
+    assert kinds_of(shrunk(storming(["pause", "cut", "pause", "kill", *["pause"] * 20]), rule).attempt) == [
+        "cut",
+        "kill",
+    ]
 
 
 @pytest.mark.parametrize("trial_of", [planned, storming])

@@ -20,7 +20,7 @@ def never(trial, kinds):
 def test_a_right_fix_is_fixed_after_enough_passes():
     verification = verify(SCRIPT, OFTEN, bench_of(never)[0])
     assert verification.answer is Answer.FIXED
-    assert verification.describe() == "failed 8 of 24 times before, and 0 of 28 now; 40 variations passed too"
+    assert verification.describe() == "failed 8 of 24 times before, and 0 of 28 now; 12 variations passed too"
 
 
 def test_an_unchanged_program_still_fails_even_if_its_stored_seed_passes():

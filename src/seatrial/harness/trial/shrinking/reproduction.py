@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 from typing import Annotated, Final
@@ -13,6 +13,7 @@ from msgspec import structs
 from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.episodes import episodes_of, plan_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.storm import Storm
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -26,7 +27,8 @@ RUNS_MAX: Final = 150
 PASSES_AFFORDABLE: Final = 80
 PASSES_MAX: Final = 1000
 SIGNIFICANCE: Final = 0.001  # the chance at most that an unchanged script passes as often as `passes_needed` says
-REPEATS_OF_A_RACE: Final = 4
+REPEATS_MAX: Final = 4  # of a script in one run, whose start and final checks cost more than a short script
+REPEATED_FAULTS: Final = 16
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 
@@ -82,20 +84,39 @@ def measure(trial: Trial, signature: Signature, bench: Bench, so_far: Reproducti
 def with_new_seeds(trial: Trial) -> Iterator[Trial]:
     """Yield the script under ever new seeds, in a form that also works for another build of the program.
 
-    The id of a site changes with the build, so its triggers fire at any site, and their episodes are repeated.
+    Each run repeats a short script, so that even a rare failure shows in most.
     """
+    script = portable(trial)
+    script = in_one_run([script] * repeats_of(script))
+    return (structs.replace(script, seed=trial.seed + step) for step in count(1))
+
+
+def portable(trial: Trial) -> Trial:
+    """Return the trial with triggers that fire at any site, because the id of a site changes with the build."""
     plan = FaultPlan.from_data(trial.plan)
-    portable = FaultPlan(tuple(map(_at_any_site, plan.faults)))
-    if portable != plan:
-        trial = repeated(with_plan(trial, portable), REPEATS_OF_A_RACE)
-    return (structs.replace(trial, seed=trial.seed + step) for step in count(1))
+    at_any_site = FaultPlan(tuple(map(_at_any_site, plan.faults)))
+    return trial if at_any_site == plan else with_plan(trial, at_any_site)
 
 
-def repeated(trial: Trial, times: int) -> Trial:
-    """Return the trial with its episodes repeated, apart from its upgrades. Any other plan stays as it is."""
-    episodes = episodes_of(FaultPlan.from_data(trial.plan))
-    repeatable = [episode for episode in episodes if not episode.is_upgrade]
-    return with_plan(trial, plan_of([*episodes, *repeatable * (times - 1)])) if repeatable else trial
+def repeats_of(trial: Trial) -> int:
+    """Return how often one run can afford the script."""
+    built = [fault.build() for fault in FaultPlan.from_data(trial.plan).faults]
+    storms = [fault for fault in built if isinstance(fault, Storm)]
+    if any(storm.reactions for storm in storms):
+        return 1
+    faults = len(built) - len(storms) + sum(len(storm.script) for storm in storms)
+    return max(1, min(REPEATS_MAX, REPEATED_FAULTS // max(1, faults)))
+
+
+def in_one_run(trials: Sequence[Trial]) -> Trial:
+    """Return the first trial, followed by the episodes of the others apart from their upgrades, if they have any."""
+    first, *others = (episodes_of(FaultPlan.from_data(trial.plan)) for trial in trials)
+    more = [episode for episodes in others for episode in episodes if not episode.is_upgrade]
+    if not more:
+        return trials[0]
+    plan = plan_of([*first, *more])
+    warm_up_us = max(0, trials[0].plan[0]["at_us"] - plan.faults[0].at_us)
+    return with_plan(trials[0], FaultPlan(tuple(replace(one, at_us=one.at_us + warm_up_us) for one in plan.faults)))
 
 
 def _at_any_site(fault: PlannedFault) -> PlannedFault:

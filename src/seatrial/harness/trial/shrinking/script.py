@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from itertools import groupby
 from typing import Final
 
@@ -26,8 +27,13 @@ from seatrial.history import FaultEvent
 RANDOM_TARGETS: Final = (Target.ONE, Target.MINORITY, Target.HALF, Target.MAJORITY, Target.TRIGGER)
 PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
 STEADY_RATE: Final = 50.0
+LOADS: Final = (0.2, 10.0)
 # These times are in failover times.
+FEW_MESSAGES: Final = 0.03
+BRIEF_WARM_UP: Final = 0.1
+STEADY_WARM_UP_MIN: Final = 0.3
 SHORT_GAP: Final = 1.0
+LAST_FAULT_MIN: Final = 1.0  # The last fault is cut to this, or to the time for which it lasted.
 GAP_MAX: Final = 3.0
 EXTRA_WAIT: Final = 1.5  # A step waits this much longer for its cue than it did in the run.
 
@@ -47,6 +53,18 @@ class Injected:
     struck: Struck | None = None
     end_ns: int = 0
 
+    @property
+    def ends_a_term(self) -> bool:
+        return self.struck is not None and self.struck.ended_term_ms is not None
+
+
+class TermEnds(Enum):
+    """When a script takes a leader out. Elections recur under any seed, but the cue that a fault had may not."""
+
+    AT_OWN_CUES = auto()
+    AFTER_SAME_TIME = auto()  # from the election, or else after a commit
+    AT_ONCE = auto()
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fidelity:
@@ -54,19 +72,25 @@ class Fidelity:
 
     Attributes:
         nodes: Whether a random target becomes the node that was hit, and a held call the site that was held.
+        term_ends: The moments of the faults that ended a leader's term.
         gaps: Whether a storm's faults keep their distances, instead of taking the first cue that fits.
         ends: Whether each lasts as long as it did, even if the storm ended it early.
         pauses: Whether the omitted faults leave pauses, so that the others come as late as they did.
         bursts: Whether clients that sent only around faults still do. Otherwise they send steadily from the start.
         warm_up: The time under load before the first fault of a storm or of a steady load, in failover times.
+        load: The factor of a storm's request rate.
+        flood: The writes with which a storm begins, in place of those that the omitted part had. None keeps its own.
     """
 
     nodes: bool = True
+    term_ends: TermEnds = TermEnds.AT_OWN_CUES
     gaps: bool = True
     ends: bool = False
     pauses: bool = False
     bursts: bool = True
-    warm_up: float = SHORT_GAP
+    warm_up: float = BRIEF_WARM_UP
+    load: float = 1
+    flood: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +139,7 @@ class Script:
         if fidelity.bursts or self.trial.load_shape != "bursts":
             return with_plan(self.trial, FaultPlan(tuple(faults)))
         longest_s = self.trial.fault_duration_s[1] if self.trial.fault_duration_s else FAILOVERS
-        warm_up_us = int(fidelity.warm_up * longest_s / FAILOVERS * 1e6)
+        warm_up_us = int(max(fidelity.warm_up, STEADY_WARM_UP_MIN) * longest_s / FAILOVERS * 1e6)
         later = FaultPlan(tuple(replace(fault, at_us=fault.at_us + warm_up_us) for fault in faults))
         return with_plan(structs.replace(self.trial, load_shape="steady", rate=STEADY_RATE), later)
 
@@ -173,7 +197,10 @@ def _planned(fault: PlannedFault, injected: Sequence[Injected], fidelity: Fideli
     storm = fault.build()
     if not isinstance(storm, Storm):
         return _pinned(fault, injected[0].event) if fidelity.nodes else fault
-    return _with_script(fault, _steps(injected, storm.failover_ms, fidelity))
+    load = storm.load if fidelity.load == 1 else max(LOADS[0], min(storm.load * fidelity.load, LOADS[1]))
+    loaded = replace(fault, settings={**fault.settings, "load": round(load, 2)})
+    loaded = loaded if fidelity.flood is None else replace(loaded, flood=fidelity.flood)
+    return _with_script(loaded, _steps(injected, storm.failover_ms, fidelity))
 
 
 def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
@@ -186,12 +213,19 @@ def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
 
 def _steps(injected: Sequence[Injected], failover_ms: float, fidelity: Fidelity) -> Iterator[Step]:
     """Yield the steps that repeat some of a storm's faults, in the order of their cues."""
-    in_order = sorted(((fault.struck, fault) for fault in injected if fault.struck), key=lambda pair: pair[0].cue_ms)
+    records = [(fault.struck, fault) for fault in injected if fault.struck]
+    records = [(_after_election(struck, fault, failover_ms, fidelity.term_ends), fault) for struck, fault in records]
+    in_order = sorted(records, key=lambda pair: pair[0].cue_ms)
     previous: tuple[Struck, Injected] | None = None
     for struck, fault in in_order:
         step = struck.step
+        lasted_ms = (fault.end_ns - fault.event.time_ns) / 1e6
         if fidelity.ends:
-            step = structs.replace(step, duration_ms=min(step.duration_ms, (fault.end_ns - fault.event.time_ns) / 1e6))
+            step = structs.replace(step, duration_ms=min(step.duration_ms, lasted_ms))
+        elif fault is in_order[-1][1]:  # In a storm, a later fault may have ended it.
+            step = structs.replace(
+                step, duration_ms=min(step.duration_ms, max(lasted_ms, LAST_FAULT_MIN * failover_ms))
+            )
         if previous is None:
             step = _after(step, fidelity.warm_up * failover_ms, failover_ms, is_first=True)
         elif struck.cue_ms == previous[0].cue_ms:
@@ -206,11 +240,26 @@ def _steps(injected: Sequence[Injected], failover_ms: float, fidelity: Fidelity)
         yield step
 
 
+def _after_election(struck: Struck, fault: Injected, failover_ms: float, term_ends: TermEnds) -> Struck:
+    """Tie a fault that ended a term to its leader's election."""
+    step = struck.step
+    if struck.ended_term_ms is None or term_ends is TermEnds.AT_OWN_CUES:
+        return struck
+    if len(fault.event.targets) == 1:
+        step = structs.replace(step, aim=Aim.LEADER)
+    if step.on is CueKind.COMMIT and term_ends is TermEnds.AFTER_SAME_TIME:
+        return Struck(step=step, cue_ms=struck.cue_ms)
+    longest_ms = (FEW_MESSAGES if term_ends is TermEnds.AT_ONCE else SHORT_GAP) * failover_ms
+    led_ms = min(struck.cue_ms + step.delay_ms - struck.ended_term_ms, longest_ms)
+    step = structs.replace(step, on=CueKind.ELECTION, what="", delay_ms=max(0, led_ms))
+    return Struck(step=step, cue_ms=struck.ended_term_ms)
+
+
 def _after(step: Step, gap_ms: float, failover_ms: float, *, is_first: bool = False, skips_cues: bool = False) -> Step:
     """Return the step with the interval in which it waits for its cue, which came this long after the previous one."""
     # Before the first fault, the cluster is healthy, and so has no elections or recoveries to wait for.
     never_comes = is_first and step.on in (CueKind.ELECTION, CueKind.RECOVERY)
     if step.on in (CueKind.CLOCK, CueKind.START) or never_comes:
-        return structs.replace(step, on=CueKind.CLOCK, what="", wait_ms=(gap_ms, gap_ms))
+        return structs.replace(step, on=CueKind.CLOCK, what="", wait_ms=(gap_ms, gap_ms), delay_ms=0)
     earliest_ms = gap_ms if is_first else 0.8 * gap_ms if skips_cues else 0
     return structs.replace(step, wait_ms=(earliest_ms, gap_ms + EXTRA_WAIT * failover_ms))

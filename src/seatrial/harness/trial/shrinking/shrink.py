@@ -9,6 +9,7 @@ Invariant: the result has the signature, and is no larger than the failure.
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import count, islice, repeat, tee
@@ -16,11 +17,11 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.problems import Harm, Problem, Signature
+from seatrial.checkers.problems import LOSSES, Harm, Problem, Signature
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import log_uniform
-from seatrial.harness.faults.episodes import episodes_of, plan_of
+from seatrial.harness.faults.episodes import episodes_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
@@ -29,23 +30,31 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
-from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, with_steps_changed
+from seatrial.harness.trial.shrinking.reproduction import in_one_run
+from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, TermEnds, with_steps_changed
 
 FEW_FAULTS: Final = 5  # A script of this size is tried without each of its faults, and the search for parts then ends.
 TRIES_WITHOUT_EACH: Final = 4
-PARTS_IN_A_TRIAL: Final = 4
-TRIES_OF_A_LEAD: Final = 6  # at the start of a trial. It may only have failed because of the episodes before it.
+PARTS_IN_A_TRIAL: Final = 6
+TRIES_OF_A_LEAD: Final = 5  # in a trial of its own. It may only have failed because of the episodes before it.
 TRIES_OF_A_LONG_LEAD: Final = 20
-SINGLY_MAX: Final = 3  # The parts of a script of this size get a trial each, because there are few.
 BRIEF_STORM: Final = (2.0, 4.5)  # in failover times
 FALSE_LEADS_MAX: Final = 2  # After these, each trial has a single part.
 PART_FAULTS_MAX: Final = 10
+STRETCH_MAX: Final = 6
 SEEDS: Final = 1_000_000
-WARM_UPS: Final = (0.3, 0.3, 0.3, 1.0, 1.0, 4.0)  # in failover times
+TERMS: Final = (1, 2, 3, 3, 4, 4, 5)
+FURTHER_FAULTS: Final = (0, 0, 0, 1, 2, 3)
+TERM_ENDS: Final = (TermEnds.AT_OWN_CUES, *[TermEnds.AFTER_SAME_TIME, TermEnds.AT_ONCE] * 2)
+WARM_UPS: Final = (0.1, 0.1, 0.1, 0.3, 1.0)  # in failover times
+LOAD_FACTORS: Final = (0.3, 0.3, 1, 1, 2.5)
+FLOOD_CHANCE: Final = 0.2  # Some failures need much data.
+FLOOD_WRITES: Final = (40, 200)
+FLOOD_WARM_UP: Final = 0.5
 # A run without faults sends as many requests as the failure did, within these limits.
 LOAD_S: Final = (2.0, 10.0)
 RATES: Final = (20.0, 2000.0)
-REQUESTS_FOR_WRONG_DATA: Final = 200  # Only a crash or a hang is likely to depend on the amount of data.
+REQUESTS_FOR_WRONG_DATA: Final = 100  # Only a crash or a hang is likely to depend on the amount of data.
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,18 +75,41 @@ class _Lead:
 
     @classmethod
     def of_run(cls, run: Attempt, problem: Problem) -> _Lead:
-        """Return the faults up to the problem. The suspect is the one after a damaged write, or else the last."""
-        script = Script.of(run.trial, run.events, until_ns=problem.time_ns)
+        """Return the faults up to the problem. The suspect is the one nearest to a damaged write, or else the last."""
+        is_seen_at_end = problem.signature.anomaly in LOSSES  # Its time is that of the write.
+        script = Script.of(run.trial, run.events, until_ns=None if is_seen_at_end else problem.time_ns)
         faults = script.removable
         writes_ns = [one.written_ns for one in (problem, *run.summary.problems) if one.written_ns is not None]
-        later = (index for index, fault in enumerate(faults) if writes_ns and fault.event.time_ns >= writes_ns[0])
-        return cls(script, faults, suspect=next(later, len(faults) - 1))
+        if not (faults and writes_ns):
+            return cls(script, faults, suspect=len(faults) - 1)
+        return cls(script, faults, suspect=_nearest(faults, writes_ns[0]))
 
-    def last_episode(self) -> _Lead:
-        """Return only the faults of the last episode. A check follows each, so the earlier ones seem to be harmless."""
+    def suspects_episode(self) -> _Lead:
+        """Return only the faults of the suspect's episode. A check follows each, so the others seem to be harmless."""
         episodes = [self.script.trial.plan[fault.number].get("episode") for fault in self.faults]
-        first = episodes.index(episodes[-1]) if episodes else 0
-        return _Lead(self.script, self.faults[first:], suspect=max(0, self.suspect - first))
+        own = [index for index, episode in enumerate(episodes) if episode == episodes[self.suspect]]
+        if not own:
+            return self
+        return _Lead(self.script, [self.faults[index] for index in own], suspect=own.index(self.suspect))
+
+    def ending_after(self) -> Trial | None:
+        """Return the run's trial without the episodes after the lead, if it has any. Until then, it runs the same."""
+        trial = self.script.trial
+        faults = FaultPlan.from_data(trial.plan).faults
+        episode = faults[self.faults[-1].number].episode
+        last = max(number for number, fault in enumerate(faults) if fault.episode == episode)
+        return with_plan(trial, FaultPlan(faults[: last + 1])) if last + 1 < len(faults) else None
+
+
+def _nearest(faults: Sequence[Injected], time_ns: int) -> int:
+    """Return the index of the first fault after a time, unless the last one before it had ended more recently."""
+    later = bisect_left(faults, time_ns, key=lambda fault: fault.event.time_ns)
+    if later == 0:
+        return later
+    if later == len(faults):
+        return later - 1
+    calm_ns = time_ns - max(fault.end_ns for fault in faults[:later])
+    return later if faults[later].event.time_ns - time_ns < calm_ns else later - 1
 
 
 def shrink(
@@ -85,7 +117,7 @@ def shrink(
 ) -> Shrunk:
     """Return the smallest run with the signature that is found while the bench has time."""
     of_failure = _Lead.of_run(failure, failure.problem(signature))
-    progress = _Progress(signature, failure, of_failure).with_lead(of_failure.last_episode())
+    progress = _Progress(signature, failure, of_failure).with_lead(of_failure.suspects_episode())
     for generation in count():
         rng = Rng(failure.trial.seed).child(f"shrink {generation}")
         for_bench, for_results = tee(progress.tries(rng, is_first=generation == 0))
@@ -119,7 +151,7 @@ class _Progress:
         if attempt.size < self.best.size:
             shorter = tuple(other for other in self.leads if len(other.faults) < len(lead.faults))
             progress = replace(self, best=attempt, of_best=lead, leads=shorter)
-        progress = progress.with_lead(lead.last_episode())
+        progress = progress.with_lead(lead.suspects_episode())
         return None if progress is self else progress
 
     def with_lead(self, lead: _Lead) -> _Progress:
@@ -147,7 +179,7 @@ class _Progress:
         if can_be_tidied:
             yield lead.script.part(lead.faults, Fidelity())
         parts = _parts(lead, rng)
-        is_combining = self.false_leads < FALSE_LEADS_MAX and len(lead.faults) > SINGLY_MAX
+        is_combining = self.false_leads < FALSE_LEADS_MAX
         while trials := list(islice(parts, PARTS_IN_A_TRIAL if is_combining else 1)):
             yield from _combined(trials)
         for _ in range(TRIES_WITHOUT_EACH if can_be_tidied else 0):
@@ -156,32 +188,67 @@ class _Progress:
 
 
 def _trials_of_lead(lead: _Lead, rng: Rng) -> Iterator[Trial]:
-    """Yield trials that begin with the lead, unless it is long, and continue with parts of it."""
-    parts = _parts(lead, rng)
-    if len(lead.faults) > PART_FAULTS_MAX:
-        for _ in range(TRIES_OF_A_LONG_LEAD):
-            yield from _combined(list(islice(parts, PARTS_IN_A_TRIAL)))
+    """Yield trials with only the lead, unless it is long, and then with parts of it, unless it is short."""
+    if len(lead.faults) <= PART_FAULTS_MAX:
+        yield from _alone(lead, rng)
+    if len(lead.faults) <= FEW_FAULTS:
         return
-    more = 0 if len(lead.faults) <= SINGLY_MAX else PARTS_IN_A_TRIAL - 1
+    parts = _parts(lead, rng)
+    for _ in range(TRIES_OF_A_LONG_LEAD):
+        yield from _combined(list(islice(parts, PARTS_IN_A_TRIAL)))
+
+
+def _alone(lead: _Lead, rng: Rng) -> Iterator[Trial]:
+    cut_short = lead.ending_after()
+    if cut_short and lead.faults[0] == lead.script.removable[0]:
+        yield cut_short
+        cut_short = None
     for turn in range(TRIES_OF_A_LEAD):
-        whole = _by_chance(lead.script, lead.faults, rng) if turn else lead.script.part(lead.faults, Fidelity())
-        yield from _combined([whole, *islice(parts, more)])
+        fidelity = _flooded(Fidelity(), rng) if turn % 2 else Fidelity()
+        yield structs.replace(lead.script.part(lead.faults, fidelity), seed=rng.integer(0, SEEDS))
+    if cut_short:
+        yield cut_short
 
 
 def _parts(lead: _Lead, rng: Rng) -> Iterator[Trial]:
     """Yield trials with some of a lead's faults. They end if it is short, and has been tried without each."""
     script, faults = lead.script, lead.faults
     for length in range(1, min(len(faults), 3)):
-        yield script.part(faults[max(0, lead.suspect + 1 - length) : lead.suspect + 1], Fidelity())
+        yield script.part(faults[max(0, min(lead.suspect, len(faults) - length)) :][:length], Fidelity())
     while len(faults) > FEW_FAULTS:
-        # A stretch from the middle of a storm may lack its preconditions. The rules can make a short one that has them.
-        by_rules = script.brief_storm(faults[lead.suspect], rng.uniform(*BRIEF_STORM)) if rng.chance(0.5) else None
-        part = by_rules or _by_chance(script, _random_part(faults, lead.suspect, rng), rng)
-        yield structs.replace(part, seed=rng.integer(0, SEEDS))
+        yield structs.replace(_any_part(lead, rng), seed=rng.integer(0, SEEDS))
     for turn in range(TRIES_WITHOUT_EACH if len(faults) > 1 else 0):
         for omitted in faults:
             others = [fault for fault in faults if fault is not omitted]
             yield _by_chance(script, others, rng) if turn else script.part(others, Fidelity())
+
+
+def _any_part(lead: _Lead, rng: Rng) -> Trial:
+    script, faults = lead.script, lead.faults
+    if any(fault.ends_a_term for fault in faults) and rng.chance(0.55):
+        return _by_chance(script, _some_terms(faults, lead.suspect, rng), rng)
+    # A stretch from the middle of a storm may lack its preconditions. The rules can make a short one that has them.
+    by_rules = script.brief_storm(faults[lead.suspect], rng.uniform(*BRIEF_STORM)) if rng.chance(0.25) else None
+    return by_rules or _by_chance(script, _random_part(faults, lead.suspect, rng), rng)
+
+
+def _some_terms(faults: Sequence[Injected], suspect: int, rng: Rng) -> list[Injected]:
+    """Return the faults that ended some consecutive terms around the suspect, and perhaps a few others of that time."""
+    ends = [index for index, fault in enumerate(faults) if fault.ends_a_term]
+    length = min(rng.choice(TERMS), len(ends), len(faults) - 1)
+    first = _start_of_stretch(length, len(ends), bisect_left(ends, suspect), rng)
+    kept = ends[first : first + length]
+    until = ends[first + length] if first + length < len(ends) else len(faults)
+    began_ns = faults[kept[0]].event.time_ns
+    others = [index for index in range(until) if index not in kept and faults[index].end_ns > began_ns]
+    kept += rng.sample(others, min(rng.choice(FURTHER_FAULTS), len(others), len(faults) - 1 - length))
+    return [faults[index] for index in sorted(kept)]
+
+
+def _start_of_stretch(length: int, total: int, suspect: int, rng: Rng) -> int:
+    """Return the first index of a random stretch, which usually has the suspect or is next to it."""
+    first = rng.integer(suspect - length, suspect + 1) if rng.chance(0.75) else rng.integer(-1, total - length + 1)
+    return max(0, min(first, total - length))
 
 
 def _without_unused(run: Attempt) -> Trial:
@@ -196,17 +263,13 @@ def _combined(trials: Sequence[Trial]) -> Iterator[Trial]:
     if len(trials) == 1 or not all(episodes) or any(episode.is_upgrade for episode in episodes[0]):
         yield from trials
         return
-    first_us = trials[0].plan[0]["at_us"]
-    plan = plan_of([episode for of_trial in episodes for episode in of_trial])
-    shift_us = max(0, first_us - plan.faults[0].at_us)
-    yield with_plan(trials[0], FaultPlan(tuple(replace(fault, at_us=fault.at_us + shift_us) for fault in plan.faults)))
+    yield in_one_run(trials)
 
 
 def _random_part(faults: Sequence[Injected], suspect: int, rng: Rng) -> list[Injected]:
     """Return most of the faults that are active in a random stretch of the script, which usually has the suspect."""
-    length = round(log_uniform((2, min(len(faults), PART_FAULTS_MAX) + 0.49), rng))
-    first = rng.integer(suspect - length, suspect) if rng.chance(0.75) else rng.integer(-1, len(faults) - length + 1)
-    first = max(0, min(first, len(faults) - length))
+    length = round(log_uniform((1, min(len(faults), STRETCH_MAX) + 0.49), rng))
+    first = _start_of_stretch(length, len(faults), suspect, rng)
     share = rng.choice((0.7, 0.85, 1))
     part = [fault for fault in faults[first : first + length] if rng.chance(share)]
     began_ns = faults[first].event.time_ns
@@ -224,13 +287,21 @@ def _by_chance(script: Script, part: Sequence[Injected], rng: Rng) -> Trial:
     has_storm = any(fault.struck for fault in part)
     fidelity = Fidelity(
         nodes=rng.chance(0.5),
+        term_ends=rng.choice(TERM_ENDS),
         gaps=rng.chance(0.5),
-        ends=rng.chance(0.4),
+        ends=rng.chance(0.25),
         pauses=rng.chance(0.15),
         bursts=has_storm or rng.chance(0.5),  # A storm has a steady load of its own.
         warm_up=rng.choice(WARM_UPS),
+        load=rng.choice(LOAD_FACTORS),
     )
+    if rng.chance(FLOOD_CHANCE):
+        fidelity = _flooded(fidelity, rng)
     return structs.replace(script.part(part, fidelity), seed=rng.integer(0, SEEDS))
+
+
+def _flooded(fidelity: Fidelity, rng: Rng) -> Fidelity:
+    return replace(fidelity, flood=round(log_uniform(FLOOD_WRITES, rng)), warm_up=max(fidelity.warm_up, FLOOD_WARM_UP))
 
 
 def _without_faults(failure: Attempt, signature: Signature) -> Trial:

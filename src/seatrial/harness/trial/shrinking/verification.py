@@ -21,16 +21,19 @@ from seatrial.harness.faults.storm import Aim, Step
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
-from seatrial.harness.trial.shrinking.reproduction import Reproduction, repeated, with_new_seeds
+from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
 from seatrial.harness.trial.shrinking.script import with_steps_changed
 from seatrial.text.wording import plural
 
+# The runs of variations. One with episodes has several of them, so fewer runs are needed.
 VARIATIONS_IN_VIRTUAL_TIME: Final = 40
+VARIATIONS_WITH_EPISODES: Final = 12
 VARIATIONS_IN_REAL_TIME: Final = 8
 INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
-DRAWN_PERIOD: Final = 10  # One in this many variations is a newly drawn trial.
+DRAWN_PERIOD: Final = 4  # One in this many variations is a newly drawn trial.
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 TIME_SCALES: Final = (1 / 6, 6.0)
+RATE_SCALE_MAX: Final = 3.0
 DELAYS_MS: Final = (0.5, 200.0)
 SINGLE_NODE_AIMS: Final = (Aim.NODE, Aim.LEADER, Aim.OTHER, Aim.ONE)
 
@@ -108,10 +111,7 @@ def verify(
         counts: Returns whether a problem does that. The runs with other problems are inconclusive.
         draw: Returns a trial that a search would draw for a seed, with the same kinds of fault and settings.
     """
-    is_cheap = trial.runs_in.is_deterministic
-    evidence = Verification(
-        before=before, variations_needed=VARIATIONS_IN_VIRTUAL_TIME if is_cheap else VARIATIONS_IN_REAL_TIME
-    )
+    evidence = Verification(before=before, variations_needed=_variations_needed(trial))
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
         is_variation = attempt.trial.seed >= trial.seed + VARIED_SEEDS
         if signatures := [signature for signature in attempt.signatures if counts(signature)]:
@@ -131,6 +131,13 @@ def verify(
     return evidence
 
 
+def _variations_needed(trial: Trial) -> int:
+    if not trial.runs_in.is_deterministic:
+        return VARIATIONS_IN_REAL_TIME
+    has_loose_faults = bool(trial.plan) and not FaultPlan.from_data(trial.plan).episodes()
+    return VARIATIONS_IN_VIRTUAL_TIME if has_loose_faults else VARIATIONS_WITH_EPISODES
+
+
 def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] | None) -> Iterator[Trial]:
     """Yield the stored run's own trial, and then new seeds and variations in turn, while either is still needed."""
     yield trial
@@ -140,26 +147,29 @@ def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] |
         lacks_variations = evidence.variations < evidence.variations_needed
         if not (lacks_passes or lacks_variations):
             return
-        script = next(seeds)
         if lacks_passes:
-            yield script
+            yield next(seeds)
         if not lacks_variations:
             continue
         seed = trial.seed + VARIED_SEEDS + number
         is_drawn = number % DRAWN_PERIOD == DRAWN_PERIOD - 1
-        yield draw(seed) if draw and is_drawn else vary(structs.replace(script, seed=seed))
+        yield draw(seed) if draw and is_drawn else vary(structs.replace(portable(trial), seed=seed))
 
 
 def vary(trial: Trial) -> Trial:
-    """Return a variation of a script, which its seed decides: other times, targets and loads, and repetitions."""
+    """Return a trial that its seed decides, in which each repetition of a script has other times, targets and loads."""
     rng = Rng(trial.seed).child("variation")
-    faults = FaultPlan.from_data(trial.plan).faults
-    if not faults:
+    if not trial.plan:
         return structs.replace(trial, duration_s=trial.duration_s * rng.uniform(1, 4))
+    trial = in_one_run([_varied_once(trial, rng) for _ in range(repeats_of(trial))])
+    return structs.replace(trial, rate=trial.rate and max(1.0, trial.rate * min(_scale(rng), RATE_SCALE_MAX)))
+
+
+def _varied_once(trial: Trial, rng: Rng) -> Trial:
     scale = _scale(rng)  # The same for all planned faults, so that they keep their order and their overlaps.
-    varied = [with_steps_changed(_stretched(fault, scale, rng), lambda step: _varied(step, rng)) for fault in faults]
-    trial = repeated(with_plan(trial, FaultPlan(tuple(varied))), rng.integer(1, 3))
-    return structs.replace(trial, rate=trial.rate and max(1.0, trial.rate * _scale(rng)))
+    stretched = [_stretched(fault, scale, rng) for fault in FaultPlan.from_data(trial.plan).faults]
+    varied = [with_steps_changed(fault, lambda step: _varied(step, rng)) for fault in stretched]
+    return with_plan(trial, FaultPlan(tuple(varied)))
 
 
 def _scale(rng: Rng) -> float:
