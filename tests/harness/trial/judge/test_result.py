@@ -36,6 +36,12 @@ def anomaly(name, **fields):
     return Anomaly(name=name, message="m", **fields)
 
 
+def crash_while_stopping():
+    crash = NodeExited("node 1", -11, "")
+    crash.stopping = True
+    return crash
+
+
 def names_in(result):
     return [signature.anomaly for signature in result.problems]
 
@@ -61,6 +67,7 @@ def test_a_problem_has_the_time_of_the_write_that_it_cites(ops, written_ns):
         (Observations(claims=OUTAGE, host_warning="nearly full"), [], [], []),
         (Observations(claims=OUTAGE, environment=REFUSED), [], [], []),
         (Observations(claims=OUTAGE), [], [NodeExited("node 1", 1, "")], ["process-crashed"]),
+        (Observations(claims=OUTAGE), [], [crash_while_stopping()], ["process-crashed", "no-recovery"]),
         (
             Observations(claims=OUTAGE, environment=EnvironmentRecord(verdicts=failed(anomaly("term-went-back")))),
             *([], [], ["term-went-back", "no-recovery"]),

@@ -51,6 +51,7 @@ class Bench:
     nodes = (1, 2, 3)
     answers_at_once = False
     stacks_recorded = 0
+    silent = ()
 
     def __init__(self, *, stops_load=True, **workload):
         self.values, self.requests, self.phases, self.overdue, self.tracked = {}, [], [], {}, []
@@ -92,6 +93,8 @@ class Bench:
 
     async def status(self, node, *, digest, timeout):
         self.digests += digest
+        if node in self.silent:
+            return (NodeStatus(node=node, group="g", role=UP, error="timed out"),)
         applied, content = self.state(node)
         return (NodeStatus(node=node, group="g", role=UP, last_applied=applied, digest=content if digest else None),)
 
@@ -456,3 +459,28 @@ async def test_a_retry_that_was_applied_twice_counts_without_the_final_audit():
         bench.heal()
         await bench.live.after_episode()
         assert [anomaly.name for anomaly in bench.collected.observed.audit.anomalies] == ["retry-applied-twice"]
+
+
+@pytest.mark.parametrize(("back_after_s", "outage"), [(TIMEOUT - 2, ""), (99, "node 2 gave no status within 8 s")])
+@in_virtual_time
+async def test_a_running_node_that_never_answers_again_is_an_outage(back_after_s, outage):
+    async with Bench() as bench:
+        await bench.quiet.statuses()
+        await asyncio.sleep(1)
+        bench.heal(silent=[2])
+        asyncio.get_running_loop().call_later(back_after_s, bench.silent.clear)
+        await bench.quiet.check()
+    assert bench.collected.outage.partition(" after ")[0] == outage
+    assert bench.stacks_recorded == bool(outage)
+
+
+@pytest.mark.parametrize("accepts", [True, False])
+@in_virtual_time
+async def test_a_run_whose_large_values_are_all_refused_ends_before_its_first_fault(accepts):
+    bench = Bench()
+    bench.accepts = lambda node, key: accepts
+    bench.live.start_load(value_size=5000)
+    await asyncio.sleep(1)
+    await bench.live.before_episode(KILL)
+    await bench.stop()
+    assert (bench.collected.enough.is_set(), bench.collected.outage) == (not accepts, "")

@@ -152,7 +152,7 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
     stops = list(stuck_stops(record.evidence.faults))
     hung_stops = [stop for stop in stops if isinstance(stop, Problem)]
     omissions = dict.fromkeys(stop for stop in stops if isinstance(stop, Omission))
-    for problem in (*_separate_deaths(record, problems), *hung_stops, *_outage(record, problems, doubts)):
+    for problem in (*_separate_deaths(record, problems), *hung_stops, *_outage(record, doubts)):
         if departures.refused:
             doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}"))
         else:
@@ -168,7 +168,7 @@ def _separate_deaths(record: RunRecord, problems: Collection[Signature]) -> Iter
             yield death
 
 
-def _outage(record: RunRecord, problems: Collection[Signature], doubts: Sequence[Doubt]) -> Iterator[Problem]:
+def _outage(record: RunRecord, doubts: Sequence[Doubt]) -> Iterator[Problem]:
     """Yield a problem if the healed cluster never served again, unless a crash, the host or the harness explains it."""
     observed = record.observed
     if observed.claims is None or not observed.claims.outage:
@@ -177,7 +177,7 @@ def _outage(record: RunRecord, problems: Collection[Signature], doubts: Sequence
         return
     if any(doubt.kind is DoubtKind.HOST for doubt in doubts):
         return
-    if not any(signature.anomaly == PROCESS_CRASHED for signature in problems):
+    if all(crash.stopping for crash in record.crashes):  # Those nodes were going down anyway.
         yield _hang(observed.claims.outage, observed.environment.waiters)
 
 

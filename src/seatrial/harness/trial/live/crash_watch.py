@@ -28,10 +28,11 @@ class _StoredCrash(msgspec.Struct):
     how: str
     log_tail: str
     cause: str | None = None
+    stopping: bool = False
 
 
 def store_crashes(run: RunDirectory, crashes: Sequence[NodeExited]) -> None:
-    stored = [_StoredCrash(one.who, one.exit_status, one.how, one.log_tail, one.cause) for one in crashes]
+    stored = [_StoredCrash(one.who, one.exit_status, one.how, one.log_tail, one.cause, one.stopping) for one in crashes]
     with writing(run.crashes):
         write_whole(run.crashes, msgspec.json.encode(stored).decode() + "\n")
 
@@ -46,7 +47,7 @@ def load_crashes(run: RunDirectory) -> list[NodeExited]:
         raise MalformedRecord(f"{run.crashes}: {error}") from error
     crashes = [NodeExited(one.who, one.exit_status, one.log_tail, how=one.how) for one in stored]
     for crash, one in zip(crashes, stored, strict=True):
-        crash.cause = one.cause
+        crash.cause, crash.stopping = one.cause, one.stopping
     return crashes
 
 

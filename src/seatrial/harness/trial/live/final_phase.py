@@ -63,10 +63,12 @@ async def _await_consensus(quiet: QuietCheck) -> None:
     if collected.lost_nodes() or collected.diverged:
         return
     overdue = quiet.cluster.overdue_nodes()
+    began_ns = collected.recorder.now_ns()
     try:
         await quiet.cluster.wait_for_consensus(OVERDUE_NODE_S if overdue else quiet.timeout)
     except DeadlineExceeded as error:
         collected.unfinished.append(str(error))
+        quiet.note_silent_nodes(began_ns)
         if collected.watch is not None:
             collected.watch.written_off.update(overdue)
 

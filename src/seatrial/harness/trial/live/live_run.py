@@ -55,6 +55,7 @@ class LiveRun(Observer):
         self._stop = asyncio.Event()
         self._now = asyncio.get_running_loop().time
         self._warm_at = self._now()
+        self._has_large_values = False
         self._must_serve = False  # during the current episode
         self._faults_to_serve: list[int] = []
         self.collected.recovery.audited = [workload.name for workload in auditable(quiet.workloads)]
@@ -64,6 +65,7 @@ class LiveRun(Observer):
     def start_load(self, value_size: int | None = None) -> None:
         """Start the clients of the workloads, which must have been set up."""
         quiet, collected = self.quiet, self.collected
+        self._has_large_values = value_size is not None
         if not self.cluster.answers_at_once:  # A seed of the simulator must keep its history.
             collected.shape.disconnect_after_s = DISCONNECT_AFTER_S
         run = partial(run_workload, record=collected.recorder, stop=self._stop, shape=collected.shape)
@@ -142,6 +144,8 @@ class LiveRun(Observer):
         self._must_serve = first.load is Load.SERVED
         if not self.collected.faults:
             await quiet.find_writers()
+            if self._has_large_values:
+                await quiet.require_first_write()
         if quiet.retries and self._stops_load:
             await quiet.retries.prepare()
         with quiet.ended_by_a_bad_client():

@@ -20,6 +20,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.status import StatusByNode
+from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.live.audit import Audit, auditable, verdict_of_retries
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.convergence import Difference, converged, have_unequal_indexes, newest_states
@@ -111,6 +112,16 @@ class QuietCheck:
         with self.ended_by_a_bad_client():
             for workload in auditable(self.workloads):
                 await self._audit(workload).find_writers()
+
+    async def require_first_write(self) -> None:
+        """End the run unless a register accepts a write before the faults. A system may limit the size of values."""
+        with self.ended_by_a_bad_client():
+            for workload in auditable(self.workloads)[:1]:
+                audit = self._audit(workload)
+                if not workload.registers.writers:
+                    await audit.check_any_write()
+                for refusal in audit.refusals:
+                    self.collected.give_up(refusal)
 
     @contextmanager
     def ended_by_a_bad_client(self) -> Iterator[None]:
@@ -245,9 +256,11 @@ class QuietCheck:
         return not self.collected.recorder.in_flight
 
     async def _replicas_agree(self) -> bool:
+        began_ns = self.collected.recorder.now_ns()
         difference = await self._difference()
         if difference is None:
             return True
+        self.note_silent_nodes(began_ns)
         self.collected.unfinished.append(
             f"the replicas did not converge while the clients were idle after {self.last_fault()} "
             f"({difference.text}): the limit is {self.timeout:g} s, so {self.advice}"
@@ -257,6 +270,13 @@ class QuietCheck:
         self.poll.is_recording = difference.in_state
         self.collected.enough.set()
         return False
+
+    def note_silent_nodes(self, since_ns: int) -> None:
+        """Record an outage if a node of the healed cluster has given no status during a whole wait since this time."""
+        has_waited = self.collected.recorder.now_ns() - since_ns >= self.timeout * 1e9
+        silent = self.poll.silent_since(since_ns)
+        if silent and has_waited and self.is_healed():
+            self.note_outage(f"{node_names(silent)} gave no status within {self.timeout:g} s after {self.last_fault()}")
 
     async def _difference(self) -> Difference | None:
         """Wait for the replicas to converge, and return how they still differ."""

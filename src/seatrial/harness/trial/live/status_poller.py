@@ -48,6 +48,7 @@ class StatusPoll:
         # The responses to concurrent requests could be recorded in the wrong order, as if an index had decreased.
         self._asking: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
+        self._answered_ns: dict[int, int] = {}
         self._poll_often_until_ns: dict[int, float] = {}
         self._poll_now: defaultdict[int, asyncio.Event] = defaultdict(asyncio.Event)
         self._stopped_since_ns: dict[int, int] = {}
@@ -128,11 +129,17 @@ class StatusPoll:
         answer_s = LAST_ANSWER_S if last else ANSWER_TIMEOUT_S
         async with self._asking[node]:
             statuses = await self._cluster.status(node, digest=last, timeout=answer_s)
+            if any(status.error is None for status in statuses):
+                self._answered_ns[node] = self._now_ns()
             if not self.is_recording:
                 return statuses
             for status in statuses:
                 self._note(status)
         return statuses
+
+    def silent_since(self, time_ns: int) -> list[int]:
+        """Return the running nodes that had given a status before this time, and none after it."""
+        return [node for node in self._cluster.running() if self._answered_ns.get(node, time_ns) < time_ns]
 
     def leaders(self) -> dict[str, int]:
         """Return the leader of each group, according to the latest responses."""
