@@ -32,6 +32,7 @@ MEASURING_S: Final = 20.0
 VERIFYING_S: Final = 60.0
 SHARE_OF_BUDGET: Final = 0.1
 RUNS_MIN: Final = 5
+MEASURED_RUNS_MIN: Final = 2  # `verify` continues a vague measurement.
 # A finding gets only this share if the page shows it under another, if it has been shrunk before, or if all findings
 # together have used up their time. That is half of a long search's budget, and a multiple of a short one's.
 MINOR_SHARE: Final = 0.2
@@ -76,7 +77,7 @@ class FollowUp:
         elif finding := self._unshrunk():
             share = self._share_of(finding)
             self._shrink(finding, share * SHRINKING_S)
-            self._measure(finding, Budget(share * MEASURING_S, RUNS_MIN))
+            self._measure(finding, Budget(share * MEASURING_S, MEASURED_RUNS_MIN))
         if not self.is_due:
             self._attempts.clear()
         self._benches.remove_empty_directories()

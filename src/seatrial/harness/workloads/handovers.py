@@ -36,6 +36,7 @@ class Handovers:
         self.is_active = False
         self.writes_at_election = False
         self.leader: int | None = None
+        self._has_seen_election = False
         self._former: int | None = None  # until its successor has acknowledged a write
 
     def on_fault(self, event: FaultEvent) -> None:
@@ -44,13 +45,14 @@ class Handovers:
             self._ask(Need.STRANDED_WRITE, self.leader)
 
     def on_election(self, leader: int | None) -> None:
+        self._has_seen_election = True
         self._former, self.leader = self.leader, leader
         self._ask(Need.READ_OF_STRANDED, leader)
         if self.writes_at_election:
             self._ask(Need.WRITE, leader)
 
     def on_commit(self, node: int | None) -> None:
-        if self.leader is None:  # No status names a leader, or it was elected before the load began.
+        if not self._has_seen_election:  # Without a status, the node that serves stands for the leader.
             self.leader = node
         if self._former not in (None, node):
             self._ask(Need.READ_OF_ACKNOWLEDGED, self._former)
