@@ -11,6 +11,7 @@ import math
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import astuple, replace
+from functools import cache
 from importlib.resources import files
 from itertools import pairwise
 from pathlib import Path
@@ -109,14 +110,23 @@ def _with_current_paths(summary: RunSummary, run: RunDirectory) -> RunSummary:
     return msgspec.structs.replace(summary, run_directory=str(run.root), replay=replay)
 
 
-def _environment() -> jinja2.Environment:
-    return jinja2.Environment(
+@cache
+def _environment(*, has_times: bool = True) -> jinja2.Environment:
+    """Return the environment, which keeps its templates. Compiling them takes longer than rendering a page."""
+    environment = jinja2.Environment(
         loader=jinja2.PackageLoader("seatrial.harness.output.report"),
         autoescape=True,
         trim_blocks=True,
         lstrip_blocks=True,
         undefined=jinja2.StrictUndefined,
     )
+    filters = seconds, duration, plain, thousands, short_name, without_directories
+    environment.filters |= {each.__name__: each for each in filters}
+    if not has_times:
+        environment.filters["seconds"] = lambda position: f"event {position:,}"
+    functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural
+    environment.globals |= {each.__name__: each for each in functions}
+    return environment
 
 
 def render_exploration(verdict: Mapping[str, Json]) -> str:
@@ -138,14 +148,7 @@ def render_search(system: str, result: Mapping[str, Json], root: Path) -> str:
 
 def render_page(records: RunRecords) -> str:
     """Return the HTML of the page."""
-    environment = _environment()
-    filters = seconds, duration, plain, thousands, short_name, without_directories
-    environment.filters |= {each.__name__: each for each in filters}
-    if not records.has_times:
-        environment.filters["seconds"] = lambda position: f"event {position:,}"
-    functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural
-    environment.globals |= {each.__name__: each for each in functions}
-    return environment.get_template("page.html.j2").render(_context(records))
+    return _environment(has_times=records.has_times).get_template("page.html.j2").render(_context(records))
 
 
 def _context(records: RunRecords) -> dict[str, Any]:

@@ -29,6 +29,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.sizing import workloads_of
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import FaultEvent, History, Op, StatusSample
+from seatrial.lifetimes.cancellation import cancel_and_wait
 
 PAUSE_S: Final = 0.3
 PAUSE_S_MAX: Final = 0.6
@@ -36,14 +37,26 @@ PAUSE_PER_CHECK: Final = 4
 CHECK_S_MAX: Final = 20.0
 STATUSES_KEPT: Final = 3_000
 NICENESS: Final = 10
+# Starting the process costs more than ending a short run early would save, unless that run is overdue.
+SHORT_RUN_S: Final = 8.0
+OVERDUE_S: Final = 15.0
 
 
 @contextlib.asynccontextmanager
-async def checked_online(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
+async def checked_online(run: RunDirectory, duration_s: float) -> AsyncIterator[asyncio.Future[str]]:
     """Check the run for violations in a separate process until the `async with` block ends.
 
     Yields a future that resolves to a description of the first violation, or to "" if the checking process fails.
     """
+    violation = asyncio.ensure_future(_check(run, OVERDUE_S if duration_s < SHORT_RUN_S else 0))
+    try:
+        yield violation
+    finally:
+        await cancel_and_wait([violation])
+
+
+async def _check(run: RunDirectory, delay_s: float) -> str:
+    await asyncio.sleep(delay_s)
     with run.client_log.open("ab") as log:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", __name__, str(run.root.absolute()), str(os.getpid())),
@@ -53,18 +66,12 @@ async def checked_online(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]
             start_new_session=True,  # Ctrl-C must reach only the harness, which then stops the child.
         )
     assert process.stdout is not None
-    violation = asyncio.ensure_future(_read_violation(process.stdout))
     try:
-        yield violation
+        return (await process.stdout.read()).decode().strip()
     finally:
-        violation.cancel()
         with contextlib.suppress(ProcessLookupError):
             process.kill()
         await process.wait()
-
-
-async def _read_violation(output: asyncio.StreamReader) -> str:
-    return (await output.read()).decode().strip()
 
 
 class RecentRecordsCheck:

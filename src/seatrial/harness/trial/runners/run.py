@@ -94,7 +94,8 @@ async def on_processes(
         endpoints = await loop_watchdog.watched(_set_up(cluster, prepared.workloads, console))
         standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write, are_only_copy=True)
-        violation = None if keep_going else await stack.enter_async_context(checked_online(run))
+        checking = checked_online(run, prepared.trial.duration_s)
+        violation = None if keep_going else await stack.enter_async_context(checking)
         sample_logs = await stack.enter_async_context(sampling_logs(run))
         under_way = carry_out(
             prepared,
