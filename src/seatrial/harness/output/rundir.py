@@ -34,7 +34,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from seatrial.history import AnyRecord, FaultEvent, History, StatusSample, load_records, to_json
+from seatrial.history import AnyRecord, FaultEvent, History, Standstill, StatusSample, load_records, to_json
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +135,9 @@ class RunDirectory:
 
     def load_faults(self) -> list[FaultEvent]:
         return load_records(self.faults, FaultEvent) if self.faults.exists() else []
+
+    def load_standstills(self) -> list[Standstill]:
+        return load_records(self.standstills, Standstill) if self.standstills.exists() else []
 
     def load_statuses(self) -> list[StatusSample]:
         return load_records(self.status, StatusSample) if self.status.exists() else []

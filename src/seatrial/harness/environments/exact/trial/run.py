@@ -198,6 +198,7 @@ class ExactRun:
         collected = Collected(
             recorder=recorder,
             faults=faults,
+            standstills=self.run.load_standstills(),
             unfinished=outcome.unfinished,
             crashes=load_crashes(self.run),
             observed=outcome.observed,
