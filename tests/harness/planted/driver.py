@@ -2,7 +2,7 @@
 
     seatrial run --system tests/harness/planted/driver.py:Store --option bug=udp --faults partition
 
-With the faults that `BUGS` names, a generated plan and default options, no bug may be VALID. Without `bug`, a store
+With the faults that `BUGS` names, a generated plan should find each bug (benchmarks/planted.py). Without `bug`, a store
 must be VALID. So must the variants `leader-only`, whose followers refuse writes, and `lazy`, which gossips every 40 s.
 """
 

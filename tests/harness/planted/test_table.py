@@ -1,0 +1,159 @@
+"""Each planted bug gets its verdict from `run`, `check`, a search and pytest, and the sound stores pass them all."""
+
+import json
+import os
+import re
+from xml.etree import ElementTree
+
+import msgspec
+import pytest
+from tests.harness.planted.table import HERE, OUTAGES, ROWS
+
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.drivers import registry
+from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, Settings
+from seatrial.harness.environments.exact.launcher import Launcher
+from seatrial.harness.environments.exact.template import templates
+from seatrial.harness.environments.registry import EXACT
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.findings import examine
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.pytest_plugin import exact_runner
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+QUICK = ("sound-log", "panics", "diverges", "forgets-term")
+PARTS = 4  # of the rows, each of which one pytest runs
+STATUS = {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _one_template():
+    if reason := EXACT.unavailable():
+        pytest.skip(reason)
+    with templates.kept():
+        yield
+
+
+@pytest.fixture
+def seatrial(capsys):
+    """A function that runs a command and returns its verdict."""
+
+    def verdict_of(*arguments):
+        status = run_arguments([*map(str, arguments), "--json"])
+        verdict = json.loads(capsys.readouterr().out)
+        assert status == STATUS[verdict["validity"]], verdict
+        return verdict
+
+    return verdict_of
+
+
+def plan_of(fault):
+    """Return one episode. The clients stay quiet only under a kind of fault that they have already met."""
+    kind, target, seconds, load = fault
+    planned = {"kind": kind, "target": target, "over_budget": target == "all", "ordered": True, "episode_name": kind}
+    last = planned | {"at_us": 700_000, "duration_us": int(seconds * 1e6), "load": load}
+    first = [planned | {"at_us": 100_000, "duration_us": 200_000, "load": "steady"}] * (load == "quiet-recovery")
+    return [one | {"episode": number} for number, one in enumerate([*first, last])]
+
+
+def write_trial(bug, directory):
+    row = ROWS[bug]
+    system, options = row.system(bug, directory)
+    settings = {
+        "system": system,
+        "options": options,
+        "environment": row.environment,
+        "workloads": ["kv"],
+        "consistency": row.consistency,
+        "plan": plan_of(row.fault),
+        "duration_s": 0.8 + row.fault.seconds,
+        "rate": 15,
+        "clients": 3,
+        "load_shape": "varied",
+        "convergence_timeout_s": 4 if row.environment == "exact" else None,
+        "unavailability_max_s": row.unavailability_max_s,
+        "bundle": False if row.environment == "exact" else None,
+        "seed": 1,
+    }
+    file = directory / "trial.toml"
+    file.write_bytes(msgspec.toml.encode({name: value for name, value in settings.items() if value is not None}))
+    return file
+
+
+def findings_of(verdict):
+    findings = [verdict.get("reason", "")]  # A run that could not start has only this.
+    for checker in verdict.get("checkers", ()):
+        if checker["validity"] != "VALID":
+            findings += [checker["reason"], *(anomaly["name"] for anomaly in checker["anomalies"])]
+    return "\n".join(findings)
+
+
+def searched(run, verdict, kind):
+    """Return the result of a search whose only trial had this run."""
+    summary, campaign = RunSummary.of(verdict), Campaign(kinds=[kind])
+    campaign.add(Trial.load(run.trial), Finished(summary, 0, examine(run, summary)))
+    return campaign.to_data()
+
+
+def rows():
+    return [pytest.param(bug, marks=() if bug in QUICK else pytest.mark.full) for bug in ROWS]
+
+
+@pytest.mark.parametrize("bug", rows())
+def test_run_check_and_a_search_give_the_verdict(bug, seatrial, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    row, run = ROWS[bug], RunDirectory(tmp_path / "run")
+    ran = seatrial("run", write_trial(bug, tmp_path), "--out", run.root)
+    assert ran["validity"] == row.validity and re.search(row.shows, findings_of(ran)), findings_of(ran)
+
+    checked = seatrial("check", run.root)
+    assert (checked["validity"], checked.get("checkers")) == (row.validity, ran.get("checkers"))
+
+    found = searched(run, ran, row.fault.kind)
+    anomalies = [one["anomaly"] for first in found["findings"] for one in (first, *first["related"])]
+    if row.shows in OUTAGES:
+        assert (found["validity"], anomalies) == ("INVALID", ["no-recovery"])
+    else:
+        assert found["validity"] == row.validity
+        assert re.search(row.shows, " ".join(anomalies)) if row.validity == "INVALID" else not anomalies
+
+
+def failures_in_pytest(bugs, directory):
+    """Run these rows of scenarios.py, and return the text of each test's failure.
+
+    `--cluster-env=exact` starts a pytest under the engine for each test. To save those starts, one runs all the tests.
+    """
+    tests = [f"{HERE}/scenarios.py::test_row[{bug}]" for bug in bugs]
+    arguments = [str(WORK_DIRECTORY), *tests, "--cluster-env=exact", "--cluster-seed=1", "--junitxml=junit.xml"]
+    arguments += ["-c", os.devnull, f"--rootdir={HERE}", "--noconftest", "-p", "no:cacheprovider", "--tb=short"]
+    arguments += ["-p", "seatrial.pytest_plugin", f"--cluster-directory={WORK_DIRECTORY}"]
+    driver = registry.by_name(f"{HERE}/driver.py:Store", None, {})
+    launcher = Launcher(driver, json.dumps(arguments), modules=exact_runner.MODULES, texts=[str(HERE)], recorded=None)
+    variables = {exact_runner.INSIDE: "1", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    settings = Settings(seed=1, environment=variables, files_out=directory, until_ns=3600 * 10**9)
+    output = []
+    execution = launcher.execute(["-c", exact_runner.START], settings, output.append)
+    assert (directory / "junit.xml").exists(), execution.failure + b"".join(output).decode()
+    failures = dict.fromkeys(bugs, "")
+    cases = list(ElementTree.parse(directory / "junit.xml").iter("testcase"))
+    assert {case.get("name") for case in cases} == {f"test_row[{bug}]" for bug in bugs}
+    for case in cases:
+        bug = case.get("name").removeprefix("test_row[").removesuffix("]")
+        failures[bug] += "".join(outcome.get("message", "") for outcome in case)
+    return failures
+
+
+def is_expected(row, failure):
+    return not failure if row.validity == "VALID" else re.search(row.in_pytest or row.shows, failure)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("part", range(PARTS))
+def test_a_users_test_fails_with_the_bug(part, tmp_path):
+    bugs = [bug for bug, row in ROWS.items() if row.in_pytest is not None][part::PARTS]
+    failures = failures_in_pytest(bugs, tmp_path)
+    assert not [f"{bug}: {failure!r}" for bug, failure in failures.items() if not is_expected(ROWS[bug], failure)]
