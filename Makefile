@@ -34,11 +34,11 @@ check: lint      ## lint, types and the tests that start no process
 	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not external and not nightly'
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
-test: $(STAMP)   ## the main test suite, real processes included (under 5 minutes on two cores)
+test: $(STAMP)   ## the main test suite, real processes included (under 4 minutes on two cores)
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
-test-rest: $(STAMP) ## what `make test` omitted or skipped, with one in 40 of the `sampled` tests; ARGS are passed to pytest
-	$(BIN)/pytest -q -n 5 --dist worksteal -m 'not nightly' --sample 40 --remainder=$(SKIPPED) --durations 25 $(ARGS)
+test-rest: $(STAMP) ## what `make test` omitted or skipped, with a sample of the `sampled` tests and variants; ARGS are passed to pytest
+	$(BIN)/pytest -q -n 6 --dist worksteal -m 'not nightly' --sample 40 --remainder=$(SKIPPED) --durations 25 $(ARGS)
 
 test-all: lint   ## every test but the nightly ones; those that need a missing optional program are skipped
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly'
@@ -71,7 +71,7 @@ mutation: $(STAMP) ## plant one-line bugs in the code that decides verdicts; the
 	$(BIN)/python scripts/mutation.py $(ARGS)
 
 bench: $(STAMP)  ## all benchmarks but those of whole searches, which take hours
-	for b in $(filter-out %/bugs.py %/first_findings.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
+	for b in $(filter-out %/bugs.py %/first_findings.py %/planted.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
 
 bench-kafka: $(STAMP) ## our server and Apache Kafka side by side (needs java, and mvn the first time; over an hour)
 	$(BIN)/python benchmarks/kafka/run.py

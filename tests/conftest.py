@@ -7,12 +7,13 @@ from __future__ import annotations
 import atexit
 import functools
 import gc
+import math
 import os
 import random
 import signal
 import subprocess
 import zlib
-from collections import Counter
+from collections import Counter, defaultdict
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,7 @@ atexit.register(gc.freeze)
 
 
 TESTS = Path(__file__).parent
+VARIANTS_PER_CHOSEN = 4
 
 
 def pytest_configure(config):
@@ -109,21 +111,48 @@ def _seed_of_the_sample():
     return commit[:12] or "no-commit"
 
 
+def _omitted_variants(items, seed):
+    """Return all but one in VARIANTS_PER_CHOSEN of each group of variants. At least one of a group is kept."""
+    groups = defaultdict(list)
+    for item in items:
+        if (mark := item.get_closest_marker("variant")) and not item.get_closest_marker("nightly"):
+            groups[item.nodeid.partition("[")[0], mark.args].append(item)
+    omitted = set()
+    for group in groups.values():
+        group.sort(key=lambda item: random.Random(seed + item.nodeid).random())
+        omitted.update(group[math.ceil(len(group) / VARIANTS_PER_CHOSEN) :])
+    return omitted
+
+
 def _sample(items, config):
-    """Omit most `sampled` tests. Each is drawn on its own, so a new test does not change which others run."""
+    """Omit most variants, and most `sampled` tests. Each of those is drawn on its own, regardless of other tests."""
     seed, share = _seed_of_the_sample(), config.getoption("sample")
     is_flake_hunt = config.getoption("flake_hunt", None)
+    omitted = _omitted_variants(items, seed)
     for item in items:
+        if item in omitted:
+            continue
         is_optional = is_flake_hunt or item.get_closest_marker("sampled")
         if not is_optional or random.Random(seed + item.nodeid).randrange(share) == 0:
             yield item
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Let each worker begin with another directory. In a new checkout, they then share the compiling of the tests."""
+    report = yield
+    if collector.path == TESTS and (worker := getattr(collector.config, "workerinput", None)):
+        first = len(report.result) * int(worker["workerid"].removeprefix("gw")) // worker["workercount"]
+        report.result = [*report.result[first:], *report.result[:first]]
+    return report
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
-    """Mark `sampled` tests as `full`, before `-m` selects by mark. Then apply the options above."""
+    """Mark `sampled` tests and variants as `full`, before `-m` selects by mark. Then apply the options above."""
+    items.sort(key=lambda item: item.nodeid.partition("::")[0].split("/")[:2])  # All workers need the same order.
     for item in items:
-        if item.get_closest_marker("sampled"):
+        if item.get_closest_marker("sampled") or item.get_closest_marker("variant"):
             item.add_marker("full")
     kept = list(items)
     if shard := config.getoption("shard"):

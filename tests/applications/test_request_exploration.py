@@ -3,7 +3,6 @@
 import json
 import shlex
 import socket
-import subprocess
 import sys
 import threading
 from contextlib import suppress
@@ -11,6 +10,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests import warm
 
 from seatrial.applications.requests import exploration as request_exploration
 from seatrial.cli.parser import run_arguments
@@ -128,13 +128,13 @@ class TestDesigns:
 
 
 def explore_orders(design, *options, directory):
-    command = [sys.executable, "-m", "seatrial", "explore", "--system", "postgres", "--option", "fsync=off", "--json"]
+    command = [*warm.SEATRIAL, "explore", "--system", "postgres", "--option", "fsync=off", "--json"]
     command += ["--app", f"{shlex.join(ORDERS)} {design}", "--request", "POST http://127.0.0.1:{port}/{uuid}"]
     command += ["--settle", "0.5s", "--out", "run", *options]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=250, check=False)
+    done = warm.run(command, cwd=directory, timeout=250)
     verdict = json.loads(done.stdout)
     assert "checkers" in verdict, done.stderr
-    again = subprocess.run([*command[:3], "check", "run", "--json"], cwd=directory, capture_output=True, check=False)
+    again = warm.run([*command[:3], "check", "run", "--json"], cwd=directory)
     assert (again.returncode, json.loads(again.stdout)["checkers"]) == (done.returncode, verdict["checkers"])
     return verdict["checkers"][0]
 
@@ -247,9 +247,9 @@ print(answer.text)
 
 
 def verdict_of_up(options, *requests):
-    command = [sys.executable, "-m", "seatrial", "up", "--nodes", "1", "--control", "127.0.0.1:0", "--seed", "1"]
+    command = [*warm.SEATRIAL, "up", "--nodes", "1", "--control", "127.0.0.1:0", "--seed", "1"]
     command += [*options, "--", sys.executable, "-c", ASK, json.dumps(requests)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=250, check=False)
+    done = warm.run(command, timeout=250)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 

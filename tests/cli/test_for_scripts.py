@@ -2,13 +2,12 @@
 
 import json
 import os
-import subprocess
-import sys
 import tomllib
 from pathlib import Path
 
 import pytest
 from jsonschema import Draft202012Validator
+from tests import warm
 
 from seatrial.cli.parser import run_arguments
 from seatrial.cli.schema_command import SCHEMAS
@@ -39,8 +38,8 @@ def errors(kind, data):
     ],
 )
 def test_an_error_is_one_json_object(arguments, status, code, fix, tmp_path):
-    command = [sys.executable, "-m", "seatrial", *arguments.split(), "--json"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    command = [*warm.SEATRIAL, *arguments.split(), "--json"]
+    done = warm.run(command, cwd=tmp_path, timeout=60)
     error = json.loads(done.stdout)
     assert (done.returncode, error["code"]) == (status, code)
     assert error["message"] in done.stderr

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/guides/kafka-application.md"
 COMMIT = "    if batch:\n        orders.commit(asynchronous=False)     # only what is done\n"
@@ -24,8 +23,8 @@ def test_an_application_that_commits_before_it_has_processed_is_found(tmp_path: 
     )
     for name, content in files.items():
         (tmp_path / name).write_text(content)
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_shop.py"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200)
+    command = [*warm.PYTEST, "-q", "-p", "no:cacheprovider", "test_shop.py"]
+    done = warm.run(command, cwd=tmp_path, timeout=200)
     assert done.returncode == 1 and "CheckFailed: application: INVALID" in done.stdout, done.stdout[-3000:]
     # An order is lost only if a kill falls inside a batch. Otherwise the early commit is reported.
     symptoms = ("has no output, although the application has moved past it", "was committed before it had its output")

@@ -5,8 +5,8 @@ test files of a page are run. `up` and `proxy` are started and stopped, and `mak
 several pages show, and that leaves nothing for a later command, is run once.
 
 A `seatrial run` must end VALID, unless its line ends with one of the comments in `STATED`. Runs that must end VALID
-are shortened, and get a seed if they have none. A run that must find a bug is run as written. A search that must find
-one takes a minute or more, so only `make nightly` runs it.
+are shortened, and get a seed and a low rate if they have none. A run that must find a bug is run as written. Shrinking
+takes a minute or more, so only `make nightly` runs `--shrink`, or a search that must find a bug.
 
 The pages of earlier releases (`tests/released/COMMIT.zip`) are run too, if no current page has the same command. Their
 runs are not shortened.
@@ -30,6 +30,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.drivers.compose.project import parser
 
@@ -38,7 +39,6 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
 LATEST_RELEASE = "6c81ff5d"
 Page = Path | zipfile.Path
-LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.
 STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1), "VALID, unless it hits etcd's bug": (0, 1)}
 # The optional modules and programs that a command needs, by a pattern in it.
@@ -69,7 +69,8 @@ def stated_statuses(page: Page, words: list[str]) -> tuple[int, ...]:
 
 
 def is_nightly(page: Path, words: list[str]) -> bool:
-    return words[:2] == ["seatrial", "search"] and stated_statuses(page, words) != (0,)
+    shrinks = words[:2] == ["seatrial", "search"] or "--shrink" in words
+    return shrinks and stated_statuses(page, words) != (0,)
 
 
 def files_of(page: Page) -> dict[str, str]:
@@ -139,6 +140,12 @@ def seeded(words: list[str]) -> list[str]:
     return [*words, "--seed", "1"] if draws_a_plan and "--seed" not in words else words
 
 
+def with_light_load(words: list[str]) -> list[str]:
+    """Limit the rate of a run on real processes, whose default would take most of its CPU time."""
+    has_default_rate = words[0] == "run" and not {"--rate", "sim"} & set(words)
+    return [*words, "--rate", "50"] if has_default_rate else words
+
+
 def of_releases() -> Iterator[zipfile.Path]:
     """Yield the pages of earlier releases that have commands or files that no page before them has."""
     seen = []
@@ -185,7 +192,7 @@ def check_make(words: list[str]) -> None:
 
 def check_lives_until_interrupted(words: list[str], directory: Path, shows: str) -> None:
     process = subprocess.Popen(
-        [*LAUNCH, *words[1:]], cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        [*warm.SEATRIAL, *words[1:]], cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     )
     try:
         assert process.stdout is not None
@@ -206,9 +213,11 @@ def check_lives_until_interrupted(words: list[str], directory: Path, shows: str)
 def check_python(words: list[str], directory: Path) -> None:
     """Require that a script succeeds, or that all tests pass and none is skipped."""
     program = ["-m", "pytest", "-q", "-p", "no:cacheprovider"] if words[0] == "pytest" else []
-    done = subprocess.run(
-        [sys.executable, *program, *words[1:]], cwd=directory, capture_output=True, text=True, timeout=200, check=False
-    )
+    command = [sys.executable, *program, *words[1:]]
+    if words[0] == "pytest":
+        done = warm.run(command, cwd=directory, timeout=200)
+    else:
+        done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=200, check=False)
     assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-2000:]
     assert words[0] != "pytest" or "skipped" not in done.stdout, done.stdout
 
@@ -231,12 +240,12 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...], 
         check_lives_until_interrupted(words, directory, shows)
         return
     is_whole = expected == (1,) or (as_written and words[1] == "run")
-    arguments = words[1:] if is_whole else shortened(words[1:])
+    arguments = words[1:] if is_whole else with_light_load(shortened(words[1:]))
     if words[1] == "run" and "--out" in words:
         shutil.rmtree(directory / words[words.index("--out") + 1], ignore_errors=True)
     env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}  # for `--app 'python ...'`
-    command = [*LAUNCH, *(seeded(arguments) if expected == (0,) else arguments)]
-    done = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, timeout=500)
+    command = [*warm.SEATRIAL, *(seeded(arguments) if expected == (0,) else arguments)]
+    done = warm.run(command, cwd=directory, env=env, timeout=500)
     assert done.returncode in expected, f"{shlex.join(words)}\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
     assert "Traceback" not in done.stderr
     assert words[1] != "run" or "could not run" not in done.stderr, done.stderr[-3000:]

@@ -9,6 +9,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from tests import warm
 
 # pytester gives each pytest a new home; the C shim is not to be compiled anew in each.
 CACHE = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
@@ -19,7 +20,9 @@ RunTests = Callable[..., pytest.RunResult]
 
 
 @pytest.fixture
-def run_tests(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> RunTests:
+def run_tests(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
+) -> RunTests:
     """Write a test file, and run pytest on it with these arguments in a process of its own."""
     monkeypatch.setenv("XDG_CACHE_HOME", CACHE)
     for name in [name for name in os.environ if name.startswith(("PYTEST_", "COV"))]:
@@ -28,7 +31,10 @@ def run_tests(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> Run
     def run(source: str, *arguments: str, plain: bool = True) -> pytest.RunResult:
         if source:
             pytester.makepyfile(test_it=source)
-        return pytester.runpytest_subprocess(*(PLAIN if plain else ()), *arguments, timeout=500)
+        options = [f"--basetemp={tmp_path_factory.mktemp('runpytest')}", *(PLAIN if plain else ()), *arguments]
+        done = warm.run([*warm.PYTEST, *options], timeout=500)
+        print(done.stdout, done.stderr)
+        return pytest.RunResult(done.returncode, done.stdout.splitlines(), done.stderr.splitlines(), duration=0)
 
     return run
 

@@ -17,12 +17,12 @@ from pathlib import Path
 import httpx
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
+from tests import warm
 
 from seatrial.cli.parser import command_line
 
 ARCHIVE = zipfile.ZipFile(Path(__file__).with_name("aaf3af6.zip"))
 API = [line.split(maxsplit=1) for line in ARCHIVE.read("api.txt").decode().splitlines() if not line.startswith("#")]
-SEATRIAL = [sys.executable, "-m", "seatrial"]
 pytestmark = pytest.mark.slow
 
 
@@ -33,7 +33,7 @@ def listed(*kinds):
 
 
 def output_of(*command, cwd=None):
-    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=110)
+    done = warm.run(command, cwd=cwd, timeout=110)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -61,7 +61,7 @@ assert max(copies.values()) == 1, copies.most_common(3)
     pytest.importorskip("grpc")
     names = [name for name in ARCHIVE.read("modules.txt").decode().split() if not name.endswith("__main__")]
     assert len(names) > 600
-    output_of(sys.executable, "-c", program, *names)
+    subprocess.run([sys.executable, "-c", program, *names], timeout=110, check=True)
 
 
 def test_every_documented_python_name_resolves():
@@ -73,7 +73,7 @@ def test_every_documented_python_name_resolves():
 @pytest.mark.parametrize("command", listed("command"))
 def test_every_option_is_still_offered(command):
     options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
-    offered = words_of(output_of(*SEATRIAL, command, "--help"))
+    offered = words_of(output_of(*warm.SEATRIAL, command, "--help"))
     hidden = {name for parameter in command_line().commands[command].params for name in parameter.opts}
     assert options <= offered | hidden
 
@@ -81,27 +81,27 @@ def test_every_option_is_still_offered(command):
 @pytest.mark.full
 @pytest.mark.parametrize("kind", ["system", "fault", "workload", "checker", "environment"])
 def test_every_name_is_still_listed(kind):
-    assert set(listed(kind)) <= words_of(output_of(*SEATRIAL, "list", f"{kind}s", "--json"))
+    assert set(listed(kind)) <= words_of(output_of(*warm.SEATRIAL, "list", f"{kind}s", "--json"))
 
 
 @pytest.mark.full
 def test_the_pytest_plugin_keeps_its_options_marks_and_fixtures(tmp_path):
     for kind, flag in (("pytest-option", "--help"), ("pytest-mark", "--markers"), ("pytest-fixture", "--fixtures")):
-        assert set(listed(kind)) <= words_of(output_of(sys.executable, "-m", "pytest", flag, cwd=tmp_path))
+        assert set(listed(kind)) <= words_of(output_of(*warm.PYTEST, flag, cwd=tmp_path))
 
 
 @pytest.mark.full
 def test_the_stored_run_is_reported_and_checked(release):
-    output_of(*SEATRIAL, "report", "run", cwd=release)
+    output_of(*warm.SEATRIAL, "report", "run", cwd=release)
     assert (release / "run/report.html").exists()
-    output_of(*SEATRIAL, "check", "run", cwd=release)
+    output_of(*warm.SEATRIAL, "check", "run", cwd=release)
     for model in ("kv", "compacted", "log", "groups", "transactions"):
-        output_of(*SEATRIAL, "check", "run", "--model", model, cwd=release)
+        output_of(*warm.SEATRIAL, "check", "run", "--model", model, cwd=release)
 
 
 @pytest.mark.full
 def test_the_stored_case_is_valid(release):
-    output_of(*SEATRIAL, "sim", "case.toml", cwd=release)
+    output_of(*warm.SEATRIAL, "sim", "case.toml", cwd=release)
 
 
 def read_partition(settings, name):
@@ -142,9 +142,10 @@ def assert_stored_contents(expected, servers, http):
 
 @pytest.mark.full
 @pytest.mark.parametrize("release", ["aaf3af6", "10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d"], indirect=True)
+@pytest.mark.variant
 def test_the_stored_cluster_serves_its_records_offsets_and_keys(release):
     options = ["--option", "acls=true", "--option", "offsets_retention_minutes=52560000"]
-    command = [*SEATRIAL, "up", "--directory", "data", "--users", "users.toml", *options]
+    command = [*warm.SEATRIAL, "up", "--directory", "data", "--users", "users.toml", *options]
     with subprocess.Popen(command, cwd=release, stdout=subprocess.PIPE, text=True) as process:
         try:
             output = ""

@@ -16,13 +16,13 @@ import platform
 import re
 import shutil
 import subprocess
-import sys
 import tarfile
 import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
@@ -46,10 +46,8 @@ def printed_words(capsys, *arguments):
 
 
 def seatrial(directory, *arguments, **environment):
-    command = [sys.executable, "-m", "seatrial", *arguments]
-    done = subprocess.run(
-        command, cwd=directory, env=os.environ | environment, capture_output=True, text=True, timeout=600
-    )
+    command = [*warm.SEATRIAL, *arguments]
+    done = warm.run(command, cwd=directory, env=os.environ | environment, timeout=600)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -139,6 +137,7 @@ def test_the_stored_finding_is_reproduced(release):
 @pytest.mark.external
 @pytest.mark.skipif(shutil.which("node") is None, reason="the stored system requires Node.js")
 @pytest.mark.parametrize("release", ["f97a83e3", "1268d4fa"], indirect=True)
+@pytest.mark.variant
 def test_the_stored_plan_is_reported_checked_and_run_again(release):
     for arguments in ("report planned", "check planned", "run planned/trial.toml --out again"):
         status, output = seatrial(release, *arguments.split())

@@ -14,18 +14,17 @@ import json
 import re
 import signal
 import subprocess
-import sys
 import zipfile
 from pathlib import Path
 
 import httpx
 import pytest
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
+from tests import warm
 
 from seatrial.scenario import local
 
 ROOT = Path(__file__).parents[2]
-LAUNCH = [sys.executable, "-m", "seatrial"]
 NAME = re.compile(r"^\| `([^`(]+)", flags=re.MULTILINE)  # what a row of a table is about
 KEY = re.compile(r"^ *(\[[a-z]+\]|[a-z_]+ =)", flags=re.MULTILINE)  # of a system's file
 
@@ -91,7 +90,7 @@ def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
         ["check", "run/history.jsonl", "--model", "kv"],
         ["run", "run/trial.toml", "--out", "again"],
     ):
-        done = subprocess.run([*LAUNCH, *words], cwd=release, capture_output=True, text=True, timeout=60)
+        done = warm.run([*warm.SEATRIAL, *words], cwd=release, timeout=60)
         assert done.returncode == 0, done.stderr
     again = json.loads((release / "again/verdict.json").read_text())
     assert stored["validity"] == again["validity"] == "VALID"
@@ -102,7 +101,9 @@ def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
 @pytest.mark.full
 @FIRST_RELEASE
 def test_stored_data_is_served(release: Path) -> None:
-    process = subprocess.Popen([*LAUNCH, "up", "--directory", "data"], cwd=release, stdout=subprocess.PIPE, text=True)
+    process = subprocess.Popen(
+        [*warm.SEATRIAL, "up", "--directory", "data"], cwd=release, stdout=subprocess.PIPE, text=True
+    )
     try:
         assert process.stdout is not None
         said = ""

@@ -1,12 +1,15 @@
 """A test's marks decide when it runs."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 CONFTEST = Path(__file__).resolve().parents[1] / "conftest.py"
@@ -31,6 +34,16 @@ def test_quick(): pass
 def test_long(number): pass
 """
 
+VARIANTS = """
+import pytest
+
+def variants(group, count):
+    return [pytest.param(f"{group}-{number}", marks=pytest.mark.variant(group)) for number in range(count)]
+
+@pytest.mark.parametrize("case", [*variants("many", 9), *variants("few", 2), "always-1", "always-2"])
+def test_case(case): pass
+"""
+
 
 def test_the_remainder_has_the_tests_that_were_omitted_or_skipped(tmp_path):
     shutil.copy(CONFTEST, tmp_path)
@@ -48,6 +61,13 @@ def test_the_remainder_has_the_tests_that_were_omitted_or_skipped(tmp_path):
     assert passed("--remainder=skipped", INSTALLED="yes") == {"test_long", "test_optional[yes]", "test_in"}
     assert passed("-m", "not full", "--resume=passed") == {"test_quick"}
     assert passed("--resume=passed") == {"test_long"}
+
+
+def test_a_sample_keeps_one_in_four_variants_and_one_of_each_group(tmp_path):
+    shutil.copy(CONFTEST, tmp_path)
+    (tmp_path / "test_suite.py").write_text(VARIANTS)
+    output = warm.run([*warm.PYTEST, "-q", "--collect-only", "--sample=40"], cwd=tmp_path, check=True).stdout
+    assert Counter(re.findall(r"test_case\[([a-z]+)", output)) == {"many": 3, "few": 1, "always": 2}
 
 
 def test_each_test_is_in_one_shard(tmp_path):

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.checkers.assertions import Assertions, merged
 from seatrial.checkers.base import Evidence, Validity
@@ -142,8 +143,8 @@ def python_store(directory, bug, more=""):
 
 
 def seatrial(directory, *arguments):
-    command = [sys.executable, "-m", "seatrial", *arguments, "--json"]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=110)
+    command = [*warm.SEATRIAL, *arguments, "--json"]
+    done = warm.run(command, cwd=directory, timeout=110)
     assert done.returncode in (0, 1), done.stdout + done.stderr
     return json.loads(done.stdout)
 

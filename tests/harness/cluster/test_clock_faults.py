@@ -15,6 +15,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests import warm
 
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -115,10 +116,10 @@ def test_the_code_is_its_source_assembled(tmp_path: Path) -> None:
 def test_who_trusts_the_clock_to_order_writes_is_caught(fault: str, manner: str, verdict: str, tmp_path: Path) -> None:
     plan = tmp_path / "plan.toml"
     plan.write_text(f"[[plan]]\ntarget = [1]\nat_us = 1_000_000\nduration_us = 2_000_000\nkind = {fault}\n")
-    words = [sys.executable, "-m", "seatrial", "run", "--json", "--nodes", "1", "--duration", "4s", "--seed", "1"]
+    words = [*warm.SEATRIAL, "run", "--json", "--nodes", "1", "--duration", "4s", "--seed", "1", "--rate", "60"]
     words += ["--system", f"{NOTEBOOK}:{manner}", "--workload", "kv", "--client", f"{NOTEBOOK}:Notes"]
     words += ["--plan", str(plan), "--out", str(tmp_path / "run")]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=120)
+    done = warm.run(words, timeout=120)
     assert json.loads(done.stdout)["validity"] == verdict, done.stderr
 
 

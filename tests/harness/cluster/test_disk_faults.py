@@ -6,7 +6,6 @@ import asyncio
 import json
 import os
 import signal
-import subprocess
 import sys
 import time
 from collections import Counter
@@ -17,6 +16,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited
@@ -243,10 +243,10 @@ def test_who_ignores_that_the_disk_is_full_is_caught(manner: str, verdict: str, 
         f'{one}at_us = 200_000\nduration_us = 3_300_000\nkind = "disk-full"\n'
         f'{one}at_us = 3_000_000\nduration_us = 100_000\nkind = "kill"\n'
     )
-    words = [sys.executable, "-m", "seatrial", "run", "--json", "--nodes", "1", "--duration", "4s", "--seed", "1"]
+    words = [*warm.SEATRIAL, "run", "--json", "--nodes", "1", "--duration", "4s", "--seed", "1", "--rate", "60"]
     words += ["--system", f"{NOTEBOOK}:{manner}", "--workload", "kv", "--client", f"{NOTEBOOK}:Notes"]
     words += ["--plan", str(plan), "--out", str(tmp_path / "run")]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=120)
+    done = warm.run(words, timeout=120)
     assert json.loads(done.stdout)["validity"] == verdict, done.stderr
 
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.etcd import find_binary
@@ -57,9 +56,9 @@ def judged(directory: Path, *system: str) -> str:
         '[[plan]]\nkind = "power-failure"\ntarget = [1]\nat_us = 5_000_000\nduration_us = 0\nover_budget = true\n'
         "settings = { written_back_s = 2 }\n"
     )
-    words = [sys.executable, "-m", "seatrial", "run", "--json", "--nodes", "1", "--duration", "6s", "--seed", "1"]
+    words = [*warm.SEATRIAL, "run", "--json", "--nodes", "1", "--duration", "6s", "--seed", "1", "--rate", "60"]
     words += ["--workload", "kv", "--plan", str(plan), "--out", str(directory / "run"), *system]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=110)
+    done = warm.run(words, timeout=110)
     assert done.stdout, done.stderr
     return str(json.loads(done.stdout)["validity"])
 

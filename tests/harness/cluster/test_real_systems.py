@@ -21,7 +21,7 @@ from seatrial.harness.environments.spawn import spawn_cluster
 pytestmark = pytest.mark.slow
 OWN = pytest.param("own", None, id="own")
 ETCDS = [
-    pytest.param("etcd", version, id=f"etcd {version}", marks=pytest.mark.external)
+    pytest.param("etcd", version, id=f"etcd {version}", marks=[pytest.mark.external, pytest.mark.variant])
     for version in ("3.5.1", "3.4.23", "3.5.0")
 ]
 

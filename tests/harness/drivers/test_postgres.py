@@ -6,11 +6,11 @@ import asyncio
 import json
 import os
 import subprocess
-import sys
 from collections import Counter
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.cli.parser import run_arguments
@@ -86,8 +86,8 @@ def test_resource_limits_reach_an_unprivileged_node(tmp_path: Path) -> None:
 def anomalies_of(directory: Path, *arguments: str) -> set[str]:
     if missing := next(entry.unavailable for entry in systems() if entry.name == "postgres"):
         pytest.skip(missing)
-    argv = [sys.executable, "-m", "seatrial", "run", "--system", "postgres", "--seed", "1", "--json", *arguments]
-    done = subprocess.run(argv, cwd=directory, capture_output=True, text=True, timeout=280)
+    argv = [*warm.SEATRIAL, "run", "--system", "postgres", "--seed", "1", "--rate", "50", "--json", *arguments]
+    done = warm.run(argv, cwd=directory, timeout=280)
     assert done.returncode in (0, 1), done.stdout + done.stderr
     return {anomaly["name"] for checker in json.loads(done.stdout)["checkers"] for anomaly in checker["anomalies"]}
 

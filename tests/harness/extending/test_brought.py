@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import parse_kinds
@@ -23,13 +22,25 @@ from seatrial.history import OpType
 from seatrial.inputs import plugins
 
 BROUGHT = Path(__file__).with_name("brought.py")
-LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 
 
 def ran(directory: Path, *words: str) -> tuple[int, dict[str, Any], str]:
     """Exit status, verdict, and what was said, of `seatrial run` in the simulator."""
-    command = [*LAUNCH, "run", "--env", "sim", "--duration", "5s", "--seed", "4", "--json", "--out", "run", *words]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=110)
+    command = [
+        *warm.SEATRIAL,
+        "run",
+        "--env",
+        "sim",
+        "--duration",
+        "5s",
+        "--seed",
+        "4",
+        "--json",
+        "--out",
+        "run",
+        *words,
+    ]
+    done = warm.run(command, cwd=directory, timeout=110)
     return done.returncode, json.loads(done.stdout or "{}"), done.stderr
 
 
@@ -48,9 +59,7 @@ def test_a_users_workload_and_fault_are_run_judged_and_kept_for_a_replay(tmp_pat
     assert verdict["faults"]["bit"]["snapshots"] >= 1
     # From its own files, in another place.
     moved = (tmp_path / "run").rename(tmp_path / "moved")
-    again = subprocess.run(
-        [*LAUNCH, "run", "moved/trial.toml", "--json", "--out", "again"], cwd=tmp_path, capture_output=True, timeout=110
-    )
+    again = warm.run([*warm.SEATRIAL, "run", "moved/trial.toml", "--json", "--out", "again"], cwd=tmp_path, timeout=110)
     assert again.returncode == 0, again.stderr
     assert (tmp_path / "again" / "history.jsonl").read_bytes() == (moved / "history.jsonl").read_bytes()
 
@@ -113,7 +122,7 @@ def test_what_goes_wrong_in_a_users_file_is_unknown_and_names_its_line(
 @pytest.mark.full
 def test_the_workload_kv_drives_a_users_blocking_client_on_real_processes(tmp_path: Path) -> None:
     words = ["--workload", "kv", "--client", f"{BROUGHT}:Registers", "--duration", "2s", "--seed", "1", "--out", "run"]
-    done = subprocess.run([*LAUNCH, "run", *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    done = warm.run([*warm.SEATRIAL, "run", *words], cwd=tmp_path, timeout=110)
     assert done.returncode == 0, done.stderr
 
 
@@ -157,7 +166,7 @@ def test_a_blocking_client_is_refused_in_the_simulator_with_the_reason(tmp_path:
     ],
 )
 def test_a_wrong_name_is_refused_before_anything_is_started(words: tuple[str, ...], message: str) -> None:
-    done = subprocess.run([*LAUNCH, "run", *words], capture_output=True, text=True, timeout=60)
+    done = warm.run([*warm.SEATRIAL, "run", *words], timeout=60)
     assert done.returncode == 64
     assert message in done.stderr
 

@@ -3,13 +3,12 @@
 import asyncio
 import json
 import signal
-import subprocess
-import sys
 from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import DeadlineExceeded
@@ -54,8 +53,8 @@ def performed(kind, request, timeout=60):
 
 
 def littered(directory, command, *words):
-    words = [sys.executable, "-m", "seatrial", command, "--system", f"{STUBBORN}:Littering", "--nodes", "1", *words]
-    return subprocess.run(words, cwd=directory, capture_output=True, text=True, timeout=100)
+    words = [*warm.SEATRIAL, command, "--system", f"{STUBBORN}:Littering", "--nodes", "1", *words]
+    return warm.run(words, cwd=directory, timeout=100)
 
 
 @pytest.mark.slow

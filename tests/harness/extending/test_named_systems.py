@@ -11,12 +11,12 @@ from pathlib import Path
 
 import psutil
 import pytest
+from tests import warm
 
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.registry import BUILT_IN, by_name, systems
 from seatrial.harness.environments.spawn import spawn_cluster
 
-LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")
 
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(420)]
@@ -25,8 +25,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(420)]
 def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
     if missing := next(entry.unavailable for entry in systems() if entry.name == system):
         pytest.skip(str(missing))
-    command = [*LAUNCH, "run", "--system", system, "--seed", "1", *words]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=400)
+    command = [*warm.SEATRIAL, "run", "--system", system, "--seed", "1", *words]
+    done = warm.run(command, cwd=directory, timeout=400)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -44,7 +44,7 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
     ],
 )
 def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path) -> None:
-    status, said = exit_status(system, tmp_path, "--faults", *faults.split(), "--duration", "8s")
+    status, said = exit_status(system, tmp_path, "--faults", *faults.split(), "--duration", "7s", "--rate", "50")
     assert status == 0, said
 
 

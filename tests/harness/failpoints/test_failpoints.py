@@ -4,10 +4,10 @@ import asyncio
 import json
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -123,9 +123,20 @@ def test_a_generated_plan_chooses_a_point_that_is_reached(build, tmp_path):
     system = system_file(tmp_path, build("go"), SYSTEMS["gofail"][1])
     (tmp_path / "idle.py").write_text(CLIENT)
     options = ["--client", "idle.py:Idle", "--faults", "failpoint", "--duration", "4s", "--rate", "20", "--seed", "1"]
-    command = [sys.executable, "-m", "seatrial", "run", "--system", system, *options, "--out", "run", "--json"]
-    verdict = json.loads(subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200).stdout)
-    assert verdict["faults"]["bit"]["failpoint"] and verdict["validity"] != "INVALID", verdict
+    command = [
+        *warm.SEATRIAL,
+        "run",
+        "--system",
+        system,
+        *options,
+        "--convergence-timeout",
+        "2s",
+        "--out",
+        "run",
+        "--json",
+    ]
+    verdict = json.loads(warm.run(command, cwd=tmp_path, timeout=200).stdout)
+    assert verdict["faults"]["bit"]["failpoint"] and verdict["validity"] == "UNKNOWN", verdict  # No write succeeds.
     events = map(json.loads, (tmp_path / "run/faults.jsonl").read_text().splitlines())
     assert {event["evidence"]["point"] for event in events if event["type"] == "heal"} == {"tick"}
 

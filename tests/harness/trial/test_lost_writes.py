@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 CLIENTS = """
 from seatrial.api import Client
@@ -39,8 +38,8 @@ class Forgetful(Sound):
 def test_lost_appends_are_counted(client: str, status: int, tmp_path: Path) -> None:
     (tmp_path / "clients.py").write_text(CLIENTS)
     options = f"--env sim --workload txn --client clients.py:{client} --faults none --duration 3s --seed 1 --out run"
-    command = [sys.executable, "-m", "seatrial", "run", *options.split(), "--json"]
-    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200, check=False)
+    command = [*warm.SEATRIAL, "run", *options.split(), "--json"]
+    result = warm.run(command, cwd=tmp_path, timeout=200)
     assert result.returncode == status, result.stderr
     events = [json.loads(line) for line in (tmp_path / "run" / "history.jsonl").read_text().splitlines()]
     dropped = sum(op["type"] == "ok" and [part[0] for part in op["value"]] == ["append"] for op in events)

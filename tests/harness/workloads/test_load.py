@@ -3,14 +3,13 @@
 import asyncio
 import json
 import shlex
-import subprocess
-import sys
 from itertools import pairwise
 from pathlib import Path
 
 import httpx
 import pytest
 from msgspec.structs import asdict
+from tests import warm
 
 from seatrial.api import Client
 from seatrial.cli.parser import run_arguments
@@ -27,8 +26,8 @@ from seatrial.history import FaultEvent
 
 
 def run(directory, options):
-    command = [sys.executable, "-m", "seatrial", "run", "--json", "--seed", "1", "--out", str(directory)]
-    result = subprocess.run([*command, *options.split()], capture_output=True, text=True, timeout=100, check=False)
+    command = [*warm.SEATRIAL, "run", "--json", "--seed", "1", "--out", str(directory)]
+    result = warm.run([*command, *options.split()], timeout=100)
     assert result.returncode == 0, result.stdout + result.stderr
     return [json.loads(line) for line in (directory / "history.jsonl").read_text().splitlines()]
 

@@ -45,7 +45,7 @@ def in_memory(name, defect, **options):
     return cancellation.run(exercise(name, f"exec:{sys.executable} -IS {program} {defect}", **options))
 
 
-OTHERS = [pytest.param(name, marks=pytest.mark.full) for name in ("set", "txn", "bank", "queue", "stream")]
+OTHERS = [pytest.param(name, marks=pytest.mark.variant) for name in ("set", "txn", "bank", "queue", "stream")]
 
 
 @pytest.mark.parametrize("name", ["kv", *OTHERS])

@@ -6,7 +6,6 @@ import json
 import shutil
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,19 +16,18 @@ import httpx
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
+from tests import warm
 
 from seatrial.harness.cluster.ports import CLAIMS
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
 pytestmark = pytest.mark.slow
 
-LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
-
 
 @contextmanager
 def up(*words: str) -> Iterator[tuple[dict[str, Any], httpx.Client]]:
     """What it says with --json, and a client of its control API; ended politely, with status 0."""
-    process = subprocess.Popen([*LAUNCH, "up", "--json", *words], stdout=subprocess.PIPE, text=True)
+    process = subprocess.Popen([*warm.SEATRIAL, "up", "--json", *words], stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None
         told = json.loads(process.stdout.readline())
@@ -207,14 +205,14 @@ def test_only_what_transactions_committed_counts(alone: httpx.Client) -> None:
 
 @pytest.mark.full
 def test_other_machines_need_a_token() -> None:
-    done = subprocess.run([*LAUNCH, "up", "--control", "0.0.0.0:0"], capture_output=True, text=True, timeout=60)
+    done = warm.run([*warm.SEATRIAL, "up", "--control", "0.0.0.0:0"], timeout=60)
     assert done.returncode == 64 and "--control-token" in done.stderr
 
 
 @pytest.mark.full
 def test_a_topic_s_name_that_kafka_does_not_take_is_refused() -> None:
     words = ["up", "--nodes", "1", "--topic", "no/slash:2"]
-    done = subprocess.run([*LAUNCH, *words], capture_output=True, text=True, timeout=100)
+    done = warm.run([*warm.SEATRIAL, *words], timeout=100)
     assert done.returncode == 2 and "'no/slash' with 2 partitions was rejected: InvalidTopicError" in done.stderr
 
 
@@ -246,7 +244,19 @@ func TestTheSystem(t *testing.T) {
 def test_go_test_does_not_pass_from_its_cache(tmp_path: Path) -> None:
     (tmp_path / "go.mod").write_text("module scenario\n")
     (tmp_path / "system_test.go").write_text(GO_TEST)
-    command = [*LAUNCH, "up", "--nodes", "1", "--control", "127.0.0.1:0", "--", "go", "test", "-vet=off", "./..."]
+    command = [
+        *warm.SEATRIAL,
+        "up",
+        "--nodes",
+        "1",
+        "--control",
+        "127.0.0.1:0",
+        "--",
+        "go",
+        "test",
+        "-vet=off",
+        "./...",
+    ]
     assert subprocess.run(command, cwd=tmp_path).returncode == 0
     (tmp_path / "broken").touch()
     assert subprocess.run(command, cwd=tmp_path).returncode == 1

@@ -2,15 +2,15 @@
 
 import json
 import shutil
-import subprocess
 import sys
 
 import pytest
+from tests import warm
 
 from seatrial.scenario import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
-UP = [sys.executable, "-m", "seatrial", "up", "--control", "127.0.0.1:0"]
+UP = [*warm.SEATRIAL, "up", "--control", "127.0.0.1:0"]
 CHECK = """
 import json, os, sys, threading, httpx
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -35,7 +35,7 @@ sys.exit(7)
 @pytest.mark.timeout(150)
 def test_faults_run_beside_the_command_whose_status_is_kept():
     words = [*UP, "--nodes", "1", "--faults", "pause", "--seed", "1", "--", sys.executable, "-c", CHECK]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=140)
+    done = warm.run(words, timeout=140)
     assert done.returncode == 7, done.stderr
     assert "BOOTSTRAP_SERVERS=127.0.0.1:" in done.stderr and "faults that took effect: pause " in done.stderr
     verdict = json.loads(done.stdout)
@@ -45,7 +45,7 @@ def test_faults_run_beside_the_command_whose_status_is_kept():
 
 
 def test_an_unknown_fault_is_rejected_before_the_cluster_starts():
-    done = subprocess.run([*UP, "--faults", "kil", "--", "true"], capture_output=True, text=True, timeout=60)
+    done = warm.run([*UP, "--faults", "kil", "--", "true"], timeout=60)
     assert done.returncode == 64 and "did you mean 'kill'" in done.stderr
 
 
@@ -78,5 +78,5 @@ async def test_one_address_follows_the_primary(cluster):
 @pytest.mark.timeout(150)
 def test_a_plan_with_a_storm_is_accepted():
     words = [*UP, "--faults", "pause", "--seed", "1", "--", "sh", "-c", "sleep 3; exit 5"]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=140)
+    done = warm.run(words, timeout=140)
     assert done.returncode == 5 and "faults that took effect: pause " in done.stderr, done.stderr

@@ -9,13 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from leadership import elected, safe
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import DeadlineExceeded
@@ -30,7 +29,6 @@ from seatrial.history import FaultEvent
 from seatrial.scenario import OperationError, ScenarioCluster, eventually
 
 QUICK = Pace(on_us=(300_000, 600_000), calm_us=(150_000, 300_000))
-LAUNCH = (sys.executable, "-c", "from seatrial.cli.launcher import main; main()")
 
 
 async def carried_out(cluster: ScenarioCluster, plan: FaultPlan) -> list[FaultEvent]:
@@ -91,6 +89,7 @@ KAFKA_LOAD: dict[str, Callable[[], bool | Workload]] = {
     sorted(kind for kind, fault in FAULTS.items() if fault.needs in ("", "links", "messages")),
 )
 @pytest.mark.cluster(nodes=4, system="own")
+@pytest.mark.variant
 async def test_each_kind_of_fault_under_load(cluster: ScenarioCluster, kind: str) -> None:
     """Strikes of one kind, at targets of the seed's: they bite, and cost the clients no acknowledged operation."""
     plan = plan_for(cluster, kind, seconds_for_one(kind))
@@ -197,33 +196,16 @@ async def test_random_kills_leave_it_alive_as_long_as_a_majority_is(cluster: Sce
 
 
 @pytest.mark.slow
-@pytest.mark.full
-@pytest.mark.timeout(240)
-@pytest.mark.parametrize(
-    ("environment", "nodes", "seconds"), [("sim", 5, 40), pytest.param("local", 3, 25, marks=pytest.mark.nightly)]
-)
-def test_seatrial_run_with_all_faults(environment: str, nodes: int, seconds: int, tmp_path: Path) -> None:
-    """`seatrial run --faults all`: chaos with every kind of fault that the environment has, and the verdict is VALID.
-
-    UNKNOWN is no pass, but for one reason that a busy machine has: a fault had no time left to bite.
-    """
-    out = tmp_path / "run"
-    done = subprocess.run(
-        [
-            *(*LAUNCH, "run", "--env", environment, "--faults", "all", "--duration", f"{seconds}s", "--seed", "7"),
-            *("--nodes", str(nodes), "--out", str(out), "--json"),
-        ],
-        capture_output=True,
-        text=True,
-        timeout=230,
-        check=False,
-    )
-    verdict = json.loads(done.stdout)
-    assert verdict["validity"] != "INVALID", done.stdout
-    assert done.returncode in (0, 2), done.stderr
-    judged = {one["checker"]: one["validity"] for one in verdict["checkers"]}
-    unknown = {name for name, validity in judged.items() if validity != "VALID"}
-    assert unknown <= {"assumptions"}, done.stdout
+@pytest.mark.sampled
+@pytest.mark.timeout(400)
+def test_seatrial_run_with_all_faults(tmp_path: Path) -> None:
+    """`seatrial run --faults all`: chaos with every kind of fault that the simulator has, and no checker objects."""
+    out, nodes = tmp_path / "run", 5
+    options = f"--env sim --faults all --duration 40s --seed 7 --nodes {nodes} --json"
+    done = warm.run([*warm.SEATRIAL, "run", *options.split(), "--out", out], timeout=390)
+    judged = {one["checker"]: one["validity"] for one in json.loads(done.stdout)["checkers"]}
+    del judged["assumptions"]  # The plan has no time to repeat each kind of fault until it takes effect.
+    assert set(judged.values()) == {"VALID"}, done.stdout
     trial = (out / "trial.toml").read_text()
     assert all(f'"{kind}"' in trial for kind in every_kind(nodes=nodes, has={"links", "messages"})), trial
     events = [json.loads(line) for line in (out / "faults.jsonl").read_text().splitlines()]

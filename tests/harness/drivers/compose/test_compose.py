@@ -1,10 +1,9 @@
 """A Compose project runs with its replicas as nodes, and its test template as the workload."""
 
 import json
-import subprocess
-import sys
 
 import pytest
+from tests import warm
 
 from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.harness.drivers.compose import project
@@ -75,8 +74,8 @@ def seatrial(build, tmp_path):
 
     def run(*arguments, bug="none"):
         (tmp_path / ".env").write_text(f"BUG={bug}")
-        command = [sys.executable, "-m", "seatrial", *arguments]
-        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=280)
+        command = [*warm.SEATRIAL, *arguments]
+        return warm.run(command, cwd=tmp_path, timeout=280)
 
     return run
 

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import NoAnswer
@@ -198,9 +199,9 @@ def test_an_application_on_the_host_is_explored_on_the_databases_of_a_project(bu
     system = compose("services: {index: {image: cache.tar, command: redis-server --port 7000 --protected-mode no}}")
     (tmp_path / "ports.yaml").write_text(f"services: {{index: {{ports: ['{port}:7000']}}}}")
     service = shlex.join([sys.executable, str(Path(__file__).parents[3] / "applications/order_service.py"), "indexed"])
-    command = [sys.executable, "-m", "seatrial", "explore", "--system", system, "--system", "postgres"]
+    command = [*warm.SEATRIAL, "explore", "--system", system, "--system", "postgres"]
     command += ["--option", "override=ports.yaml", "--option", "databases=index:redis", "--faults", "drop-response"]
     command += ["--app", f"REDIS_URL=redis://127.0.0.1:{port} {service}", "--request", "http://127.0.0.1:{port}/{n}"]
     command += ["--results", "index: SMEMBERS orders", "--results", "SELECT id FROM orders", "--settle", "0.5s"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=280)
+    done = warm.run(command, cwd=tmp_path, timeout=280)
     assert done.stdout.startswith("VALID  2 faults at 2 commits"), done.stdout + done.stderr

@@ -1,10 +1,10 @@
 """Maelstrom node programs: for each workload a correct node is VALID, and one with a planted bug is INVALID."""
 
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial import scenario
 from seatrial.checkers.base import Evidence, Validity
@@ -86,7 +86,7 @@ def test_ids_from_the_timestamp_oracle_are_unique():
 def test_a_run_reports_its_messages_per_operation(tmp_path):
     system = f"maelstrom:{sys.executable} -IS {NODE} unique-ids lin-tso"
     options = ["--system", system, "--workload", "unique-ids", "--nodes", "1", "--duration", "1s", "--out", tmp_path]
-    done = subprocess.run([sys.executable, "-m", "seatrial", "run", *options], capture_output=True, text=True)
+    done = warm.run([*warm.SEATRIAL, "run", *options])
     assert "2 messages per operation" in done.stdout, done.stdout + done.stderr
 
 

@@ -17,7 +17,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.full]
 PROGRAMS = Path(__file__).with_name("programs")
 PYTHON = [sys.executable, "-I", "-S"]
 TOPICS = ["tcp", "udp", "unix", "binding", "connecting", "files", "polling", "timers", "signals"]
-LINUX_ATTEMPTS = 3
 # The result of each case, and the virtual seconds that it takes.
 CUT_CONNECTIONS = {
     "user_timeout": "ETIMEDOUT 1.4",
@@ -43,7 +42,8 @@ def under_engine(engine, *arguments, shared=(), seed=1, **settings):
 
 def on_linux(directory, *arguments):
     directory.mkdir()
-    command = ["unshare", "--user", "--map-root-user", "--net", *PYTHON, *map(str, arguments)]
+    one_cpu = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]  # See `settle` in generated_calls.py.
+    command = [*one_cpu, "unshare", "--user", "--map-root-user", "--net", *PYTHON, *map(str, arguments)]
     return subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, text=True, timeout=600, check=True).stdout
 
 
@@ -52,15 +52,11 @@ def on_linux(directory, *arguments):
 @pytest.mark.parametrize("count", [15, pytest.param(1000, marks=[pytest.mark.nightly, pytest.mark.timeout(900)])])
 @pytest.mark.parametrize("topic", TOPICS)
 def test_generated_calls_have_the_same_results(topic, count, engine, tmp_path):
-    """A busy kernel can defer a packet, so a sequence that differs gets further attempts on Linux."""
     program = [PROGRAMS / "generated_calls.py", topic]
     actual = under_engine(engine, *program, 0, count)[1].strip().split("\n\n")
     expected = on_linux(tmp_path / "all", *program, 0, count).strip().split("\n\n")
     assert len(actual) == len(expected) == count
     for seed in range(count):
-        for attempt in range(1, LINUX_ATTEMPTS):
-            if actual[seed] != expected[seed]:
-                expected[seed] = on_linux(tmp_path / f"{seed}-{attempt}", *program, seed, seed + 1).strip()
         assert actual[seed] == expected[seed]
 
 

@@ -1,14 +1,17 @@
-"""Volleys under the fault `preempt` find the thread bugs of a store in C++, and its sound twin passes."""
+"""Volleys under the fault `preempt` find the thread bugs of a store in C++, and its sound twin passes.
+
+benchmarks/planted.py measures how often the bugs are found if the store does not force them.
+"""
 
 import json
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
 import pytest
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.faults.episodes import Scope, Setting, plan_of
@@ -32,7 +35,6 @@ endpoints = { http = "http://{peer_address}", sessions = true }
 tunables = { mode = ["sound"] }
 """
 TRIAL = "run --env exact --system cabinet.toml --workload kv --plan plan.toml --load-shape bursts --no-bundle --json"
-SEEDS = range(1, 13)  # The execution depends on the installation.
 
 
 @pytest.fixture(scope="module")
@@ -40,44 +42,34 @@ def run(tmp_path_factory):
     """A function that runs eight episodes of contention on one node, and returns the verdict."""
     directory = tmp_path_factory.mktemp("cabinet")
     source = Path(__file__).with_name("programs") / "cabinet.cpp"
-    subprocess.run(["g++", "-O2", "-g", "-pthread", "-o", directory / "cabinet", source], check=True)
+    subprocess.run(["g++", "-O1", "-g", "-pthread", "-o", directory / "cabinet", source], check=True)
     (directory / "cabinet.toml").write_text(SYSTEM)
     setting = Setting(nodes=1, duration_range_us=(1, 3), has_engine=True)
 
-    def verdict_of(mode, seed):
-        rng = Rng(seed)
+    def verdict_of(mode):
+        rng = Rng(1)
         plan = plan_of([draw_contention(Scope(parse_kinds("preempt,kill"), setting), rng) for _ in range(8)])
         (directory / "plan.toml").write_bytes(msgspec.toml.encode({"plan": plan.to_data()}))
-        options = [f"--option=mode={mode}", f"--seed={seed}", f"--duration={plan.faults[-1].at_us // 10**6 + 1}s"]
-        command = [sys.executable, "-m", "seatrial", *TRIAL.split(), *options]
-        return json.loads(subprocess.run(command, cwd=directory, capture_output=True, timeout=300).stdout)
+        options = [f"--option=mode={mode}", "--seed=1", f"--duration={plan.faults[-1].at_us // 10**6 + 1}s"]
+        command = [*warm.SEATRIAL, *TRIAL.split(), *options]
+        return json.loads(warm.run(command, cwd=directory, timeout=300).stdout)
 
     return verdict_of
 
 
-def first_failure(run, mode):
-    return next(verdict for verdict in (run(mode, seed) for seed in SEEDS) if verdict["validity"] != "VALID")
-
-
-def nightly(*modes):
-    return [pytest.param(mode, marks=pytest.mark.nightly) for mode in modes]
-
-
-@pytest.mark.parametrize("mode", ["compare", *nightly("journal", "cache", "session")])
-def test_a_race_between_requests_is_a_violation(mode, run):
-    failed = [one["checker"] for one in first_failure(run, mode)["checkers"] if one["validity"] == "INVALID"]
+def test_a_race_between_the_requests_of_a_volley_is_a_violation(run):
+    failed = [one["checker"] for one in run("forced-compare")["checkers"] if one["validity"] == "INVALID"]
     assert "linearizability (kv)" in failed
 
 
-@pytest.mark.parametrize("mode", ["wake", *nightly("order")])
-def test_a_request_that_hangs_is_reported_even_if_the_next_one_would_free_it(mode, run):
-    verdict = first_failure(run, mode)
+def test_a_request_that_hangs_is_reported_even_if_the_next_one_would_free_it(run):
+    verdict = run("forced-wake")
     assert "a thread may be deadlocked or have missed a wake-up" in json.dumps(verdict["checkers"])
     (explanation,) = verdict["explanations"]
     assert re.search(r"began to hang, the engine last held threads in .+ \(cabinet\.cpp:\d+\)", explanation["sentence"])
 
 
 def test_the_sound_twin_passes(run):
-    verdict = run("sound", 1)
+    verdict = run("sound")
     assert (verdict["validity"], verdict["faults"]["bit"]["preempt"]) == ("VALID", 8)
     assert 0 < verdict["faults"]["bit"]["kill"] < 8

@@ -4,10 +4,10 @@ import json
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.environments.exact.blocks.symbols import add_go_symbols
 from seatrial.harness.trial.runners.coverage_command import coverage_command, coverage_field
@@ -119,7 +119,7 @@ def test_the_page_lists_the_functions_that_never_ran(command, tmp_path):
         endpoints = { http = "http://{peer_address}" }
     """)
     options = "--system shelf.toml --env exact --workload set --seed 1 --out out"
-    subprocess.run([sys.executable, "-m", "seatrial", *command.split(), *options.split()], cwd=tmp_path, timeout=300)
+    warm.run([*warm.SEATRIAL, *command.split(), *options.split()], cwd=tmp_path, timeout=300)
     assert "<li><code>refuse_to_start (shelf.c:" in (tmp_path / "out" / "report.html").read_text()
 
 

@@ -3,11 +3,11 @@
 import json
 import re
 import string
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.environments.exact import control
 from seatrial.harness.environments.exact.execution import Settings, execute
@@ -63,8 +63,8 @@ def test_the_engine_holds_and_fails_the_same_calls_as_the_supervisor(tmp_path):
     (tmp_path / "test_rules.py").write_text(RULES.format(system=tmp_path / "system.toml", cases=CASES))
 
     def results(environment):
-        arguments = [sys.executable, "-m", "pytest", f"--cluster-env={environment}"]
-        output = subprocess.run(arguments, cwd=tmp_path, capture_output=True, text=True, timeout=280).stdout
+        arguments = [*warm.PYTEST, f"--cluster-env={environment}"]
+        output = warm.run(arguments, cwd=tmp_path, timeout=280).stdout
         found = re.search(r"RESULTS (\[.*\])", output)
         assert found, output
         return json.loads(found[1])

@@ -5,17 +5,16 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 from pathlib import Path
 
 import psutil
 import pytest
+from tests import warm
 
 from seatrial.harness.environments.exact.coverage import Coverage
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("engine")]
 
-SEATRIAL = [sys.executable, "-m", "seatrial"]
 SYSTEM = """
 name = "shelf"
 command = ["{here}/shelf", "{peer_host}", "{peer_port}", "{data_dir}", "{mode}"]
@@ -25,13 +24,14 @@ endpoints = { http = "http://{peer_address}" }
 tunables = { mode = ["sound"] }
 """
 PLAN = 'plan = [{ kind = "kill", target = [1], at_us = 2_000_000, duration_us = 100_000, when = { site = "code" } }]'
-TRIAL = "run --env exact --system shelf.toml --workload set --plan plan.toml --duration 4s --rate 100"
+PREEMPT = 'plan = [{ kind = "preempt", target = [1], at_us = 0, duration_us = 4_000_000, settings = { rarity = 2 } }]'
+TRIAL = "run --env exact --system shelf.toml --workload set --plan plan.toml --duration 4s --rate 50"
 needs_gdb = pytest.mark.skipif(not shutil.which("gdb"), reason="gdb is not installed")
 
 
 def seatrial(directory, command, *more):
-    arguments = [*SEATRIAL, *command.split(), *more]
-    return subprocess.run(arguments, cwd=directory, capture_output=True, text=True, timeout=580)
+    arguments = [*warm.SEATRIAL, *command.split(), *more]
+    return warm.run(arguments, cwd=directory, timeout=580)
 
 
 @pytest.fixture(scope="module")
@@ -52,10 +52,9 @@ def aborted(checkout):
 
 
 def test_a_gap_between_two_critical_sections_is_found_and_named(checkout):
-    for seed in range(1, 9):  # The execution depends on the installation.
-        verdict = json.loads(seatrial(checkout, f"{TRIAL} --option mode=gap --seed {seed} --json --no-bundle").stdout)
-        if "store (shelf.c" in json.dumps(verdict["explanations"]):
-            break
+    (checkout / "preempt.toml").write_text(PREEMPT)
+    trial = TRIAL.replace("plan.toml", "preempt.toml")
+    verdict = json.loads(seatrial(checkout, f"{trial} --option mode=gap --seed 1 --json --no-bundle").stdout)
     assert verdict["validity"] == "INVALID"
     assert re.search(r"held a thread in [^;]*store \(shelf\.c:\d+\)", json.dumps(verdict["explanations"]))
 
@@ -99,7 +98,7 @@ def test_gdb_stops_at_the_abort_that_ended_a_run_early(aborted):
 @pytest.mark.external
 @needs_gdb
 def test_sigterm_at_gdbs_prompt_ends_both(aborted):
-    command = [*SEATRIAL, "debug", str(aborted), "--", "-nx", "-ex=echo attached\\n"]
+    command = [*warm.SEATRIAL, "debug", str(aborted), "--", "-nx", "-ex=echo attached\\n"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert b"attached\n" in process.stdout
         children = psutil.Process(process.pid).children(recursive=True)

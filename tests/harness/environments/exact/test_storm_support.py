@@ -1,11 +1,11 @@
 """The engine reports cues, and lets messages overtake each other only as TCP and UDP can."""
 
 import json
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 NODE = Path(__file__).with_name("programs") / "numbered_messages.py"
 TEST = """
@@ -67,6 +67,6 @@ def test_cues_and_reordering(tmp_path):
     command = [sys.executable, "-IS", str(NODE), "{peer_host}", "{peer_port}"]
     (tmp_path / "system.toml").write_text(f'name = "numbers"\ncommand = {json.dumps(command)}\n[ports]\npeer = 7000\n')
     (tmp_path / "test_messages.py").write_text(TEST.format(system=tmp_path / "system.toml"))
-    arguments = [sys.executable, "-m", "pytest", "--cluster-env=exact", "--cluster-seed=1"]
-    done = subprocess.run(arguments, cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    arguments = [*warm.PYTEST, "--cluster-env=exact", "--cluster-seed=1"]
+    done = warm.run(arguments, cwd=tmp_path, timeout=110)
     assert done.returncode == 0, done.stdout

@@ -6,10 +6,10 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.environments.exact.bundle import ENGINE, Bundle
 from seatrial.harness.environments.exact.execution import ORDER, PREPARED
@@ -26,17 +26,9 @@ KERNEL = os.environ.get("SEATRIAL_TEST_KERNEL")
 
 
 def seatrial(directory, *arguments, **variables):
-    command = [sys.executable, "-m", "seatrial", *arguments]
+    command = [*warm.SEATRIAL, *arguments]
     environment = os.environ | variables
-    done = subprocess.run(
-        command,
-        cwd=directory,
-        env=environment,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=880,
-    )
+    done = warm.run(command, cwd=directory, env=environment, merged=True, timeout=880)
     assert "\nTraceback" not in done.stdout, done.stdout
     return done
 
@@ -117,12 +109,12 @@ def test_gdb_finds_the_lost_write_with_the_libraries_of_the_bundle(laptop):
 @pytest.mark.skipif(not (shutil.which("gdb") and shutil.which("go")), reason="gdb or go is not installed")
 def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
     guide = (Path(__file__).parents[4] / "docs/guides/exact-replay.md").read_text()
-    (tmp_path / "crash.toml").write_text(re.search(r"# file: crash.toml\n(.*?)```", guide, re.DOTALL)[1])
+    plan = re.search(r"# file: crash.toml\n(.*?)```", guide, re.DOTALL)[1]
+    # A sync that outlasts the power failure keeps the bug's window open.
+    plan = plan.replace("duration_us = 600_000", "duration_us = 600_000, settings = { delay_ms = 600 }")
+    (tmp_path / "crash.toml").write_text(plan)
     command = re.search(r"^\$ seatrial (run .*)", guide, re.MULTILINE)[1]
-    for seed in range(1, 9):  # The execution depends on the installation, and the crash can miss the window.
-        if "lost-write" in seatrial(tmp_path, *command.split(), f"--seed={seed}").stdout:
-            break
-        shutil.rmtree(tmp_path / "found")
+    assert "lost-write" in seatrial(tmp_path, *command.split()).stdout
     steps = [f"-ex={step}" for step in re.findall(r"^\(gdb\) (.*)", guide, re.MULTILINE)]
     printed = seatrial(tmp_path, "debug", "found", "--", "-nx", "-batch", *steps).stdout
     expected = r"\$1 = (\d+)\n\$2 = \1\n.*r\.applyc <- ap.*s\.w\.Trigger.*ended by signal 9.*replayed exactly"

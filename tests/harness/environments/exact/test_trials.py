@@ -3,11 +3,11 @@
 import json
 import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial.run import identity_of
@@ -22,8 +22,8 @@ JOURNAL = Path(__file__).with_name("programs") / "journal.py"
 
 
 def seatrial(directory, *arguments, **environment):
-    command = [sys.executable, "-m", "seatrial", "run", *map(str, arguments)]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=580, env=environment or None)
+    command = [*warm.SEATRIAL, "run", *map(str, arguments)]
+    done = warm.run(command, cwd=directory, timeout=580, env=environment or None)
     assert "Traceback" not in done.stderr, done.stderr
     return done
 
@@ -217,8 +217,8 @@ def test_a_failed_test_replays_in_pytest(tmp_path):
     shutil.copy(JOURNAL, tmp_path)
     (tmp_path / "test_it.py").write_text(FAILING_TEST)
     (tmp_path / "pytest.ini").touch()
-    command = [sys.executable, "-m", "pytest", "--cluster-env=exact", "--cluster-seed=3"]
-    first, again = (subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout for _ in range(2))
+    command = [*warm.PYTEST, "--cluster-env=exact", "--cluster-seed=3"]
+    first, again = (warm.run(command, cwd=tmp_path).stdout for _ in range(2))
     assert "1 failed" in first, first
     assert "replayed exactly" not in first
     assert "replayed exactly" in again, again

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import subprocess
-import sys
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -13,18 +12,18 @@ from pathlib import Path
 import httpx
 import psutil
 import pytest
+from tests import warm
 from tests.harness.output.view.conftest import open_page
 
 pytestmark = pytest.mark.slow
 
-LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 RELEASED = Path(__file__).parents[3] / "released/2e84b85.zip"
 
 
 @contextmanager
 def viewed(*words: str, cwd: Path) -> Iterator[str]:
     """The page's address; it is ended politely."""
-    process = subprocess.Popen([*LAUNCH, "view", *words], cwd=cwd, stdout=subprocess.PIPE, text=True)
+    process = subprocess.Popen([*warm.SEATRIAL, "view", *words], cwd=cwd, stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None
         yield process.stdout.readline().split()[0]
@@ -72,7 +71,7 @@ def test_the_chart_follows_a_run_in_which_no_operation_has_ended(tmp_path: Path)
 @pytest.mark.full
 def test_other_machines_need_a_token_and_what_is_no_run_is_refused(old_run: Path) -> None:
     for words, says in ((["run", "--listen", "0.0.0.0:0"], "--listen-token"), (["."], "not a run directory")):
-        done = subprocess.run([*LAUNCH, "view", *words], cwd=old_run.parent, capture_output=True, text=True, timeout=60)
+        done = warm.run([*warm.SEATRIAL, "view", *words], cwd=old_run.parent, timeout=60)
         assert done.returncode == 64 and says in done.stderr
     with viewed("run", "--listen-token", "secret", cwd=old_run.parent) as url:
         assert httpx.get(f"{url}/state").status_code == 401
@@ -97,8 +96,9 @@ def test_the_slider_replays_a_run(old_run: Path) -> None:
 @pytest.mark.external
 def test_a_run_is_shown_while_it_goes_on_and_then_how_it_ended(tmp_path: Path) -> None:
     words = ["run", "--view", "--workload", "kv", "--faults", "kill", "--duration", "15s", "--out", "shown"]
+    words += ["--rate", "40"]
     with open_page("about:blank") as page:
-        process = subprocess.Popen([*LAUNCH, *words], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
+        process = subprocess.Popen([*warm.SEATRIAL, *words], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
         try:
             assert process.stderr is not None
             url = next(found[1] for line in process.stderr if (found := re.match(r"view +(\S+)", line)))

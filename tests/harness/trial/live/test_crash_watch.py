@@ -6,11 +6,10 @@ import asyncio
 import json
 import os
 import signal
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import NodeExited
@@ -82,10 +81,10 @@ def test_a_node_that_does_not_come_back_ends_the_run(tmp_path):
     (tmp_path / "plan.toml").write_text(
         '[[plan]]\nkind = "kill"\ntarget = [1]\nat_us = 300_000\nduration_us = 100_000\n'
     )
-    words = [sys.executable, "-m", "seatrial", "run", "--nodes", "1", "--duration", "900s", "--seed", "1"]
+    words = [*warm.SEATRIAL, "run", "--nodes", "1", "--duration", "900s", "--seed", "1"]
     words += ["--system", "once.py:Once", "--workload", "kv", "--client", f"{NOTEBOOK}:Notes"]
     words += ["--plan", "plan.toml", "--out", "run"]
-    done = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=120)
+    done = warm.run(words, cwd=tmp_path, timeout=120)
     assert "node 1 exited with status 7; the end of its log:" in done.stdout + done.stderr
     run = RunDirectory(tmp_path / "run")
     finished = json.loads(run.verdict.read_text())

@@ -1,10 +1,9 @@
 """The quiet check finds a key that stays locked after one episode, although a later one would free it."""
 
 import json
-import subprocess
-import sys
 
 import pytest
+from tests import warm
 
 STORE = """
 from seatrial.api import Client, Effect, Failed, Fault
@@ -50,7 +49,7 @@ def test_the_keys_in_use_accept_writes_after_each_episode(stay, validity, tmp_pa
     (tmp_path / "plan.toml").write_text(EPISODE.format(number=1, stay=stay) + EPISODE.format(number=2, stay="false"))
     options = "--env sim --nodes 1 --workload set --client store.py:Registers --plan plan.toml --load-shape varied"
     limits = "--rate 20 --duration 3s --convergence-timeout 2s --seed 1 --json"
-    command = [sys.executable, "-m", "seatrial", "run", *options.split(), *limits.split()]
-    verdict = json.loads(subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=100).stdout)
+    command = [*warm.SEATRIAL, "run", *options.split(), *limits.split()]
+    verdict = json.loads(warm.run(command, cwd=tmp_path, timeout=100).stdout)
     assert verdict["validity"] == validity, verdict
     assert ("no node accepted a write of set." in str(verdict["assumptions"])) == (stay == "true")

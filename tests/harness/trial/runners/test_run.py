@@ -7,25 +7,24 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import Any
 
 import psutil
 import pytest
+from tests import warm
 
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.output.rundir import RunDirectory
 
-LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 
 
 def run(directory: Path, *options: str, timeout: float = 200) -> tuple[int, dict[str, Any]]:
     """Exit status, and the object that --json printed."""
-    command = [*LAUNCH, "run", "--out", str(directory), "--json", *options]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
+    command = [*warm.SEATRIAL, "run", "--out", str(directory), "--json", *options]
+    done = warm.run(command, timeout=timeout)
     assert done.stdout.count("\n") == 1, f"{done.stdout}\n{done.stderr}"
     return done.returncode, json.loads(done.stdout)
 
@@ -35,17 +34,8 @@ def why(verdict: dict[str, Any]) -> str:
 
 
 def test_our_own_cluster_keeps_its_promises_under_faults(tmp_path: Path) -> None:
-    status, verdict = run(
-        tmp_path / "run",
-        "--workload",
-        "log,kv",
-        "--faults",
-        "partition,kill,pause",
-        "--duration",
-        "10s",
-        "--seed",
-        "11",
-    )
+    options = "--workload log,kv --faults partition,kill,pause --duration 10s --rate 60 --seed 11"
+    status, verdict = run(tmp_path / "run", *options.split())
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
     assert all(verdict["faults"]["bit"][kind] >= 1 for kind in ("partition", "kill", "pause"))
     stored = RunDirectory(tmp_path / "run")
@@ -62,7 +52,7 @@ def test_a_trial_in_network_namespaces_breaks_packets(tmp_path: Path) -> None:
     kinds = ("cut", "packet-loss", "packet-duplication")
     trial = tmp_path / "trial.toml"
     trial.write_text(f'environment = "netns"\nfaults = "{",".join(kinds)}"\nduration_s = "10s"\nseed = 11\n')
-    status, verdict = run(tmp_path / "run", str(trial))
+    status, verdict = run(tmp_path / "run", str(trial), "--rate", "40")
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
     assert all(verdict["faults"]["bit"][kind] >= 1 for kind in kinds)
 
@@ -70,21 +60,12 @@ def test_a_trial_in_network_namespaces_breaks_packets(tmp_path: Path) -> None:
 @pytest.mark.full
 def test_our_own_cluster_keeps_what_only_its_leader_acknowledged(tmp_path: Path) -> None:
     """It waits for the commit with acks=1 too."""
-    words = (
-        "--workload",
-        "log-leader-acks,set",
-        "--faults",
-        "kill:leader,delay-call",
-        "--duration",
-        "10s",
-        "--seed",
-        "3",
-    )
-    status, verdict = run(tmp_path / "run", *words)
+    options = "--workload log-leader-acks,set --faults kill:leader,delay-call --duration 7s --rate 100 --seed 3"
+    status, verdict = run(tmp_path / "run", *options.split())
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
 
 
-ISOLATED_LEADER = ("--faults", "isolate:leader", "--fault-duration", "4s", "--duration", "60s")
+ISOLATED_LEADER = ("--faults", "isolate:leader", "--fault-duration", "4s", "--duration", "60s", "--rate", "100")
 
 
 @pytest.mark.full
@@ -119,7 +100,7 @@ class Registers(Client):
     async def write(self, key, value):
         pass
 """)
-    words = ["--workload", "kv", "--client", f"{tmp_path}/lying.py:Registers", "--duration", duration]
+    words = ["--workload", "kv", "--client", f"{tmp_path}/lying.py:Registers", "--duration", duration, "--rate", "30"]
     status, verdict = run(tmp_path / "run", *words, *(["--keep-going"] if goes_on else []), timeout=120)
     assert (status, verdict["validity"]) == (1, "INVALID")
     (assumptions,) = [checker for checker in verdict["checkers"] if checker["checker"] == "assumptions"]
@@ -169,11 +150,8 @@ class Registers(Client):
     async def write(self, key, value):
         raise OSError
 """)
-    command = [*LAUNCH, "run", "--env", environment, "--workload", "kv", "--client", "mine.py:Registers"]
-    done = subprocess.run(
-        [*command, "--duration", "1s", "--seed", "1", "--out", "run"],
-        cwd=tmp_path, capture_output=True, text=True, timeout=100, check=False,
-    )  # fmt: skip
+    command = [*warm.SEATRIAL, "run", "--env", environment, "--workload", "kv", "--client", "mine.py:Registers"]
+    done = warm.run([*command, "--duration", "1s", "--seed", "1", "--out", "run"], cwd=tmp_path, timeout=100)
     assert "reconnecting" not in done.stdout + done.stderr
     logged = (tmp_path / "run" / "log.txt").read_text()
     assert "ERROR library: reconnecting\nTraceback" in logged and "OSError: connection lost" in logged
@@ -209,7 +187,7 @@ def test_an_etcd_without_the_bug_is_valid(tmp_path: Path) -> None:
         pytest.skip(f"the etcd on PATH is {version}, which has the bug")
     status, verdict = run(
         tmp_path / "run", "--system", "etcd", "--etcd-version", version, "--workload", "kv-txn", "--faults", "kill",
-        "--duration", "6s", "--seed", "5", "--clients", "6",
+        "--duration", "6s", "--seed", "5", "--clients", "6", "--rate", "50",
     )  # fmt: skip
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
 
@@ -218,24 +196,29 @@ def test_an_etcd_without_the_bug_is_valid(tmp_path: Path) -> None:
 def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path: Path) -> None:
     status, first = run(tmp_path / "first", "--workload", "kv", "--duration", "1s", "--seed", "3")
     assert status == 0, why(first)
-    command = [*LAUNCH, "run", str(tmp_path / "first" / "trial.toml"), "--out", str(tmp_path / "second"), "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    command = [
+        *warm.SEATRIAL,
+        "run",
+        str(tmp_path / "first" / "trial.toml"),
+        "--out",
+        str(tmp_path / "second"),
+        "--json",
+    ]
+    done = warm.run(command, timeout=100)
     assert done.returncode == 0
     assert json.loads(done.stdout)["replay"] == first["replay"]
-    checked = subprocess.run(
-        [*LAUNCH, "check", str(tmp_path / "second" / "history.jsonl"), "--model", "kv", "--json"],
-        capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+    checked = warm.run(
+        [*warm.SEATRIAL, "check", str(tmp_path / "second" / "history.jsonl"), "--model", "kv", "--json"], timeout=60
+    )
     assert (checked.returncode, json.loads(checked.stdout)["validity"]) == (0, "VALID")
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.variant
 def test_nothing_is_left_when_the_run_is_ended(number: signal.Signals, tmp_path: Path) -> None:
-    process = subprocess.Popen(
-        [*LAUNCH, "run", "--workload", "kv", "--faults", "pause", "--duration", "60s", "--out", str(tmp_path / "run")],
-        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-    )  # fmt: skip
+    options = ["--workload", "kv", "--faults", "pause", "--duration", "60s", "--out", str(tmp_path / "run")]
+    process = subprocess.Popen([*warm.SEATRIAL, "run", *options], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     history = RunDirectory(tmp_path / "run").history
     deadline = time.monotonic() + 120
     while not (history.exists() and history.stat().st_size) and time.monotonic() < deadline:
@@ -252,8 +235,18 @@ def test_nothing_is_left_when_the_run_is_ended(number: signal.Signals, tmp_path:
 
 @pytest.mark.full
 def test_what_cannot_run_is_unknown_with_its_reason(tmp_path: Path) -> None:
-    command = [*LAUNCH, "run", "--system", "etcd", "--etcd-version", "0.0.1", "--out", str(tmp_path / "run"), "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    command = [
+        *warm.SEATRIAL,
+        "run",
+        "--system",
+        "etcd",
+        "--etcd-version",
+        "0.0.1",
+        "--out",
+        str(tmp_path / "run"),
+        "--json",
+    ]
+    done = warm.run(command, timeout=60)
     assert done.returncode == 2
     assert json.loads(done.stdout)["validity"] == "UNKNOWN"
     assert "0.0.1" in done.stderr

@@ -1,4 +1,5 @@
 // A store with a group commit and a cache: cabinet HOST PORT DIRECTORY MODE. Each mode but "sound" is a thread bug.
+// A bug needs a thread to stop between two adjacent calls. After "forced-", the thread always does, and for long.
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -25,6 +26,13 @@ static map<string, long> sessions;
 static mutex items_lock, cache_lock, journal_lock;
 static condition_variable has_work, is_written;
 static long queued, written;
+static bool is_forced;
+
+static void release_briefly(unique_lock<mutex> &guard) {
+    guard.unlock();
+    if (is_forced && queued > 40) usleep(300000);  // The earlier writes precede the first fault.
+    guard.lock();
+}
 
 static void enqueue(const string &record) {
     lock_guard<mutex> guard(journal_lock);
@@ -36,7 +44,7 @@ static void enqueue(const string &record) {
 static void write_journal(int file) {
     for (unique_lock<mutex> guard(journal_lock);;) {
         while (unwritten.empty()) {
-            if (mode == "wake") guard.unlock(), guard.lock();
+            if (mode == "wake") release_briefly(guard);
             has_work.wait(guard);
         }
         string batch = move(unwritten);
@@ -60,9 +68,9 @@ static void put(const string &key, const string &value, Headers &headers) {
     string session = headers["seatrial-client-id"], expected = headers["if-match"];
     long sequence = atol(headers["seatrial-sequence"].c_str());
     if (!session.empty() && sessions[session] >= sequence) return;
-    if (mode == "session" && expected.empty()) guard.unlock(), guard.lock();
+    if (mode == "session" && expected.empty()) release_briefly(guard);
     if (!expected.empty() && expected != '"' + items[key] + '"') throw Refusal{412};
-    if (mode == "compare" && !expected.empty()) guard.unlock(), guard.lock();
+    if (mode == "compare" && !expected.empty()) release_briefly(guard);
     sessions[session] = sequence;
     items[key] = value;
     cache_lock.lock();
@@ -106,7 +114,8 @@ static bool serve(FILE *in) {
 }
 
 int main(int, char **argv) {
-    mode = argv[4];
+    is_forced = !strncmp(argv[4], "forced-", 7);
+    mode = argv[4] + (is_forced ? 7 : 0);
     if (chdir(argv[3])) return 1;
     signal(SIGPIPE, SIG_IGN);
     ifstream journal("journal");

@@ -22,7 +22,8 @@ from collections import Counter
 from pathlib import Path
 
 STEPS = 20
-SETTLE_S = 0.002  # Longer than a round trip under the engine. Linux delivers on loopback before the call returns.
+SETTLE_S = 0.002  # Longer than a round trip under the engine.
+ROUND_TRIPS = 4  # More than the packets in the longest exchange that one call starts.
 libc = ctypes.CDLL(None, use_errno=True)
 handled = Counter()
 
@@ -263,6 +264,19 @@ def outcome(step, names):
     return result if len(result) < 80 else f"{result[:40]}...{result[-20:]} ({len(result)})"
 
 
+def settle():
+    """Wait until the packets of the last call, and the answers to them, have arrived.
+
+    A busy kernel can defer packets. Those of one CPU keep their order, so they arrive before a later datagram does.
+    """
+    time.sleep(SETTLE_S)
+    with socket.socket(type=socket.SOCK_DGRAM) as echo:
+        echo.bind(("127.0.0.9", 1999))
+        for _ in range(ROUND_TRIPS):
+            echo.sendto(b"x", echo.getsockname())
+            echo.recv(1)
+
+
 def run(topic, seed):
     rng = random.Random(seed)
 
@@ -279,7 +293,7 @@ def run(topic, seed):
         step = expand(rng.choice(steps))
         lines.append(f"{step} -> {outcome(step, names)}")
         if topic in ("tcp", "udp", "connecting"):
-            time.sleep(SETTLE_S)
+            settle()
     print(*lines, sep="\n", end="\n\n", flush=True)
 
 

@@ -21,6 +21,7 @@ static void store(const char *key, const char *value) {
     int place = count;
     if (!strcmp(mode, "gap")) {
         pthread_mutex_unlock(&lock);
+        for (int call = 0; call < 30; call++) getppid(); /* `preempt` holds a thread at about every other call. */
         pthread_mutex_lock(&lock);
     }
     strcpy(items[place].key, key);

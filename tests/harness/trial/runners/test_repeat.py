@@ -3,13 +3,13 @@
 import json
 import signal
 import subprocess
-import sys
 import time
 from pathlib import Path
 from xml.etree import ElementTree
 
 import psutil
 import pytest
+from tests import warm
 
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.faults.plan import FaultPlan
@@ -21,7 +21,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
 ROOT = Path(__file__).parents[4]
-RUN = [sys.executable, "-m", "seatrial", "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
+RUN = [*warm.SEATRIAL, "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
 BY_SEED = """
 import os
 from seatrial.api import Anomaly
@@ -40,7 +40,7 @@ def judge(run):
 def test_the_worst_verdict_counts_and_only_what_is_not_valid_is_kept(tmp_path):
     (tmp_path / "mine.py").write_text(BY_SEED)
     words = ["--checker", "mine.py:judge", "--duration", "1s", "--repeat", "3", "--jobs", "2", "--junit", "j.xml"]
-    done = subprocess.run([*RUN, *words, "--json"], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    done = warm.run([*RUN, *words, "--json"], cwd=tmp_path, timeout=110)
     assert done.returncode == 1, done.stderr
     runs = json.loads(done.stdout)["runs"]
     assert [(run["seed"], run["validity"]) for run in runs] == [(4, "VALID"), (5, "INVALID"), (6, "UNKNOWN")]
@@ -57,9 +57,9 @@ def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "mine.py").write_text(BY_SEED)
     words = ["--checker", "mine.py:judge", "--faults", "kill", "--duration", "3s", "--seed=5"]
-    subprocess.run([*RUN, *words], timeout=55)
+    warm.run([*RUN, *words], timeout=55)
     (tmp_path / "runs").rename(tmp_path / "single")
-    subprocess.run([*RUN, *words, "--repeat", "1"], timeout=55)
+    warm.run([*RUN, *words, "--repeat", "1"], timeout=55)
     plan = Trial.load(tmp_path / "single/trial.toml").stored_plan
     assert any(fault.get("episode_name") for fault in plan)
     for path in ("runs/seed-5/trial.toml", "runs/trial.toml"):
@@ -71,7 +71,7 @@ def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch)
 @pytest.mark.sampled
 def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
     words = ["--option", "users_file=missing.toml", "--repeat", "500", "--json"]
-    done = subprocess.run([*RUN, *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    done = warm.run([*RUN, *words], cwd=tmp_path, timeout=110)
     told = json.loads(done.stdout)
     assert (done.returncode, len(told["runs"])) == (2, 3)
     assert "no more are started" in told["reason"] and "missing.toml" in told["runs"][0]["reason"]
