@@ -22,6 +22,7 @@ FAILOVERS = RESTARTS | ISOLATIONS | {"transfer-leadership", "latency", "bandwidt
 
 def lost_in(causes: Collection[str], anomaly: str, faults: Collection[str]) -> bool:
     """Return whether the anomaly shows a lost write, and one of the injected faults is among the `causes`."""
-    if anomaly == "nonlinearizable" and any(fault in ISOLATIONS and fault not in causes for fault in faults):
+    other_isolations = set(faults).intersection(ISOLATIONS).difference(causes)
+    if anomaly == "nonlinearizable" and other_isolations:
         return False  # A former leader can serve a stale read although no write was lost.
     return anomaly in LOSSES and any(fault in causes for fault in faults)

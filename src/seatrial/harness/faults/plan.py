@@ -68,7 +68,7 @@ class PlannedFault:
         episode_name: The name of that episode in the catalogue, such as "kill of all nodes".
         purpose: The kind of that episode, such as "storm", "chain" or "upgrade".
         load: What the clients do in that episode.
-        flood: The number of further writes that spare clients send to the fault's first target when the fault begins.
+        flood: The number of further writes that spare clients send to the first target, or a storm's leader, at once.
         required: Whether a run that is late is extended for that episode.
         assumes_survival: Whether the fault is skipped if it would leave no majority, and the system or a checker may
             need one. The planner sets this where it exceeds the budget without having been asked to.

@@ -95,7 +95,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise ValueError("the key 'on' requires a list of nodes, or a target such as leader, followers or all")
         if self.files.startswith("/") or ".." in self.files.split("/"):
             raise ValueError(f"files must be relative to the node's data directory, not {self.files!r}")
-        if self.log and any("**" in part and part != "**" for part in self.files.split("/")):
+        components = set(self.files.split("/")) - {"**"}
+        if self.log and any("**" in component for component in components):
             raise ValueError(f"files = {self.files!r}: ** must be a whole component of the path")
         try:
             re.compile(self.log)

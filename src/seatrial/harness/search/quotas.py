@@ -57,7 +57,9 @@ def _may_fill(name: str, value: object, written: float) -> bool:
     if size is None:
         return False
     number, in_name = int(size[1]), _UNIT_IN_NAME.search(name)
-    unit = size[2] or (in_name and (in_name[1] or in_name[2]))
+    unit = size[2]
+    if not unit and in_name:
+        unit = in_name[1] or in_name[2]
     if not unit and number < BYTES_MIN:
         return False
     return number * (UNITS[unit.lower()] if unit else 1) < HEADROOM * written
