@@ -25,18 +25,13 @@ def case(bug, row):
     return pytest.param(row, id=bug, marks=pytest.mark.cluster(system=system, options=options))
 
 
-def writers(traffic):
-    return {op.node for op in traffic.history if (op.type, op.f) == ("ok", "write")} - {None}
-
-
 @pytest.mark.parametrize("row", [case(bug, row) for bug, row in ROWS.items() if row.in_pytest is not None])
 async def test_row(cluster, row):
     kind, target, seconds, load = row.fault
     async with cluster.traffic(kv=True, rate=20, consistency=row.consistency) as traffic:
         await traffic.progress(more=15)
-        # A node that has never accepted a write counts as read-only.
-        while 0 < len(writers(traffic)) < len(cluster.nodes):
-            await traffic.progress(more=5)
+        # A node that has never accepted a write counts as read-only. Only an episode tries each node by itself.
+        await traffic._live.quiet.find_writers()
         if load in EPISODES:
             await cluster.episode(EPISODES[load].format(kind), faults=kind)
         else:

@@ -93,7 +93,7 @@ ROWS = {
     "deaf-to-peers-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", "replica-behind", UNREAD),
     "never-catches-up": Row("Store", KILL_FOLLOWER, "UNKNOWN", "replica-behind", "ended with the applied index 0"),
     "stuck-without-status": Row("Store", KILL_FOLLOWER, "UNKNOWN", "does not respond", "did not respond"),
-    "catches-up-only-on-write": Row("Store", QUIET_FOLLOWER, "UNKNOWN", "replica-behind", "last_applied differs"),
+    "catches-up-only-on-write": Row("Store", QUIET_FOLLOWER, "UNKNOWN", "replica-behind", "no consensus of all nodes"),
     "diverges-after-restart": Row("Store", KILL_FOLLOWER, "INVALID", "replica-divergence"),
     "unreplicated-shard": Row("Store", KILL_AT_REST, "INVALID", LOST),
     "forgetful-daemon": Row("Store", KILL_AT_REST, "INVALID", LOST),
