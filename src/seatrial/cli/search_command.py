@@ -172,7 +172,7 @@ class _Search:
         base = self._space.base
         result = self._campaign.to_data(problem)
         result |= {"system": base.system, "environment": base.environment, "seed": base.seed}
-        result |= {"options": dict(base.options)}
+        result |= {"options": dict(base.options), "requested_faults": list(base.faults)}
         result |= {"why_not_exact": self._space.why_not_exact, "report": str(self._root / OVERVIEW)}
         result |= {"varied_trials": 0, "kept_rounds": len(self._memory.rounds)}  # These keys are released.
         return result | {"findings_file": ""}

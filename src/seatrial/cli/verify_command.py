@@ -19,6 +19,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, print_error
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
 from seatrial.harness.output.report.summary import MalformedVerdict, load_summary
 from seatrial.harness.output.rundir import RunDirectory
@@ -70,7 +71,6 @@ def verify_command(
     """Verify each finding in the directory of a search or a run, and return the exit status. Raises BadTrial."""
     subjects = _subjects(directory, anomaly, changes, binary)
     listing = Listing.of(directory) or Listing.around(subjects[0].run) or Listing()
-    accepted = {finding.signature for finding in listing.accepted} - {subject.signature for subject in subjects}
     trial = subjects[0].trial
     repeats = Repeats(budget_s=budget_s, jobs=jobs_for(trial, jobs))
     systems.prepare(Prepared.of(trial, with_workloads=False).driver)
@@ -81,7 +81,7 @@ def verify_command(
         benches = Benches(runner, root)
         try:
             for left, subject in zip(range(len(subjects), 0, -1), subjects, strict=True):
-                verification = _verify(subject, benches, accepted, (end_us - clock.now_us()) / 1e6 / left)
+                verification = _verify(subject, benches, listing, (end_us - clock.now_us()) / 1e6 / left)
                 results.append(_described(subject, verification, root / f"failure-{len(results) + 1}"))
         finally:
             benches.remove_runs()
@@ -148,15 +148,16 @@ def _subject(
     return _Subject(title=title or signatures[0].describe(), signature=signature, run=run, trial=trial, kinds=kinds)
 
 
-def _verify(subject: _Subject, benches: Benches, accepted: Collection[Signature], seconds: float) -> Verification:
+def _verify(subject: _Subject, benches: Benches, listing: Listing, seconds: float) -> Verification:
     print(printable(f"verifying {subject.title}"), file=sys.stderr, flush=True)
     is_in_time = _for_seconds(seconds)
     before = load_reproductions(subject.run).get(subject.signature, Reproduction())
+    known = _known_beside(subject, listing)
     check = partial(
         verify,
         subject.trial,
-        counts=lambda signature: signature not in accepted,
-        draw=similar_trials(subject.trial, subject.kinds),
+        counts=lambda signature: signature not in known,
+        draw=similar_trials(subject.trial, listing.requested_faults or subject.kinds),
     )
     if before.is_too_vague:
         first_run = check(before, benches.bench(Budget(math.inf, runs_max=1)))
@@ -164,6 +165,16 @@ def _verify(subject: _Subject, benches: Benches, accepted: Collection[Signature]
             return first_run
         before = _measure_with_bundle(subject, before, _for_seconds(MEASURING_SHARE * seconds))
     return check(before, benches.bench(Budget(math.inf), is_in_time))
+
+
+def _known_beside(subject: _Subject, listing: Listing) -> set[Signature]:
+    """Return the signatures of the search's accepted problems and of its other findings, which a fix need not end."""
+    known = {finding.signature for finding in listing.accepted}
+    for first in listing.findings:
+        group = {finding.signature for finding in (first, *first.related)}
+        if subject.signature not in group:
+            known |= group - set(_signatures_of(subject.run))
+    return known - {subject.signature}
 
 
 def _for_seconds(seconds: float) -> Callable[[], bool]:
@@ -179,7 +190,8 @@ def _measure_with_bundle(subject: _Subject, so_far: Reproduction, has_time: Call
         return so_far
     print("measuring how often the bundled programs fail", file=sys.stderr, flush=True)
     trial = with_stored_plan(subject.run.trial)
-    before = measure(trial, subject.signature, replace(bench, has_time=has_time), so_far)
+    with templates.kept():
+        before = measure(trial, subject.signature, replace(bench, has_time=has_time), so_far)
     if before.failed:
         try:
             store_reproductions(subject.run, {subject.signature: before})

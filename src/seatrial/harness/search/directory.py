@@ -43,6 +43,7 @@ class Listing(msgspec.Struct, frozen=True):
 
     findings: tuple[ListedFinding, ...] = ()
     accepted: tuple[ListedFinding, ...] = ()
+    requested_faults: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, root: Path) -> Listing | None:

@@ -15,6 +15,7 @@ from seatrial.harness.search.stored_findings import Cover, StoredFinding
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.shrink import FEW_FAULTS
 
 KINDS_IN_TITLE_MAX: Final = 3
 
@@ -145,7 +146,8 @@ class FindingSet:
 
 
 def _worst_first(findings: list[Finding]) -> list[Finding]:
-    return sorted(findings, key=lambda finding: (finding.signature.rank, finding.signature))
+    """Among equally harmful findings, those with a short script come first."""
+    return sorted(findings, key=lambda one: (one.signature.rank, one.example.faults > FEW_FAULTS, one.signature))
 
 
 def _occur_together(first: Finding, second: Finding) -> bool:

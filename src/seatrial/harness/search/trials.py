@@ -289,18 +289,17 @@ def _weights_of(values: Sequence[object]) -> dict[int, float]:
 
 
 def similar_trials(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:
-    """Return a function that draws a search's trial for a seed, with these kinds of fault and a trial's settings."""
+    """Return a function that draws a search's trial by its number, with these faults and a trial's settings."""
     faults = tuple(kind for kind in kinds if kind != UPGRADE.kind)
     if not faults or trial.runs_in.is_simulated:
         return None
     base = replace(trial, faults=faults, plan=())
-    space = Space(
-        base=base, driver=systems.by_name(trial.system, trial.version, trial.options), fixed=Trial.__struct_fields__
-    )
+    driver = systems.by_name(trial.system, trial.version, trial.options)
+    space = Space(base=base, driver=driver, fixed=set(Trial.__struct_fields__) - {"faults"})
     upgrades = [episode for episode in episodes_of(FaultPlan.from_data(trial.plan)) if episode.is_upgrade]
 
-    def draw(seed: int) -> Trial:
-        drawn = space.trial(seed)
+    def draw(number: int) -> Trial:
+        drawn = space.trial(trial.seed + number)
         plan = plan_of([*upgrades, *episodes_of(FaultPlan.from_data(drawn.plan))])
         return with_plan(replace(drawn, tunables=trial.tunables, value_size=trial.value_size), plan)
 

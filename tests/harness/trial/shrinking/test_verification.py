@@ -61,3 +61,9 @@ def test_a_fix_that_changes_the_symptom_still_fails_unless_that_one_is_accepted(
 def test_too_little_evidence_is_no_fix(before, bench, reason):
     verification = verify(SCRIPT, before, bench_of(never, **bench)[0])
     assert verification.answer is Answer.CANNOT_TELL and reason in verification.describe()
+
+
+def test_a_fix_that_only_the_script_does_not_get_past_fails_a_new_trial():
+    bench, _ = bench_of(lambda trial, kinds: [LOST] * ("pause" in kinds))
+    assert verify(SCRIPT, OFTEN, bench).answer is Answer.FIXED
+    assert verify(SCRIPT, OFTEN, bench, draw=lambda number: planned(["pause"])).answer is Answer.STILL_FAILS

@@ -22,9 +22,9 @@ from seatrial.inputs.structs import parse_struct_json
 
 FORMAT: Final = 1
 FAILURES_ENOUGH: Final = 8
-RUNS_IF_ALL_FAIL: Final = 5
+FEW_PASSES: Final = 10  # A further run of the old build would save at most one run of the new one.
 RUNS_MAX: Final = 150
-PASSES_AFFORDABLE: Final = 50
+PASSES_AFFORDABLE: Final = 20
 PASSES_MAX: Final = 1000
 SIGNIFICANCE: Final = 0.001  # the chance at most that an unchanged script passes as often as `passes_needed` says
 REPEATS_MAX: Final = 4  # of a script in one run, whose start and final checks cost more than a short script
@@ -76,7 +76,8 @@ def measure(trial: Trial, signature: Signature, bench: Bench, so_far: Reproducti
     for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds)), start=1):
         failed += signature in attempt.signatures
         runs += attempt.summary.was_checked
-        if failed >= FAILURES_ENOUGH or failed == runs == RUNS_IF_ALL_FAIL or tried >= RUNS_MAX:
+        is_known = (Reproduction(failed, runs).passes_needed or PASSES_MAX) <= FEW_PASSES
+        if is_known or failed >= FAILURES_ENOUGH or tried >= RUNS_MAX:
             break
     return Reproduction(failed, runs)
 

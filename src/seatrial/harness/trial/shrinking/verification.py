@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import structs
 
@@ -25,17 +25,24 @@ from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_r
 from seatrial.harness.trial.shrinking.script import with_steps_changed
 from seatrial.text.wording import plural
 
-# The runs of variations. One with episodes has several of them, so fewer runs are needed.
-VARIATIONS_IN_VIRTUAL_TIME: Final = 40
-VARIATIONS_WITH_EPISODES: Final = 12
-VARIATIONS_IN_REAL_TIME: Final = 8
 INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
-DRAWN_PERIOD: Final = 4  # One in this many variations is a newly drawn trial.
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 TIME_SCALES: Final = (1 / 6, 6.0)
 RATE_SCALE_MAX: Final = 3.0
 DELAYS_MS: Final = (0.5, 200.0)
 SINGLE_NODE_AIMS: Final = (Aim.NODE, Aim.LEADER, Aim.OTHER, Aim.ONE)
+
+
+class Effort(NamedTuple):
+    """The number of runs with variations. One in each `drawn_period` of them is a newly drawn trial."""
+
+    variations: int
+    drawn_period: int
+
+
+IN_REAL_TIME: Final = Effort(variations=8, drawn_period=8)
+FOR_EPISODES: Final = Effort(variations=12, drawn_period=2)  # A run has several variations of an episode.
+FOR_LOOSE_FAULTS: Final = Effort(variations=40, drawn_period=7)
 
 
 class Answer(StrEnum):
@@ -109,9 +116,9 @@ def verify(
 
     Args:
         counts: Returns whether a problem does that. The runs with other problems are inconclusive.
-        draw: Returns a trial that a search would draw for a seed, with the same kinds of fault and settings.
+        draw: Returns the trial of a search with this number and the same settings.
     """
-    evidence = Verification(before=before, variations_needed=_variations_needed(trial))
+    evidence = Verification(before=before, variations_needed=_effort_for(trial).variations)
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
         is_variation = attempt.trial.seed >= trial.seed + VARIED_SEEDS
         if signatures := [signature for signature in attempt.signatures if counts(signature)]:
@@ -131,17 +138,18 @@ def verify(
     return evidence
 
 
-def _variations_needed(trial: Trial) -> int:
+def _effort_for(trial: Trial) -> Effort:
     if not trial.runs_in.is_deterministic:
-        return VARIATIONS_IN_REAL_TIME
+        return IN_REAL_TIME
     has_loose_faults = bool(trial.plan) and not FaultPlan.from_data(trial.plan).episodes()
-    return VARIATIONS_IN_VIRTUAL_TIME if has_loose_faults else VARIATIONS_WITH_EPISODES
+    return FOR_LOOSE_FAULTS if has_loose_faults else FOR_EPISODES
 
 
 def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] | None) -> Iterator[Trial]:
     """Yield the stored run's own trial, and then new seeds and variations in turn, while either is still needed."""
     yield trial
     seeds, passes_needed = with_new_seeds(trial), evidence.before.passes_needed
+    drawn_period = _effort_for(trial).drawn_period
     for number in count():
         lacks_passes = evidence.passes < (passes_needed or evidence.variations_needed)
         lacks_variations = evidence.variations < evidence.variations_needed
@@ -152,8 +160,11 @@ def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] |
         if not lacks_variations:
             continue
         seed = trial.seed + VARIED_SEEDS + number
-        is_drawn = number % DRAWN_PERIOD == DRAWN_PERIOD - 1
-        yield draw(seed) if draw and is_drawn else vary(structs.replace(portable(trial), seed=seed))
+        drawn, place = divmod(number, drawn_period)
+        if draw and place == drawn_period - 1:
+            yield structs.replace(draw(drawn), seed=seed)
+        else:
+            yield vary(structs.replace(portable(trial), seed=seed))
 
 
 def vary(trial: Trial) -> Trial:
