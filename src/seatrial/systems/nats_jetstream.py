@@ -3,7 +3,6 @@
 seatrial run --system nats --faults kill,partition
 """
 
-import asyncio
 import json
 import re
 from collections import Counter
@@ -13,26 +12,18 @@ from typing import Any
 from urllib.parse import urlencode
 
 import httpx
-from nats import connect
 from nats.js.api import StorageType
 from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
 from seatrial.systems.nats_operations import PREFIX, StreamOperations
-from seatrial.systems.nats_streams import Queue, Stream
+from seatrial.systems.nats_streams import Queue, Stream, connected
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
 NO_MESSAGE = 10037  # JetStream's error code for a subject without a message
 NOT_A_MEMBER = 10044
 ADMIN = "admin"  # the name and the password of the system account's user. Other clients need no login.
-
-
-async def connected(node: Node, **login: str) -> Any:
-    """Connect to a node. Fail at once if its port is closed, whereas the library would retry after two seconds."""
-    _, writer = await asyncio.open_connection(*node.address("client"))
-    writer.close()
-    return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1, **login)
 
 
 async def configs_of(server: Any) -> list[Any]:

@@ -4,9 +4,8 @@ import asyncio
 import json
 from typing import Any
 
-from nats import connect
-
 from seatrial.api import Client, Failed, operation
+from seatrial.systems.nats_streams import connected
 
 PREFIX = "OPERATIONS_"  # of the names of the streams
 RETENTIONS = ("limits", "limits", "interest", "workqueue")
@@ -21,12 +20,14 @@ class StreamOperations(Client):
     report: tuple[float, dict[str, Any]] | None = None  # its time, and the node's replicas by name
 
     async def open(self) -> None:
-        self.server = await connect(f"nats://{self.node.address('client')}", allow_reconnect=False, connect_timeout=1)
+        self.server = await connected(self.node)
 
     async def close(self) -> None:
         await self.server.close()
 
     async def request(self, subject: str, body: Any = None) -> Any:
+        if self.server.is_closed:
+            raise Failed("the connection has been closed", reconnect=True)
         payload = b"" if body is None else json.dumps(body).encode()
         answer = json.loads((await self.server.request(subject, payload, timeout=self.timeout)).data)
         if error := answer.get("error"):
@@ -43,7 +44,7 @@ class StreamOperations(Client):
         await self.request(f"$JS.API.CONSUMER.CREATE.{PREFIX}{key}.{name}", body)
 
     @operation()
-    async def create_stream(self, key: str, value: int) -> None:
+    async def create_stream(self, key: str, value: int) -> Any:
         config = {
             "name": PREFIX + key,
             "subjects": [f"operations.{key}"],
@@ -51,7 +52,7 @@ class StreamOperations(Client):
             "num_replicas": min(REPLICAS_MAX, len(self.nodes)),
         }
         await self.request(f"$JS.API.STREAM.CREATE.{PREFIX}{key}", config)
-        await self.request(f"operations.{key}", 0)  # Most operations do nothing on an empty stream.
+        return await self.publish(key, 1)  # Most operations do nothing on an empty stream.
 
     @operation()
     async def publish(self, key: str, value: int) -> Any:

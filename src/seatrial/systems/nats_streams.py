@@ -3,6 +3,7 @@
 seatrial run --system nats --workload stream --faults kill,partition
 """
 
+import asyncio
 from contextlib import suppress
 from typing import Any
 
@@ -10,7 +11,14 @@ from nats import connect
 from nats.errors import TimeoutError as FetchTimeout
 from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy, StreamConfig
 
-from seatrial.api import Client, Failed
+from seatrial.api import Client, Failed, Node
+
+
+async def connected(node: Node, **login: str) -> Any:
+    """Connect to a node. Fail at once if its port is closed, whereas the library would retry after two seconds."""
+    _, writer = await asyncio.open_connection(*node.address("client"))
+    writer.close()
+    return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1, **login)
 
 
 class Stream(Client):
@@ -20,7 +28,7 @@ class Stream(Client):
     timeout = 10
 
     async def open(self) -> None:
-        self.server = await connect(f"nats://{self.node.address('client')}", allow_reconnect=False, connect_timeout=1)
+        self.server = await connected(self.node)
         self.stream = self.server.jetstream(timeout=2)
         subjects = [f"{'queue' if self.name == 'jobs' else 'stream'}.>"]
         config = StreamConfig(self.name, subjects=subjects, retention=self.retention, num_replicas=len(self.nodes))

@@ -57,7 +57,7 @@ def test_the_first_trials_have_every_kind_of_episode_and_the_second_five_nodes_a
 
 def test_the_kinds_of_episode_follow_their_weights():
     cycle = sum(generator.search * generator.cost for generator in GENERATORS)
-    space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch",), "seed": 0})
+    space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0})
     episodes = episodes_in(map(space.trial, range(math.lcm(cycle, SMALL) // SMALL)))
     turns = math.lcm(cycle, SMALL) // cycle
     assert Counter(episode.purpose for episode in episodes) == {one.purpose: one.search * turns for one in GENERATORS}

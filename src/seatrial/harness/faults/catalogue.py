@@ -16,6 +16,7 @@ from seatrial.harness.faults.episodes import Composer, Episode, Scope, name_of
 from seatrial.harness.faults.generators.absences import draw_absence
 from seatrial.harness.faults.generators.chains import draw_chain
 from seatrial.harness.faults.generators.contention import draw_contention
+from seatrial.harness.faults.generators.interruptions import draw_interruptions
 from seatrial.harness.faults.generators.members import draw_lost_member
 from seatrial.harness.faults.generators.minorities import draw_minority
 from seatrial.harness.faults.generators.mixed import draw_mixed
@@ -56,6 +57,7 @@ GENERATORS: Final = (
     Generator("contention", draw_contention, run=0, search=2, cost=6),
     Generator("storm", draw_storm, run=3, search=18, cost=3),
     Generator("chain", draw_chain, run=0, search=10, cost=1),
+    Generator("interruption", draw_interruptions, run=0, search=8, cost=3),
     MIXED,
     Generator(OBLIGATION, draw_obligation, run=0, search=2, cost=2),
     Generator("minority", draw_minority, run=0, search=2, cost=4),

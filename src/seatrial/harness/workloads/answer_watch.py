@@ -37,6 +37,7 @@ PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 2.0
 CHANGES_MAX: Final = 3  # A field that changes more often on one node is not merely catching up.
 EXPIRY_S_MAX: Final = 120.0
+KEPT_KEYS: Final = 6
 AGE: Final = "age_s"  # In an anomaly's detail, the seconds since the earlier of its two answers.
 
 
@@ -84,6 +85,7 @@ class AnswerWatch:
         self._expiring: defaultdict[str, set[str]] = defaultdict(set)
         self._unordered: defaultdict[str, set[str]] = defaultdict(set)
         self._remembered: dict[Question, Answer] = {}
+        self._discarded = 0  # the number of the oldest keys
         self._began = self._now()
 
     @property
@@ -118,6 +120,17 @@ class AnswerWatch:
                 for one, other in combinations([*of_nodes, *again[question]], 2):
                     self._unstable[question.f].update(self._difference(question, one, other))
         self._remember(answers)
+        await self.discard_old_keys()
+
+    async def discard_old_keys(self) -> None:
+        """Reset all but the newest keys, if a change can. Each may have a log and a leader, which cost CPU time."""
+        requests = self._requests
+        resets = [change for change in requests.changes if change.resets and change.has_key]
+        old = list(requests.keys)[self._discarded : -KEPT_KEYS] if resets else []
+        self._discarded += len(old)
+        for key in old:
+            await self._send_to_any(requests.request(resets[-1], key, self._rng))
+        self._remembered = {asked: answer for asked, answer in self._remembered.items() if asked.key not in old}
 
     async def check(self, keys: Sequence[str], timeout: float) -> list[Anomaly]:
         """Compare the answers about these retired keys. The replicas get `timeout` seconds to agree."""
@@ -280,7 +293,10 @@ class AnswerWatch:
     ) -> Anomaly:
         text = f"the answer was {earlier.text}, and later {latest.text}, although {although}"
         anomaly = self._anomaly(ANSWER_CHANGED, question, text, (earlier, latest), paths)
-        return replace(anomaly, detail={**anomaly.detail, AGE: self._now() - earlier.seen_s})
+        # A lost object and a wrong value are different problems, so their signatures must differ.
+        is_gone = not any(path in latest.fields for path in paths)
+        error = f"{anomaly.detail['error']} is gone" if is_gone else anomaly.detail["error"]
+        return replace(anomaly, detail={**anomaly.detail, "error": error, AGE: self._now() - earlier.seen_s})
 
     def _anomaly(
         self, name: str, question: Question, text: str, pair: tuple[Answer, Answer], paths: list[str]

@@ -56,7 +56,7 @@ def operation(
         ignore: The paths of the fields of a read's answer that may differ between nodes or over time.
         grows: The paths of its counters, which never fall below a value in an earlier answer, also that of a change.
         expires: Whether the result of a change disappears or changes by itself.
-        resets: Whether a change may lower or remove a counter.
+        resets: Whether a change may lower a counter. Old keys also get it.
     """
     for name, paths in (("ignore", ignore), ("grows", grows)):
         if isinstance(paths, str):

@@ -15,6 +15,7 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.answer_watch import AnswerWatch
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, Unsupported
 from seatrial.harness.workloads.described_client import DescribedClient
+from seatrial.harness.workloads.etcd.operations import EtcdOperations
 from seatrial.harness.workloads.http_outcomes import CONNECT_S, open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.kv_register import are_plain
@@ -73,7 +74,8 @@ class OperationsWorkload:
             "open_timeout": kind.open_timeout or kind.timeout,
             **{f.replace("-", "_"): one.send for f, one in self.requests.operations.items()},
         }
-        open_fast = self.open_fast_http if issubclass(kind, DescribedClient) and are_plain(endpoints) else None
+        is_built_in = issubclass(kind, DescribedClient | EtcdOperations)  # A user's class may need all of httpx.
+        open_fast = self.open_fast_http if is_built_in and are_plain(endpoints) else None
         open_http = partial(open_fast, answer_s=timeout) if open_fast else partial(self._open_http, timeout)
         sender = type(kind.__name__, (kind,), attributes)
         return _Session(sender, endpoints, rng, open_http=open_http, threads=self.threads)

@@ -33,7 +33,7 @@ class Store:
         self.replicas = {node.id: {} for node in NODES}
         self.driver = type("Tables", (Driver,), {"survives_on_all_nodes": survives})()
         self.extra, self.purge_s, self.snapshot_s = extra, 0, 0
-        self.purge_forgets = False
+        self.purge_forgets, self.purged = False, set()
         store = self
 
         class Tables(Client):
@@ -51,6 +51,7 @@ class Store:
 
             @operation(resets=resets)
             async def purge(self, key, value):
+                store.purged.add(key)
                 await asyncio.sleep(store.purge_s)
                 for table in store.copies(key):
                     table["rows"].clear()
@@ -167,6 +168,22 @@ def test_a_declared_counter_may_fall_only_after_a_change_that_resets_it(declared
     verdict, _, _ = Store(**declared).after(lambda store: vars(store).update(purge_forgets=forgets))
     assert names_in(verdict) == names
     assert all("next differs" in anomaly.message for anomaly in verdict.anomalies)
+
+
+@pytest.mark.parametrize("resets", [True, False])
+def test_old_keys_are_reset_if_a_change_can_and_that_is_no_anomaly(resets):
+    store = Store(resets=resets)
+    assert not store.after(lambda store: None)[0].anomalies
+    assert ("n1" in store.purged) == resets  # No random change gets the first key.
+
+
+def test_a_lost_table_and_a_fallen_counter_are_different_problems():
+    def lose_tables(store):
+        store.replicas = {node.id: {} for node in NODES}
+
+    faults = (lose_tables, lambda store: store.forget_counters(1, 2, 3))
+    errors = [Store(grows=["next"]).after(fault)[0].anomalies[0].detail["error"] for fault in faults]
+    assert errors == ["describe is gone", "describe"]
 
 
 def test_a_counter_may_be_low_while_all_nodes_recover():

@@ -89,6 +89,8 @@ class OperationsCheck:
             anomalies = await self._watch.check(keys, self._timeout)
             self._anomalies += map(self._dated, anomalies)
         await self._repeat_unanswered()
+        if self._watch is not None and not (is_final or self._anomalies):
+            await self._watch.discard_old_keys()
         record = OperationsRecord(
             anomalies=tuple(self._anomalies),
             repeated=self._repeated,
