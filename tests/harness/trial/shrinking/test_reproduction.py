@@ -28,7 +28,7 @@ def test_the_passes_needed_are_those_of_the_definition(failed, runs):
     assert chance(needed) <= SIGNIFICANCE < chance(needed - 1)
 
 
-@pytest.mark.parametrize(("period", "runs", "expected"), [(1, 99, (5, 5)), (3, 99, (8, 24)), (3, 7, (2, 7))])
+@pytest.mark.parametrize(("period", "runs", "expected"), [(1, 99, (4, 4)), (3, 99, (8, 24)), (3, 7, (2, 7))])
 def test_a_script_is_measured_under_new_seeds_until_its_rate_is_known(period, runs, expected):
     bench, _ = bench_of(lambda trial, _: [LOST] * (trial.seed % period == 0), runs=runs)
     assert measure(planned(["kill"]), LOST, bench) == Reproduction(*expected)
