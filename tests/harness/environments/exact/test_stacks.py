@@ -55,6 +55,14 @@ def test_the_goroutine_that_locks_twice_is_blamed_even_in_a_stripped_program(as_
     ]
 
 
+@pytest.mark.full
+@pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
+def test_a_goroutine_that_cannot_send_is_blamed_before_those_at_locks(as_node, tmp_path):
+    subprocess.run(["go", "build", "-o", tmp_path / "stuck", PROGRAMS / "stuck_sender.go"], check=True)
+    waiters = waiters_in(as_node(tmp_path / "stuck", stacks=True)[0])
+    assert [one.frames[0].location for one in waiters if one.is_blamed] == ["stuck_sender.go:14"]
+
+
 def frame_of_crash(program, mode, as_node):
     execution, _ = as_node(program, mode, 0, 0, preempt=False)
     crash = execution.error_exits[0]

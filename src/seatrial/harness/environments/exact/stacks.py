@@ -75,6 +75,7 @@ class Thread(NamedTuple):
     frames: tuple[Frame, ...]
     waits_for: str
     is_event_loop: bool  # whether it is a goroutine that waits for work in its first function
+    is_sending: bool  # to a channel, which unlike receiving is no ordinary way to wait
 
 
 _sources: dict[str, Sources] = {}  # by hash. A worker of a search examines the same programs repeatedly.
@@ -123,8 +124,9 @@ class Symbols:
         waits = (what for what, pattern in WAITS.items() if any(map(pattern.search, called)))
         waits_for = next(waits, "") if stack.is_blocked else ""
         is_first_function = all(GO_RUNTIME.match(call.frame.function) for call in calls[depth + 1 :])
-        is_event_loop = not stack.thread and is_first_function and GO_SEND not in called
-        return Thread(stack, tuple(call.frame for call in calls if call.is_own), waits_for, is_event_loop)
+        is_sending = GO_SEND in called
+        is_event_loop = not stack.thread and is_first_function and not is_sending
+        return Thread(stack, tuple(call.frame for call in calls if call.is_own), waits_for, is_event_loop, is_sending)
 
 
 def _sources_of(program: ProgramCoverage, file: Path) -> Sources:
@@ -167,7 +169,15 @@ def _blamed(stuck: set[Thread], threads: Sequence[Thread]) -> set[Thread]:
     for _ in range(len(owners)):  # Follow each chain of owners. Its end remains, or the cycle that it leads to.
         owners = {by_id.get(thread.stack.owner, thread) for thread in owners}
     passed = {thread for thread in stuck if any(_has_passed(thread, other) for other in at_locks)}
-    return owners or passed or at_locks or stuck
+    nodes = {thread.stack.node for thread in at_locks}
+    senders = {thread for thread in stuck if thread.is_sending and thread.stack.node in nodes}
+    places = Counter((thread.stack.node, thread.frames) for thread in threads)
+
+    def alone(candidates: set[Thread]) -> set[Thread]:
+        """A lock has one holder, so no other thread is at the same place."""
+        return {thread for thread in candidates if places[thread.stack.node, thread.frames] == 1}
+
+    return owners or alone(senders) or alone(passed) or passed or at_locks or stuck
 
 
 def _has_passed(thread: Thread, queued: Thread) -> bool:
