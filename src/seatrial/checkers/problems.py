@@ -101,6 +101,11 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     documented: str = ""
     threads: tuple[str, ...] = ()
 
+    @property
+    def seen_ns(self) -> int | None:
+        """The time after which no fault can have caused it. A loss has none, because it is dated by its write."""
+        return None if self.signature.anomaly in LOSSES else self.time_ns
+
     def describe(self) -> str:
         """Return the message, followed by the place in the program if that is known."""
         places = dict.fromkeys(filter(None, (self.signature.place, self.location)))

@@ -50,12 +50,15 @@ def test_only_faults_that_were_injected_and_took_effect_are_situations(tmp_path)
     assert examine(run, PASSED).situations == ["log elected in term"]
 
 
-@pytest.mark.parametrize(("time_ns", "ids"), [(4, [0, 7]), (5, [0, 7, 8]), (None, [0, 7, 8])])
-def test_the_faults_of_a_storm_count_until_the_symptom(time_ns, ids):
+@pytest.mark.parametrize(
+    ("anomaly", "time_ns", "ids"),
+    [("stale", 4, [0, 7]), ("stale", 5, [0, 7, 8]), ("stale", None, [0, 7, 8]), ("lost-write", 4, [0, 7, 8])],
+)
+def test_the_faults_of_a_storm_count_until_the_symptom_which_a_lost_write_is_not(anomaly, time_ns, ids):
     began = event(0, "inject")
     storm = [replace(began, id=number, time_ns=at_ns) for number, at_ns in ((7, 3), (8, 5))]
     events = [began, replace(began, type="heal"), *storm]
-    failure = failure_of(problem(time_ns=time_ns), FaultPlan.from_data(PLAN), events)
+    failure = failure_of(problem(anomaly, time_ns=time_ns), FaultPlan.from_data(PLAN), events)
     assert [[one.id for one in some] for some in failure.events] == [ids]
 
 

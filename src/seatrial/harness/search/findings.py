@@ -139,7 +139,7 @@ def failure_of(problem: Problem, plan: FaultPlan, events: Sequence[FaultEvent]) 
     time_ns = problem.time_ns
     if problem.written_ns is not None:  # The next fault has probably lost the write, long before the final reads.
         time_ns = min((event.time_ns for event in events if event.time_ns >= problem.written_ns), default=None)
-    by_episode = _injections_by_episode(plan, events, problem.time_ns)
+    by_episode = _injections_by_episode(plan, events, problem.seen_ns)
     injections = [of_episode for of_episode in by_episode if time_ns is None or of_episode[0].time_ns <= time_ns]
     return Failure(problem=problem, events=injections)
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
-from seatrial.checkers.problems import LOSSES, NO_RECOVERY, Problem
+from seatrial.checkers.problems import NO_RECOVERY, Problem
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
 from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
 from seatrial.harness.output.explain.hangs import first_hung_request
@@ -79,9 +79,7 @@ def _story_of(
 
 def _seen_ns(problem: Problem) -> float:
     """Return the time of the observation. That of a loss is the end of the run, whose final reads show it."""
-    if problem.time_ns is None or problem.signature.anomaly in LOSSES:
-        return math.inf
-    return problem.time_ns
+    return math.inf if problem.seen_ns is None else problem.seen_ns
 
 
 def _onset_of(problem: Problem, verdicts: Sequence[Verdict], evidence: Evidence, spans: Sequence[FaultSpan]) -> Onset:

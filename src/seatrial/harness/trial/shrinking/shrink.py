@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.problems import LOSSES, Harm, Problem, Signature
+from seatrial.checkers.problems import Harm, Problem, Signature
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import log_uniform
@@ -76,8 +76,7 @@ class _Lead:
     @classmethod
     def of_run(cls, run: Attempt, problem: Problem) -> _Lead:
         """Return the faults up to the problem. The suspect is the one nearest to a damaged write, or else the last."""
-        is_seen_at_end = problem.signature.anomaly in LOSSES  # Its time is that of the write.
-        script = Script.of(run.trial, run.events, until_ns=None if is_seen_at_end else problem.time_ns)
+        script = Script.of(run.trial, run.events, until_ns=problem.seen_ns)
         faults = script.removable
         writes_ns = [one.written_ns for one in (problem, *run.summary.problems) if one.written_ns is not None]
         if not (faults and writes_ns):
