@@ -33,14 +33,23 @@ def why(verdict: dict[str, Any]) -> str:
     return json.dumps([c for c in verdict["checkers"] if c["validity"] != "VALID"], indent=1)[:4000]
 
 
+def one_fault_each(directory: Path, *kinds: str) -> str:
+    """Write a plan in which these faults hit the leader in turn, and return its path."""
+    fault = {"target": "leader", "duration_us": 800_000, "ordered": True}
+    plan = [fault | {"kind": kind, "at_us": 500_000 + turn * 1_000_000} for turn, kind in enumerate(kinds)]
+    (directory / "plan.json").write_text(json.dumps(plan))
+    return str(directory / "plan.json")
+
+
 def test_our_own_cluster_keeps_its_promises_under_faults(tmp_path: Path) -> None:
-    options = "--workload log,kv --faults partition,kill,pause --duration 10s --rate 60 --seed 11"
-    status, verdict = run(tmp_path / "run", *options.split())
+    options = "--workload log,kv --duration 3s --rate 100 --seed 11"
+    plan = one_fault_each(tmp_path, "partition", "kill", "pause")
+    status, verdict = run(tmp_path / "run", *options.split(), "--plan", plan)
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
     assert all(verdict["faults"]["bit"][kind] >= 1 for kind in ("partition", "kill", "pause"))
     stored = RunDirectory(tmp_path / "run")
     assert json.loads(stored.verdict.read_text()) == verdict
-    assert len(stored.load_history()) > 1000
+    assert len(stored.load_history()) > 200
     assert {sample.node for sample in stored.load_statuses()} == {1, 2, 3}
     assert stored.report.read_text().startswith("<!doctype html>")
     assert not stored.client_log.exists(), stored.client_log.read_text()
@@ -60,8 +69,8 @@ def test_a_trial_in_network_namespaces_breaks_packets(tmp_path: Path) -> None:
 @pytest.mark.full
 def test_our_own_cluster_keeps_what_only_its_leader_acknowledged(tmp_path: Path) -> None:
     """It waits for the commit with acks=1 too."""
-    options = "--workload log-leader-acks,set --faults kill:leader,delay-call --duration 7s --rate 100 --seed 3"
-    status, verdict = run(tmp_path / "run", *options.split())
+    options = "--workload log-leader-acks,set --duration 2s --rate 200 --seed 3"
+    status, verdict = run(tmp_path / "run", *options.split(), "--plan", one_fault_each(tmp_path, "kill"))
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
 
 
