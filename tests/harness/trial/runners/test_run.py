@@ -41,6 +41,7 @@ def one_fault_each(directory: Path, *kinds: str) -> str:
     return str(directory / "plan.json")
 
 
+@pytest.mark.full
 def test_our_own_cluster_keeps_its_promises_under_faults(tmp_path: Path) -> None:
     options = "--workload log,kv --duration 3s --rate 100 --seed 11"
     plan = one_fault_each(tmp_path, "partition", "kill", "pause")
