@@ -19,6 +19,7 @@ import subprocess
 import tarfile
 import tomllib
 import zipfile
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -47,7 +48,9 @@ def printed_words(capsys, *arguments):
 
 def seatrial(directory, *arguments, **environment):
     command = [*warm.SEATRIAL, *arguments]
-    done = warm.run(command, cwd=directory, env=os.environ | environment, timeout=600)
+    # An environment selects an earlier release, which needs an interpreter of its own.
+    run = partial(subprocess.run, capture_output=True, text=True) if environment else warm.run
+    done = run(command, cwd=directory, env=os.environ | environment, timeout=600)
     return done.returncode, done.stdout + done.stderr
 
 

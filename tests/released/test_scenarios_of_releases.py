@@ -7,11 +7,11 @@ once.
 import io
 import re
 import subprocess
+import sys
 import tarfile
 from pathlib import Path
 
 import pytest
-from tests import warm
 
 ROOT = Path(__file__).parents[2]
 RELEASES = sorted(archive.stem for archive in Path(__file__).parent.glob("*.zip"))
@@ -75,8 +75,8 @@ def test_the_scenarios_pass_unchanged(release, file, tmp_path):
     archive = git("archive", release, "pyproject.toml", "scripts", str(Path(file).parent))
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(tmp_path, filter="data")
-    command = [*warm.PYTEST, "-q", file]
+    command = [sys.executable, "-m", "pytest", "-q", file]
     command += [f"--deselect={file}::{name}" for name in (CORRECTED | REWORDED).get((release, file), ())]
-    done = warm.run(command, cwd=tmp_path, timeout=DEADLINE_S)
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
     assert " passed" in done.stdout, done.stdout

@@ -7,11 +7,12 @@ others say themselves what they need of our server.
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
 import pytest
-from tests import warm
 
 from seatrial.harness.drivers.etcd import find_binary
 from seatrial.harness.drivers.registry import by_name
@@ -62,10 +63,10 @@ def test_etcd_passes(suite: str, tmp_path: Path) -> None:
     if binary is None:
         pytest.skip(str(by_name("etcd", KNOWN["version"], {}).unavailable()))
     scenarios = [str(HERE / scenario) for scenario in SCENARIOS[suite]]
-    command = [*warm.PYTEST, "-q", "-p", "no:cacheprovider", f"--cluster-directory={tmp_path}"]
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--cluster-directory={tmp_path}"]
     command += ["--cluster-env=local", "--cluster-system=etcd", *scenarios]
     environment = {**os.environ, "SEATRIAL_ETCD": str(binary)}
-    done = warm.run(command, timeout=DEADLINE_S, env=environment)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, env=environment)
     said = done.stdout[-8000:] + done.stderr[-2000:]
     assert done.returncode == 0, said
     assert f"{len(scenarios)} passed" in said, said
