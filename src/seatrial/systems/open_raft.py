@@ -14,6 +14,7 @@ from seatrial.api import Client, Driver, Failed, Node, Service, Status, http_req
 # The library's API changes with each minor version, so each has its own server. The values are in their Cargo.lock.
 SOURCES = {"openraft": "0.10.2", "openraft-0.9": "0.9.24"}
 NOT_LEADER = 421
+NOT_IN_0_9 = ("transfer_leadership", "remove_member", "add_member")
 
 
 class Registers(Client):
@@ -56,6 +57,7 @@ class Openraft(Driver):
     explore_options = {"trailing-logs": 0}
     tunables = {"snapshot-threshold": (None, 50), "trailing-logs": (None, 0, 20)}
     log_events = {"snapshot-transfer": "receiving a snapshot", "snapshot-installed": "installed a snapshot"}
+    added: frozenset[int] = frozenset()  # The nodes that have been added to the running cluster.
 
     @property
     def is_0_9(self) -> bool:
@@ -67,7 +69,7 @@ class Openraft(Driver):
         return None
 
     def implements(self, method: str) -> bool:
-        return super().implements(method) and not (method == "transfer_leadership" and self.is_0_9)
+        return super().implements(method) and not (method in NOT_IN_0_9 and self.is_0_9)
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:
@@ -82,6 +84,7 @@ class Openraft(Driver):
         return [
             *(self.program, "--node", node.id, "--data", node.directory, "--http", node.address("http")),
             *("--peers", ",".join(f"{other}={address}" for other, address in addresses.items())),
+            *(["--join=true"] if node.id in self.added else []),
             *(f"--{name}={str(value).lower()}" for name, value in self.options.items()),
         ]
 
@@ -95,6 +98,13 @@ class Openraft(Driver):
 
     async def transfer_leadership(self, leader: Node, successor: Node) -> None:
         await request("POST", leader, f"transfer/{successor.id}")
+
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        await request("POST", leader, f"remove/{node.id}")
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        self.added |= {node.id}
+        await request("POST", leader, f"add/{node.id}")
 
 
 async def request(method: str, node: Node, path: str) -> Any:

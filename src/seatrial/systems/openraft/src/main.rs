@@ -20,7 +20,7 @@ use axum::serve::ListenerExt;
 use axum::{Json, Router};
 use clap::Parser;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Config, EmptyNode, ReadPolicy, SnapshotPolicy};
+use openraft::{ChangeMembers, Config, EmptyNode, ReadPolicy, SnapshotPolicy};
 use serde_json::{json, Value};
 
 use log::Log;
@@ -43,6 +43,9 @@ struct Options {
     /// The address of each node, as in 1=127.0.0.1:7001,2=127.0.0.1:7002. This node listens on its own.
     #[arg(long, required = true, value_delimiter = ',', value_parser = parse_peer)]
     peers: Vec<(u64, String)>,
+    /// Whether an empty node waits to be added to a running cluster, instead of forming one.
+    #[arg(long, default_value_t = false, action = clap::ArgAction::Set)]
+    join: bool,
     /// The number of new log entries that causes a snapshot.
     #[arg(long, default_value_t = 1000)]
     snapshot_threshold: u64,
@@ -112,6 +115,18 @@ async fn transfer(State(server): State<Server>, Path(successor): Path<u64>) -> J
     Json(json!(server.raft.trigger().transfer_leader(successor).await))
 }
 
+async fn remove(State(server): State<Server>, Path(node): Path<u64>) -> Reply<()> {
+    reply(server.raft.change_membership(ChangeMembers::RemoveVoters([node].into()), false).await.map(drop))
+}
+
+/// Adds a node as a learner, and makes it a voter once it has caught up.
+async fn add(State(server): State<Server>, Path(node): Path<u64>) -> Reply<()> {
+    if let Err(error) = server.raft.add_learner(node, EmptyNode::default(), true).await {
+        return reply(Err(error));
+    }
+    reply(server.raft.change_membership(ChangeMembers::AddVoterIds([node].into()), false).await.map(drop))
+}
+
 async fn serve(address: &str, routes: Router) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::bind(address).await?;
     axum::serve(listener.tap_io(|stream| drop(stream.set_nodelay(true))), routes).await
@@ -136,7 +151,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let log = Log::open(options.data.join("log"))?;
     let machine = Machine::open(options.data.join("snapshot"))?;
     let raft = Raft::new(options.node, Arc::new(config.validate()?), peers, log.clone(), machine.clone()).await?;
-    if !raft.is_initialized().await? {
+    if !options.join && !raft.is_initialized().await? {
         raft.initialize(members).await?;
     }
     let clients = Router::new()
@@ -145,6 +160,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .route("/status", get(status))
         .route("/snapshot", post(snapshot))
         .route("/transfer/{successor}", post(transfer))
+        .route("/remove/{node}", post(remove))
+        .route("/add/{node}", post(add))
         .with_state(Server { raft: raft.clone(), log, machine, unconfirmed_reads: options.unconfirmed_reads });
     // After an I/O error, openraft stops. The process then exits, so that it can be restarted.
     let waiting = raft.wait(None);
