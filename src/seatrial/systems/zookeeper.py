@@ -114,6 +114,8 @@ class ZooKeeper(Driver):
         super().__init__(version, options)
         self.led: dict[int, int] = {}  # epoch -> its leader
         self.configured: set[int] = set()
+        if re.match(r"3\.[0-5]\.", version or ""):  # In these releases, an empty node votes.
+            self.survives_disk_loss = False
         self.uses_sasl = str(self.options.get(SASL)).lower() == "true"
 
     def unavailable(self) -> str | None:
