@@ -62,6 +62,7 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
 def test_its_operations_and_members_pass_with_its_security_settings(system: str, words: str, tmp_path: Path) -> None:
     status, said = exit_status(system, tmp_path, *words.split(), "--duration", "8s", "--rate", "20")
     assert status == 0, said
+    assert "never answered" not in said
 
 
 @pytest.mark.parametrize("system", BUILT_IN)

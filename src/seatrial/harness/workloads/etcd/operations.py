@@ -5,6 +5,7 @@ Source: the KV, Lease, Auth and Maintenance services of etcd's API reference.
 
 from __future__ import annotations
 
+import json
 from typing import Final
 
 from seatrial.harness.workloads.etcd.gateway import encode
@@ -34,7 +35,7 @@ class EtcdOperations(Client):
 
     async def _post(self, path: str, **body: Json) -> Json:
         """Return the response without its header, which describes the member and not the request's subject."""
-        response = await self.http.request("POST", f"{self.node.http}/v3/{path}", json=body)
+        response = await self.http.request("POST", f"{self.node.http}/v3/{path}", content=json.dumps(body).encode())
         answer = response.json()
         if response.status_code == 200:
             return {name: value for name, value in answer.items() if name != "header"}
@@ -101,7 +102,7 @@ class EtcdOperations(Client):
 
     @operation()
     async def back_up(self, key: str, value: int) -> None:
-        response = await self.http.request("POST", f"{self.node.http}/v3/maintenance/snapshot", json={})
+        response = await self.http.request("POST", f"{self.node.http}/v3/maintenance/snapshot", content=b"{}")
         if response.status_code != 200:
             raise PlainError(f"HTTP status {response.status_code}")
 
