@@ -66,8 +66,8 @@ def test_the_kinds_of_episode_follow_their_weights():
 def test_trials_are_small_unless_the_user_counts_them_or_a_start_is_expensive():
     timed = Space.of(ETCD | {"seed": 0})
     counted, on_processes = replace(timed, counts_trials=True), Space.of(ETCD | {"environment": "local", "seed": 0})
-    assert len(episodes_in([timed.trial(0)])) <= 4
-    assert len(episodes_in([counted.trial(0)])) >= 8 and len(episodes_in([on_processes.trial(0)])) >= 8
+    small, medium, large = (len(episodes_in([space.trial(0)])) for space in (timed, on_processes, counted))
+    assert small <= 4 < medium < large
 
 
 def test_backlogs_outages_and_tails_span_orders_of_magnitude(trials):

@@ -24,6 +24,7 @@ from seatrial.harness.faults.registry import built_in_of
 
 # The sizes of a trial, as sums of `Generator.cost`. Its episodes pay for the start of its cluster and its final checks.
 SMALL: Final = 6
+MEDIUM: Final = 12
 LARGE: Final = 32
 EPISODE_FAILOVERS: Final = 14  # More and shorter storms try more rules in the same time.
 # The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.

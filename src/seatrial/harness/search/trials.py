@@ -30,7 +30,7 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.search.cover import covering
-from seatrial.harness.search.episodes import LARGE, SMALL, draw_episodes
+from seatrial.harness.search.episodes import LARGE, MEDIUM, SMALL, draw_episodes
 from seatrial.harness.search.quotas import within_quotas, written_bytes
 from seatrial.harness.search.workloads import supported_workloads, weighted_workloads
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -134,8 +134,10 @@ class Space:
     @property
     def _size(self) -> int:
         """Small trials show a failure soon, and try many settings. They pay only if a cluster's start is cheap."""
+        if self.counts_trials:
+            return LARGE
         starts_cheaply = self.base.runs_in.has_engine and not self.driver.start_timeout
-        return SMALL if starts_cheaply and not self.counts_trials else LARGE
+        return SMALL if starts_cheaply else MEDIUM
 
     def for_seed(self, seed: int, *, is_interpreted: bool) -> Space:
         """Return the space from which to draw this seed's trial: this one, or at intervals one without the engine.
