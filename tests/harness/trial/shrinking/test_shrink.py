@@ -125,3 +125,15 @@ def test_a_trigger_that_matters_is_kept_and_the_run_waits_for_its_event():
 
 def test_a_shrinker_that_runs_out_of_time_claims_no_minimum():
     assert not shrunk(storming(KINDS * 4), needing(*KINDS * 2), runs=5).is_minimal
+
+
+def test_a_write_that_a_later_episode_loses_is_cut_there_even_if_only_its_own_seed_fails():
+    kinds = ["cut", "kill", *["pause"] * 8]
+    trial = planned(kinds, ordered=True)
+    trial = structs.replace(trial, plan=tuple(fault | {"episode": n} for n, fault in enumerate(trial.plan)))
+
+    def rule(trial, kinds):
+        loss = Problem(signature=LOST, message="", time_ns=10**9, written_ns=10**9)
+        return [loss] * bool(needing("cut", "kill", share=0)(trial, kinds))
+
+    assert kinds_of(shrunk(trial, rule, runs=6).attempt) == ["cut", "kill"]

@@ -1,7 +1,8 @@
 """Looks for a run with the same signature and fewer faults, by trying parts of a failure's script under many seeds.
 
 Starting and finishing a cluster costs more than a short part does. So one trial tries several parts, as consecutive
-episodes. The part that fails there is a lead: it is shrunk further, and tried at the start of later trials.
+episodes. The part that fails there is a lead, which is then tried alone. A write may also be lost by a later episode.
+So the run is repeated under its own seed with ever more of its episodes, until it fails.
 
 Invariant: the result has the signature, and is no larger than the failure.
 """
@@ -36,10 +37,9 @@ from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, 
 FEW_FAULTS: Final = 5  # A script of this size is tried without each of its faults, and the search for parts then ends.
 TRIES_WITHOUT_EACH: Final = 4
 PARTS_IN_A_TRIAL: Final = 6
-TRIES_OF_A_LEAD: Final = 5  # in a trial of its own. It may only have failed because of the episodes before it.
-TRIES_OF_A_LONG_LEAD: Final = 20
+SINGLE_PARTS: Final = 3  # trials with one part after each that has several, whose parts may act together
+TRIES_OF_A_LEAD: Final = 4  # It may only have failed because of the other episodes.
 BRIEF_STORM: Final = (2.0, 4.5)  # in failover times
-FALSE_LEADS_MAX: Final = 2  # After these, each trial has a single part.
 PART_FAULTS_MAX: Final = 10
 STRETCH_MAX: Final = 6
 SEEDS: Final = 1_000_000
@@ -85,19 +85,27 @@ class _Lead:
 
     def suspects_episode(self) -> _Lead:
         """Return only the faults of the suspect's episode. A check follows each, so the others seem to be harmless."""
-        episodes = [self.script.trial.plan[fault.number].get("episode") for fault in self.faults]
-        own = [index for index, episode in enumerate(episodes) if episode == episodes[self.suspect]]
-        if not own:
-            return self
-        return _Lead(self.script, [self.faults[index] for index in own], suspect=own.index(self.suspect))
+        episodes = self._episodes()
+        return self._only([index for index, episode in enumerate(episodes) if episode == episodes[self.suspect]])
 
-    def ending_after(self) -> Trial | None:
-        """Return the run's trial without the episodes after the lead, if it has any. Until then, it runs the same."""
+    def from_suspects_episode(self) -> _Lead:
+        episodes = self._episodes()
+        return self._only([*range(episodes.index(episodes[self.suspect]), len(episodes))]) if episodes else self
+
+    def _episodes(self) -> list[int | None]:
+        return [self.script.trial.plan[fault.number].get("episode") for fault in self.faults]
+
+    def _only(self, indexes: list[int]) -> _Lead:
+        faults = [self.faults[index] for index in indexes]
+        return _Lead(self.script, faults, suspect=indexes.index(self.suspect)) if faults else self
+
+    def beginnings(self, first: int) -> Iterator[Trial]:
+        """Yield ever longer beginnings of the run's trial that include this fault. Each runs as the whole did."""
         trial = self.script.trial
-        faults = FaultPlan.from_data(trial.plan).faults
-        episode = faults[self.faults[-1].number].episode
-        last = max(number for number, fault in enumerate(faults) if fault.episode == episode)
-        return with_plan(trial, FaultPlan(faults[: last + 1])) if last + 1 < len(faults) else None
+        plan = FaultPlan.from_data(trial.plan).faults
+        for end in range(self.faults[first].number + 1, len(plan)):
+            if plan[end].episode != plan[end - 1].episode:
+                yield with_plan(trial, FaultPlan(plan[:end]))
 
 
 def _nearest(faults: Sequence[Injected], time_ns: int) -> int:
@@ -115,8 +123,7 @@ def shrink(
     failure: Attempt, signature: Signature, bench: Bench, on_smaller: Callable[[Attempt], None] = lambda _: None
 ) -> Shrunk:
     """Return the smallest run with the signature that is found while the bench has time."""
-    of_failure = _Lead.of_run(failure, failure.problem(signature))
-    progress = _Progress(signature, failure, of_failure).with_lead(of_failure.suspects_episode())
+    progress = _Progress.of(failure, signature)
     for generation in count():
         rng = Rng(failure.trial.seed).child(f"shrink {generation}")
         for_bench, for_results = tee(progress.tries(rng, is_first=generation == 0))
@@ -133,30 +140,35 @@ def shrink(
 
 @dataclass(frozen=True, slots=True)
 class _Progress:
-    """The smallest failing run so far, and ever shorter leads that may give a smaller one."""
+    """The smallest failing run so far, and a shorter lead that may give a smaller one.
+
+    `is_cut` is whether the beginnings of that run have been tried, and `has_misled` whether a lead was false.
+    """
 
     signature: Signature
     best: Attempt
     of_best: _Lead
-    leads: tuple[_Lead, ...] = ()
-    false_leads: int = 0
+    lead: _Lead | None = None
+    is_cut: bool = False
+    has_misled: bool = False
+
+    @classmethod
+    def of(cls, run: Attempt, signature: Signature) -> _Progress:
+        of_run = _Lead.of_run(run, run.problem(signature))
+        return cls(signature, run, of_run).with_lead(of_run.suspects_episode())
 
     def after(self, attempt: Attempt) -> _Progress | None:
         """Return the progress with an attempt that is a smaller run or gives a shorter lead, or else None."""
         if self.signature not in attempt.signatures:
             return None
-        lead = _Lead.of_run(attempt, attempt.problem(self.signature))
-        progress = self
         if attempt.size < self.best.size:
-            shorter = tuple(other for other in self.leads if len(other.faults) < len(lead.faults))
-            progress = replace(self, best=attempt, of_best=lead, leads=shorter)
-        progress = progress.with_lead(lead.suspects_episode())
+            return _Progress.of(attempt, self.signature)
+        progress = self.with_lead(_Lead.of_run(attempt, attempt.problem(self.signature)).suspects_episode())
         return None if progress is self else progress
 
     def with_lead(self, lead: _Lead) -> _Progress:
-        shortest = self.leads[-1] if self.leads else self.of_best
-        is_useful = 0 < len(lead.faults) < len(shortest.faults) and self.false_leads < FALSE_LEADS_MAX
-        return replace(self, leads=(*self.leads, lead)) if is_useful else self
+        shortest = self.lead or self.of_best
+        return replace(self, lead=lead) if 0 < len(lead.faults) < len(shortest.faults) else self
 
     def tries(self, rng: Rng, *, is_first: bool) -> Iterator[tuple[Trial, _Progress]]:
         """Yield smaller trials, the most promising first, each with the progress if all earlier ones have passed."""
@@ -164,11 +176,19 @@ class _Progress:
             yield _without_unused(self.best), self
         if self.best.faults and (is_first or len(self.of_best.faults) <= 1):
             yield _without_faults(self.best, self.signature), self
-        progress = self
-        while progress.leads:
-            yield from zip(_trials_of_lead(progress.leads[-1], rng), repeat(progress))
-            progress = replace(progress, leads=progress.leads[:-1], false_leads=progress.false_leads + 1)
-        yield from zip(progress._trials_of_best(rng), repeat(progress))
+        of_lead = _trials_of_lead(self.lead, rng) if self.lead else iter(())
+        yield from zip(islice(of_lead, 1), repeat(self))
+        if not self.is_cut:
+            yield from zip(self._beginnings(), repeat(self))
+        yield from zip(of_lead, repeat(replace(self, is_cut=True)))
+        without_lead = replace(self, is_cut=True, lead=None, has_misled=self.has_misled or self.lead is not None)
+        yield from zip(without_lead._trials_of_best(rng), repeat(without_lead))
+
+    def _beginnings(self) -> Iterator[Trial]:
+        lead = self.of_best
+        is_seen_at_end = self.best.problem(self.signature).seen_ns is None
+        if lead.faults:
+            yield from lead.beginnings(lead.suspect if is_seen_at_end else -1)
 
     def _trials_of_best(self, rng: Rng) -> Iterator[Trial]:
         """Yield smaller versions of the smallest run. They end only if its script is short."""
@@ -177,36 +197,29 @@ class _Progress:
         can_be_tidied = has_more_than_its_script and 0 < len(lead.faults) <= PART_FAULTS_MAX
         if can_be_tidied:
             yield lead.script.part(lead.faults, Fidelity())
+        end = lead.from_suspects_episode()
+        if len(lead.suspects_episode().faults) < len(end.faults) < len(lead.faults):
+            yield from _trials_of_lead(end, rng)
         parts = _parts(lead, rng)
-        is_combining = self.false_leads < FALSE_LEADS_MAX
-        while trials := list(islice(parts, PARTS_IN_A_TRIAL if is_combining else 1)):
+        if self.has_misled and len(lead.faults) <= FEW_FAULTS:  # Together, its few parts would mislead again.
+            yield from parts
+        while trials := list(islice(parts, PARTS_IN_A_TRIAL)):
             yield from _combined(trials)
+            yield from islice(parts, SINGLE_PARTS)
         for _ in range(TRIES_WITHOUT_EACH if can_be_tidied else 0):
             yield _by_chance(lead.script, lead.faults, rng)
         yield from _plainer(self.best.trial)
 
 
 def _trials_of_lead(lead: _Lead, rng: Rng) -> Iterator[Trial]:
-    """Yield trials with only the lead, unless it is long, and then with parts of it, unless it is short."""
-    if len(lead.faults) <= PART_FAULTS_MAX:
-        yield from _alone(lead, rng)
-    if len(lead.faults) <= FEW_FAULTS:
-        return
+    """Yield a few trials with only the lead, or with parts of it if it is long."""
     parts = _parts(lead, rng)
-    for _ in range(TRIES_OF_A_LONG_LEAD):
-        yield from _combined(list(islice(parts, PARTS_IN_A_TRIAL)))
-
-
-def _alone(lead: _Lead, rng: Rng) -> Iterator[Trial]:
-    cut_short = lead.ending_after()
-    if cut_short and lead.faults[0] == lead.script.removable[0]:
-        yield cut_short
-        cut_short = None
     for turn in range(TRIES_OF_A_LEAD):
-        fidelity = _flooded(Fidelity(), rng) if turn % 2 else Fidelity()
+        if len(lead.faults) > PART_FAULTS_MAX:
+            yield from _combined(list(islice(parts, PARTS_IN_A_TRIAL)))
+            continue
+        fidelity = _flooded(Fidelity(), rng) if turn == 2 else Fidelity()
         yield structs.replace(lead.script.part(lead.faults, fidelity), seed=rng.integer(0, SEEDS))
-    if cut_short:
-        yield cut_short
 
 
 def _parts(lead: _Lead, rng: Rng) -> Iterator[Trial]:
@@ -274,6 +287,8 @@ def _random_part(faults: Sequence[Injected], suspect: int, rng: Rng) -> list[Inj
     began_ns = faults[first].event.time_ns
     ongoing = [fault for fault in faults[:first] if fault.end_ns > began_ns]
     part = [fault for fault in ongoing if rng.chance(0.6)] + part
+    if rng.chance(0.25):  # A failure shows soon after the fault that completes it.
+        part += [fault for fault in faults[-rng.integer(1, 2) :] if fault not in part]
     if rng.chance(0.1):  # The faults that a failure needs may be far apart.
         part = rng.sample(faults, max(length, math.ceil(len(faults) * rng.uniform(0.4, 0.8))))
     if len(part) == len(faults):
