@@ -9,6 +9,7 @@ import pytest
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import complaint_in
+from seatrial.harness.cluster.stack_traces import frame_of_error
 from seatrial.harness.environments.local.process import LOG_TAIL_BYTES, last_words_of
 from seatrial.harness.trial.judge.result import identity_of_crash
 
@@ -118,3 +119,10 @@ def test_a_crash_is_not_identified_by_an_earlier_error_in_its_log():
     log = 'Traceback (most recent call last):\n  File "s.py", line 3, in serve\nKeyError: 7\n'
     assert identity_of_crash(NodeExited("node 1", -11, log)) == {"error": "SIGSEGV"}
     assert identity_of_crash(NodeExited("node 1", 1, log + "fatal: no space\n")) == {"error": "fatal no space"}
+
+
+def test_a_panic_in_gos_library_is_placed_in_its_caller():
+    lines = ["panic: runtime error: invalid memory address", "", "goroutine 54 [running]:"]
+    lines += ["net/rpc.(*Client).Close(0x0)", "\t/usr/local/go/src/net/rpc/client.go:284 +0x26"]
+    lines += ["network.(*Peer).call(0x1)", "\t/src/network/peer.go:75 +0x39f"]
+    assert frame_of_error(lines, 0).place == "network.(*Peer).call"

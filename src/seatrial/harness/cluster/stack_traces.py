@@ -37,6 +37,10 @@ _RUNTIME_FUNCTION: Final = re.compile(
     r"(?:javax?|jdk|sun|com\.sun|kotlin|scala|runtime|sync|log|reflect)\.|internal/|panic$|go\.uber\.org/zap"
     r"|<?(?:std|core|alloc)::|.*\.(?:Panic|Fatal)(?:f|ln)?$"
 )
+_GO_LIBRARY: Final = re.compile(
+    r"(?:bufio|bytes|compress|container|context|crypto|database/sql|encoding|errors|fmt|hash|io|log|maps|math|net|os"
+    r"|path|regexp|slices|sort|strconv|strings|sync|syscall|time)[./]"
+)
 
 
 class Frame(NamedTuple):
@@ -58,6 +62,8 @@ class Frame(NamedTuple):
 
     @property
     def is_of_runtime(self) -> bool:
+        if self.file.endswith(".go") and _GO_LIBRARY.match(self.function):
+            return True
         return bool(_RUNTIME_FILE.search(self.file) or _RUNTIME_FUNCTION.match(self.function))
 
 
