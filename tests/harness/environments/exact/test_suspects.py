@@ -65,6 +65,17 @@ def test_only_recent_and_unusual_code_is_suspected(by_branches, suspects):
     assert rank(visits, places, since_ns=len(ran), by_branches=by_branches) == suspects
 
 
+def test_code_without_lines_is_suspected_only_if_there_is_no_other():
+    visits = [(0, Block(name, 0)) for name in ("own:1", "own:1", "own:2", "linked:1", "linked:1", "linked:2")]
+
+    def suspects(with_lines):
+        names = {block: block.program.partition(":")[0] for _, block in visits}
+        places = {block: Place(name, block.program, has_line=name in with_lines) for block, name in names.items()}
+        return set(rank(visits, places, since_ns=0, by_branches=True))
+
+    assert (suspects({"own"}), suspects(())) == ({"own:2"}, {"own:2", "linked:2"})
+
+
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.usefixtures("engine")

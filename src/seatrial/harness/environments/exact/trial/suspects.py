@@ -53,7 +53,9 @@ def rank(visits: Sequence[Visit], places: Places, *, since_ns: int, by_branches:
 
     With `by_branches`, a block is compared with its own function's most frequent one, and otherwise with any.
     """
-    counts = Counter(block for _, block in visits if not places[block].is_foreign)
+    own = [block for _, block in visits if not places[block].is_foreign]
+    # Beside code that has debug information, the rest is probably a library that was linked statically.
+    counts = Counter(block for block in own if places[block].has_line) or Counter(own)
     recent = {block for time_ns, block in visits if time_ns >= since_ns}
     most = max(counts.values(), default=0)
     by_function: dict[str, list[Block]] = defaultdict(list)
