@@ -52,3 +52,22 @@ def test_only_a_retry_that_is_applied_again_is_an_anomaly(after_failover, expect
     check = asyncio.run(retried())
     assert check.checked == 1
     assert [anomaly.name for anomaly in check.anomalies] == expected
+
+
+def test_a_session_that_is_forgotten_only_in_a_later_episode_is_noticed():
+    store = Store()
+    transport = httpx.MockTransport(store.respond)
+    workload = KvWorkload(dialect=Dialect.SEATRIAL, open_http=lambda: httpx.AsyncClient(transport=transport))
+    workload.generator(Rng(1))
+
+    async def two_episodes():
+        check = RetryCheck(workload, NODES, Rng(1), lambda: 0)
+        await check.prepare()
+        await check.retry("the first")
+        store.sessions = {}
+        await check.prepare()
+        await check.retry("the second")
+        return check
+
+    (anomaly,) = asyncio.run(two_episodes()).anomalies
+    assert anomaly.message.startswith("after the second")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from seatrial.checkers.base import Anomaly
 from seatrial.env import Rng
@@ -17,6 +17,14 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import OpType
 
 SESSION_S: Final = 30.0  # A system may forget an older session.
+
+
+class _Prepared(NamedTuple):
+    """A session's write, another client's write after it, and their time."""
+
+    first: Request
+    second: Request
+    began: float
 
 
 class RetryCheck:
@@ -32,7 +40,8 @@ class RetryCheck:
         self._endpoints = endpoints
         self._rng = rng
         self._now = asyncio.get_running_loop().time
-        self._pending: tuple[Request, Request, float] | None = None  # the write, the one after it, and their time
+        self._pending: _Prepared | None = None
+        self._earlier: _Prepared | None = None  # It has been retried before.
 
     async def prepare(self) -> None:
         registers = self._workload.registers
@@ -40,14 +49,24 @@ class RetryCheck:
         first, second = (Request("write", key, registers.fresh_value()) for _ in range(2))
         began = self._now()
         if await self._succeeds(first) and await self._succeeds(second):
-            self._pending = first, second, began
+            self._pending = _Prepared(first, second, began)
 
     async def retry(self, after: str) -> None:
-        """Send the prepared write again. `after` names the last fault."""
-        if self._pending is None:
+        """Send the prepared write again, and an earlier one, which a snapshot may cover by now.
+
+        `after` names the last fault.
+        """
+        pending, self._pending = self._pending, None
+        if pending is None:
             return
-        first, second, began = self._pending
-        self._pending = None
+        await self._retry(pending, after)
+        if self._earlier is None or self._now() - self._earlier.began > SESSION_S:
+            self._earlier = pending
+        elif not self.anomalies:
+            await self._retry(self._earlier, after)
+
+    async def _retry(self, prepared: _Prepared, after: str) -> None:
+        first, second, began = prepared
         read = Request("read", first.key)
         before = await self._succeeds(read)
         if not before or before.value != second.value or self._now() - began > SESSION_S:
