@@ -20,7 +20,7 @@ from seatrial.harness.output.report.summary import Story
 
 SUSPECTS_MAX: Final = 3
 FOLLOWED_NS: Final = 3_000_000_000
-SLICE_NS: Final = 1_000_000  # The engine reports a block at most once in this time.
+BEFORE_RESPONSE_NS: Final = 3_000_000  # A sync may come between the code that decides and the response.
 
 Visit = tuple[int, Block]
 
@@ -45,7 +45,7 @@ def find_suspects(story: Story, launcher: Launcher, arguments: Sequence[str], se
     if story.op is None:
         return rank(visits, places, since_ns=recorded.origin_ns + story.onset_ns, by_branches=False)
     last_ns, _ = visits[-1]
-    return rank(visits, places, since_ns=last_ns - SLICE_NS, by_branches=True)
+    return rank(visits, places, since_ns=last_ns - BEFORE_RESPONSE_NS, by_branches=True)
 
 
 def rank(visits: Sequence[Visit], places: Places, *, since_ns: int, by_branches: bool) -> tuple[str, ...]:
