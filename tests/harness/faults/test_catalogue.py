@@ -123,6 +123,7 @@ def test_a_limit_on_outages_may_assume_a_majority(settings, name):
 )
 def test_a_search_waits_for_a_majority_only_if_it_may_have_to_serve(more, is_drawn, tmp_path):
     (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{more}\n')
-    trial = Space.of({"system": str(file), "faults": ("kill",), "nodes": 3, "environment": "local", "seed": 1}).trial(1)
-    waits = [fault for fault in FaultPlan.from_data(trial.plan).faults if fault.load is Load.SERVED]
+    space = Space.of({"system": str(file), "faults": ("kill",), "nodes": 3, "environment": "local", "seed": 1})
+    faults = [fault for seed in range(1, 9) for fault in FaultPlan.from_data(space.trial(seed).plan).faults]
+    waits = [fault for fault in faults if fault.load is Load.SERVED]
     assert any(fault.duration_us > 30_000_000 and fault.until.patient for fault in waits) is is_drawn
