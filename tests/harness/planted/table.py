@@ -82,7 +82,8 @@ LOST = "lost-write|nonlinearizable"
 NO_WRITES = "no node accepted a write|no write of kv.* was acknowledged"
 NODE_REFUSES = r"node \d accepted no write|no write of kv.* was acknowledged"
 NO_READS = f"a read .* no response|{UNREAD}"
-OUTAGES = (NO_WRITES, NODE_REFUSES, NO_READS)
+NO_STATUS = "does not respond"
+OUTAGES = (NO_WRITES, NODE_REFUSES, NO_READS, NO_STATUS)
 
 ROWS = {
     "sound-raft": Row("Store", KILL_ALL, "VALID", ""),
@@ -92,7 +93,7 @@ ROWS = {
     "deaf-to-clients-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", NODE_REFUSES, UNREAD),
     "deaf-to-peers-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", "replica-behind", UNREAD),
     "never-catches-up": Row("Store", KILL_FOLLOWER, "UNKNOWN", "replica-behind", "ended with the applied index 0"),
-    "stuck-without-status": Row("Store", KILL_FOLLOWER, "UNKNOWN", "does not respond", "did not respond"),
+    "stuck-without-status": Row("Store", KILL_FOLLOWER, "UNKNOWN", NO_STATUS, "did not respond"),
     "catches-up-only-on-write": Row("Store", QUIET_FOLLOWER, "UNKNOWN", "replica-behind", "no consensus of all nodes"),
     "diverges-after-restart": Row("Store", KILL_FOLLOWER, "INVALID", "replica-divergence"),
     "unreplicated-shard": Row("Store", KILL_AT_REST, "INVALID", LOST),
