@@ -16,6 +16,16 @@ from tests import warm
 
 ROOT = Path(__file__).parents[3]
 PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+UNTIL_FAILOVER = """[[plan]]
+kind = "isolate"
+target = "leader"
+at_us = 1_000_000
+duration_us = 60_000_000
+until = { leader_change = true, delay_us = 2_000_000 }
+settings = { mode = "reset" }
+ordered = true
+episode = 0
+"""
 
 pytestmark = [pytest.mark.slow, pytest.mark.external]
 
@@ -72,7 +82,8 @@ def test_what_redis_loses_is_found_in_every_kind_of_data(
 ) -> None:
     file = "redis_with_sentinel.py"
     shutil.copy(ROOT / "examples" / file, tmp_path)
-    words = ("--faults", "isolate:leader", "--duration", "10s")
+    (tmp_path / "plan.toml").write_text(UNTIL_FAILOVER)
+    words = ("--plan", "plan.toml", "--duration", "2s", "--load-shape", "steady")
     done = verdict(tmp_path, f"{file}:Redis", f"{file}:{client}", *words, workload=workload)
     assert done.returncode == 1, done.stdout + done.stderr
     (stored,) = tmp_path.glob("runs/*/verdict.json")
