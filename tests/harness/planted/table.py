@@ -108,7 +108,7 @@ ROWS = {
     "never-writes": Row("Store", KILL_FOLLOWER, "UNKNOWN", "no write of kv.*not configured", NO_WRITES),
     "never-reads": Row("Store", KILL_FOLLOWER, "UNKNOWN", "could not be prepared.*not configured"),
     "client-swallows-write-errors": Row("Store", KILL_LEADER, "INVALID", LOST),
-    "client-swallows-read-errors": Row("Store", KILL_LEADER, "INVALID", "nonlinearizable"),
+    "client-swallows-read-errors": Row("Store", KILL_LEADER._replace(seconds=6), "INVALID", "nonlinearizable"),
     "client-ignores-the-system": Row("Store", KILL_ALL._replace(seconds=2), "UNKNOWN", "did not stop node", None),
     "client-blocks": Row("Store", KILL_FOLLOWER._replace(seconds=2), "UNKNOWN", "blocked the harness", None),
     "never-syncs": Row("Store", POWER_AT_REST, "INVALID", LOST),
