@@ -53,7 +53,7 @@ def test_cutting_off_each_new_leader_leads_to_figure_8(raft, result_of, tmp_path
         {"on": "start", "aim": "leader", "duration_ms": [700, 700], **cut},
         {"on": "election", "delay_ms": [5, 20], "duration_ms": [3000, 3000], **cut},
     ]
-    settings = {"reactions": reactions, "patience": 6, "standstill": 0.05}
+    settings = {"reactions": reactions, "patience": 6, "standstill": 0.05, "load": 0.5}
     storm = {"kind": "storm", "target": "all", "at_us": 500_000, "duration_us": 30_000_000, "settings": settings}
     (tmp_path / "storm.toml").write_text(tomli_w.dumps({"plan": [storm]}))
     options = ("--env", "exact", "--no-bundle", "--plan", "storm.toml", "--duration", "31s", "--rate", 10)
