@@ -430,3 +430,10 @@ def test_what_is_compiled_exists_and_is_named_once() -> None:
     files = [path for pattern in patterns for path in sorted((ROOT / "src" / "seatrial").glob(pattern))]
     assert len(set(files)) == len(files)
     assert [pattern for pattern in patterns if not [*(ROOT / "src" / "seatrial").glob(pattern)]] == []
+
+
+def test_no_helper_of_the_tests_has_the_name_of_an_example():
+    """Both are imported by their bare names, so whichever came first would hide the other."""
+    examples = {path.name for path in (ROOT / "examples").glob("*.py")}
+    helpers = {path.name for path in TESTS if "released" not in path.parts}
+    assert not examples & helpers

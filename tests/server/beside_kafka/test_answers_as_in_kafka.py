@@ -20,9 +20,9 @@ from about_records import fetched, idempotent, positions, produced
 from about_rights import passwords, rights
 from about_topics import described, made, settings
 from about_transactions import transactions
-from apache_kafka import apache_kafka, lacking
 from client_brokers import started_brokers
 from conversation import Conversation
+from real_broker import apache_kafka, lacking
 
 PAGE: Final = Path(__file__).parents[3] / "docs/server/responses.md"
 REASON = lacking()
