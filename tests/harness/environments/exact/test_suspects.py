@@ -10,7 +10,7 @@ import pytest
 
 from seatrial.harness.environments.exact.coverage import Block
 from seatrial.harness.environments.exact.trial.holds import Place, describe_blocks
-from seatrial.harness.environments.exact.trial.suspects import rank
+from seatrial.harness.environments.exact.trial.suspects import Trace
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -53,27 +53,52 @@ def test_following_a_node_keeps_its_execution_and_shows_the_rare_branch(as_node,
         holds += len(plain.coverage.holds)
     assert holds
     places = describe_blocks({block for _, block in followed.visits}, followed.coverage.programs, Path)
-    assert "decide (rare.c:8)" in rank(followed.visits, places, since_ns=0, by_branches=True)
+    assert "decide (rare.c:8)" in [place.text for place in Trace.of(followed.visits, places).deciding()]
 
 
-@pytest.mark.parametrize(("by_branches", "suspects"), [(True, ("commit:2",)), (False, ("load:1", "commit:2"))])
-def test_only_recent_and_unusual_code_is_suspected(by_branches, suspects):
-    ran = [*["poll:1", "commit:1"] * 9, "commit:2", "vote:1", "vote:1", "vote:2"]
-    recent = ["poll:1", "commit:1", "commit:2", "load:1"]
-    visits = [(time_ns, Block(name, 0)) for time_ns, name in enumerate(ran + recent)]
-    places = {block: Place(block.program.partition(":")[0], block.program) for _, block in visits}
-    assert rank(visits, places, since_ns=len(ran), by_branches=by_branches) == suspects
+def trace_of(*slices, with_lines=lambda function: True):
+    """Return a trace with the blocks of each slice, such as "commit:2", ten milliseconds apart."""
+    visits = [(n * 10**7, Block(name, 0)) for n, names in enumerate(slices) for name in names.split()]
+    functions = {block: block.program.partition(":")[0] for _, block in visits}
+    places = {block: Place(name, block.program, has_line=with_lines(name)) for block, name in functions.items()}
+    return Trace.of(visits, places)
+
+
+def texts(places):
+    return [place.text for place in places]
+
+
+USUAL = [*["poll:1 commit:1"] * 9, "commit:1 commit:2", "vote:1", "vote:1 vote:2"]
+
+
+def test_a_response_is_blamed_on_a_recent_and_unusual_branch():
+    assert texts(trace_of(*USUAL, "poll:1 commit:1 commit:2 load:1").deciding()) == ["commit:2"]
+
+
+def test_the_many_branches_of_an_event_loop_do_not_hide_the_deciding_one():
+    idle, request = ["loop:1 poll:1"] * 30, "loop:1 loop:2 loop:3 loop:4 poll:1 poll:2 poll:3 poll:4 commit:1"
+    assert "commit:2" in texts(trace_of(*idle, *[request] * 5, f"{request} commit:2").deciding()[:2])
+
+
+def test_a_status_is_blamed_on_recent_code_that_seldom_runs():
+    trace = trace_of(*USUAL, "poll:1 commit:1 commit:2 load:1")
+    assert texts(trace.seldom_run(len(USUAL) * 10**7))[:2] == ["load:1", "commit:2"]
+
+
+def test_a_write_is_given_up_in_the_first_new_code_after_it():
+    restart = " ".join(f"load:{line}" for line in range(99))
+    vote = " ".join(f"vote:{line}" for line in range(25))
+    assert texts(trace_of(*USUAL[:10], "poll:1 term:1", vote, restart).first_new(10**8)) == [
+        "vote:0",
+        "load:0",
+        "term:1",
+    ]
 
 
 def test_code_without_lines_is_suspected_only_if_there_is_no_other():
-    visits = [(0, Block(name, 0)) for name in ("own:1", "own:1", "own:2", "linked:1", "linked:1", "linked:2")]
-
-    def suspects(with_lines):
-        names = {block: block.program.partition(":")[0] for _, block in visits}
-        places = {block: Place(name, block.program, has_line=name in with_lines) for block, name in names.items()}
-        return set(rank(visits, places, since_ns=0, by_branches=True))
-
-    assert (suspects({"own"}), suspects(())) == ({"own:2"}, {"own:2", "linked:2"})
+    slices = "own:1 linked:1", "own:1 own:2 linked:1 linked:2"
+    assert texts(trace_of(*slices, with_lines=lambda name: name == "own").deciding()) == ["own:2"]
+    assert texts(trace_of(*slices, with_lines=lambda name: False).deciding()) == ["own:2", "linked:2"]
 
 
 @pytest.mark.slow

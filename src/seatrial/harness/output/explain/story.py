@@ -131,7 +131,7 @@ def _step_of_fault(span: FaultSpan, end_ns: float) -> Step:
         text += f", while a thread of node {event.held_node} is held at {event.held_call}"
     elif trigger := (event.evidence or {}).get("trigger"):
         text += f", after {trigger}"
-    return Step(time_ns=event.time_ns, text=text, fault=event.id)
+    return Step(time_ns=event.time_ns, text=text, fault=event.id, end_ns=span.healed.time_ns if span.healed else None)
 
 
 def _elections(statuses: Iterable[StatusSample]) -> Iterator[Step]:

@@ -172,11 +172,12 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One event of a story. It may state a fault, or the response to an operation that `label` names."""
+    """One event of a story. It states a status, a fault until `end_ns`, or the operation that `label` names."""
 
     time_ns: int
     text: str
     fault: int | None = None
+    end_ns: int | None = None
     op: int | None = None
     node: int | None = None
     label: str | None = None
