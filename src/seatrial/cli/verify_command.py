@@ -143,7 +143,8 @@ def _subject(
     """Describe a run by the signature that its script has shown most often."""
     trial = with_stored_plan(run.trial, changes, binary)
     measured = load_reproductions(run)
-    signature = min(signatures, key=lambda one: measured.get(one, Reproduction()).passes_needed or math.inf)
+    passes_needed = {one: measured.get(one, Reproduction()).passes_needed or math.inf for one in signatures}
+    signature = min(signatures, key=passes_needed.__getitem__)
     kinds = dict.fromkeys(kind for fault in Prepared.of(trial).plan.faults for kind in fault.kinds)
     return _Subject(title=title or signatures[0].describe(), signature=signature, run=run, trial=trial, kinds=kinds)
 
@@ -168,12 +169,13 @@ def _verify(subject: _Subject, benches: Benches, listing: Listing, seconds: floa
 
 
 def _known_beside(subject: _Subject, listing: Listing) -> set[Signature]:
-    """Return the signatures of the search's accepted problems and of its other findings, which a fix need not end."""
+    """Return the signatures that a fix need not end: the accepted ones, and the search's findings that differ clearly.
+
+    One mistake often has several signatures with the same harm and no place. A wrong fix may turn one into another.
+    """
     known = {finding.signature for finding in listing.accepted}
-    for first in listing.findings:
-        group = {finding.signature for finding in (first, *first.related)}
-        if subject.signature not in group:
-            known |= group - set(_signatures_of(subject.run))
+    others = {finding.signature for finding in listing.reported} - set(_signatures_of(subject.run))
+    known |= {other for other in others if other.harm is not subject.signature.harm or other.place}
     return known - {subject.signature}
 
 
@@ -210,6 +212,7 @@ def _described(subject: _Subject, verification: Verification, place: Path) -> di
         "before": msgspec.to_builtins(verification.before),
         "passes": verification.passes,
         "variations": verification.variations,
+        "other_problems": [signature.describe() for signature in sorted(verification.others)],
         "replay": shlex.join(["seatrial", "run", str(kept.trial)]) if kept else "",
         "report": str(kept.report) if kept else "",
     }

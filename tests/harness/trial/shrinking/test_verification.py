@@ -67,3 +67,12 @@ def test_a_fix_that_only_the_script_does_not_get_past_fails_a_new_trial():
     bench, _ = bench_of(lambda trial, kinds: [LOST] * ("pause" in kinds))
     assert verify(SCRIPT, OFTEN, bench).answer is Answer.FIXED
     assert verify(SCRIPT, OFTEN, bench, draw=lambda number: planned(["pause"])).answer is Answer.STILL_FAILS
+
+
+def test_a_problem_that_does_not_count_is_still_named():
+    def crashes_once(trial, kinds):
+        return [Signature("process-crashed", place="compact")] * (trial == SCRIPT)
+
+    verification = verify(SCRIPT, OFTEN, bench_of(crashes_once)[0], counts=LOST.__eq__)
+    assert verification.answer is Answer.FIXED
+    assert verification.describe().endswith("other runs still gave process-crashed in compact")

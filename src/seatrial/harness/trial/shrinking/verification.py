@@ -6,7 +6,7 @@ Invariant: only runs that are VALID and have no problem count as evidence of a f
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import count
 from typing import Final, NamedTuple
@@ -61,6 +61,7 @@ class Verification:
         passes: The runs of the script that have passed.
         inconclusive: The runs that had neither a pass nor a problem that counts. `reason` is that of the last.
         unchecked: Those of them that ended before they could be checked.
+        others: The problems that were seen, but do not count.
         failure: The run that had `problem`, which ended the verification.
     """
 
@@ -71,6 +72,7 @@ class Verification:
     inconclusive: int = 0
     unchecked: int = 0
     reason: str = ""
+    others: set[Signature] = field(default_factory=set)
     failure: Attempt | None = None
     problem: Problem | None = None
     is_failure_a_variation: bool = False
@@ -88,6 +90,10 @@ class Verification:
         if self.problem is not None:
             what = "a variation of the script" if self.is_failure_a_variation else "the script"
             return f"{what} gives {self.problem.signature.describe()}: {self.problem.message}"
+        others = ", ".join(signature.describe() for signature in sorted(self.others))
+        return f"{self._counts()}; other runs still gave {others}" if others else self._counts()
+
+    def _counts(self) -> str:
         now = f"0 of {self.passes} now; {plural(self.variations, 'variation')} passed too"
         counts = f"{self.before.describe()} before, and {now}"
         if self.answer is Answer.FIXED:
@@ -125,6 +131,7 @@ def verify(
             evidence.problem = attempt.problem(min(signatures, key=lambda signature: (signature.rank, signature)))
             evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
             break
+        evidence.others |= attempt.signatures
         if attempt.summary.validity != "VALID" or attempt.summary.problems:
             evidence.inconclusive += 1
             evidence.unchecked += not attempt.summary.was_checked
@@ -199,6 +206,7 @@ def _varied(step: Step, rng: Rng) -> Step:
     scale = _scale(rng)
     earliest_ms, latest_ms = (time_ms * scale for time_ms in step.wait_ms)
     delay_ms = log_uniform(DELAYS_MS, rng) if rng.chance(0.2) else step.delay_ms * _scale(rng)
-    aim = rng.choice(SINGLE_NODE_AIMS) if step.aim in SINGLE_NODE_AIMS and rng.chance(0.1) else step.aim
+    if step.aim in SINGLE_NODE_AIMS and rng.chance(0.1):
+        step = structs.replace(step, aim=rng.choice(SINGLE_NODE_AIMS), seats=())
     duration_ms = step.duration_ms * _scale(rng)
-    return structs.replace(step, wait_ms=(earliest_ms, latest_ms), delay_ms=delay_ms, duration_ms=duration_ms, aim=aim)
+    return structs.replace(step, wait_ms=(earliest_ms, latest_ms), delay_ms=delay_ms, duration_ms=duration_ms)
