@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,7 @@ from seatrial.harness.faults.generators.storms import draw_storm, planned_storm
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
-from seatrial.harness.faults.storm import Aim, Reaction, Storm
+from seatrial.harness.faults.storm import Aim, Reaction, Step, Storm
 
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
 THREE = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), has_engine=True)
@@ -105,7 +106,7 @@ def test_a_storm_cannot_be_requested_as_a_kind():
         parse_kinds("storm")
 
 
-def run_storm(reactions, script, *, majority_assumed_by="", system=DUMMY, **settings):
+def run_storm(reactions, script, *, leader=None, steps=(), majority_assumed_by="", system=DUMMY, **settings):
     """Run a storm until `script` returns, and return its events. The script gets the cluster and a way to wait."""
 
     async def main():
@@ -118,7 +119,8 @@ def run_storm(reactions, script, *, majority_assumed_by="", system=DUMMY, **sett
 
         async with spawn_cluster(ClusterSpec(system=system)) as cluster:
             cluster.survival.majority_assumed_by = majority_assumed_by
-            storm = Storm(reactions=tuple(reactions), **{"patience": 1000, **settings})
+            cluster.cues.leader = leader
+            storm = Storm(reactions=tuple(reactions), script=steps, **{"patience": 1000, **settings})
             began = time.monotonic_ns()
             plan = FaultPlan((planned_storm(storm, 100_000_000),))
             running = asyncio.ensure_future(
@@ -309,3 +311,15 @@ def test_a_storm_spares_a_majority_that_a_checker_may_assume():
 )
 def test_a_log_line_that_triggers_a_fault_is_quoted_from_its_message(template, message):
     assert Cue(CueKind.RARE_LOG, 2, template).sentence == f"node 2 logged: {message}"
+
+
+@pytest.mark.slow
+def test_the_seats_of_a_script_are_counted_from_the_leader_at_its_start():
+    async def script(cluster, until):
+        await until("inject", 2)
+        assert len(cluster.links.cuts.links()) == 2
+
+    step = partial(Step, on=CueKind.CLOCK, duration_ms=LONG[0])
+    steps = step(kind="partition", aim=Aim.LINK, seats=(2, 0)), step(kind="pause", aim=Aim.ONE, seats=(1,))
+    events = run_storm([], script, leader=2, steps=steps)
+    assert {event.targets: event.struck["seats"] for event in events[1:3]} == {(1,): (2, 0), (3,): (1,)}

@@ -109,3 +109,16 @@ def test_accepting_covers_only_what_the_user_saw(accepted, seen, reported):
 def test_an_entry_that_was_not_shrunk_covers_the_subsets_of_its_faults(faults, validity):
     stored = accepting(failure("kill cut", **LOST), is_minimal=False)
     assert searched(finished(failure(faults, **LOST)), stored=stored).to_data()["validity"] == validity
+
+
+@pytest.mark.parametrize(
+    ("name", "leading"), [("nonlinearizable", "nonlinearizable"), ("term-went-back", "lost-write")]
+)
+def test_a_short_script_leads_its_group_if_a_client_saw_its_harm(name, leading):
+    many = " ".join(["kill"] * 9)
+    runs = [finished(failure(many, name="lost-write"), failure(many, name=name)), finished(failure("kill", name=name))]
+    campaign = searched()
+    for run in runs:
+        campaign.add(BASE, run)
+    (first,) = campaign.to_data()["findings"]
+    assert (first["anomaly"], len(first["related"])) == (leading, 1)

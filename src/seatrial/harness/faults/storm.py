@@ -68,6 +68,8 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         wait_ms: The earliest and the latest time of the cue, from the previous step's cue or the start of the storm.
             At the latest time, the step goes ahead without one.
         delay_ms: The time from the cue to the fault.
+        seats: If given, the nodes that it hits, or the two ends of its link. Seat 0 is the node that led when the storm
+            began, and the others follow it in a circle.
     """
 
     on: CueKind | None = None
@@ -76,6 +78,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     delay_ms: Delay = 0
     kind: str
     aim: Aim
+    seats: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
     settings: dict[str, Any] = {}
     duration_ms: Delay
 
@@ -97,12 +100,18 @@ class Struck(msgspec.Struct, frozen=True, kw_only=True):
         cue_ms: The time of its cue, from the start of the storm.
         previous_cue_ms: That of the last cue of the same sort before it, or 0.
         ended_term_ms: If it was the first outage of a leader, the time of that leader's election, or 0.
+        seats: The seats of its nodes, and of its link's other end.
+        leader_seat: That of the last known leader.
+        circle: The number of seats.
     """
 
     step: Step
     cue_ms: float
     previous_cue_ms: float = 0
     ended_term_ms: float | None = None
+    seats: tuple[int, ...] = ()
+    leader_seat: int | None = None
+    circle: int = 0
 
 
 class Storm(Fault):

@@ -126,6 +126,7 @@ class StormRunner:
         self._cluster = cluster
         self._inject = inject
         self._failover_s = storm.failover_ms / 1000
+        self._circle = _circle_from(cluster.cues.leader, cluster.nodes)
         self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
         self._reason_to_spare_majority = _reason_to_spare_majority(storm, cluster)
         self._loop = asyncio.get_running_loop()
@@ -285,7 +286,7 @@ class StormRunner:
         """Start the fault of a script's step, unless it is not allowed."""
         if self._is_over:
             return
-        nodes, settings = self._choose_targets(step, cue, self._rng)
+        nodes, settings = self._seated(step) if step.seats else self._choose_targets(step, cue, self._rng)
         fault = build_fault(step.kind, settings)
         if self._is_allowed(fault, nodes, cue):
             # A step that does not take the first cue has to keep its distance in any smaller script too.
@@ -315,13 +316,23 @@ class StormRunner:
             what=cue.what if cue.kind in (CueKind.LOG, CueKind.RARE_LOG, CueKind.RECOVERY, CueKind.OPERATION) else "",
             delay_ms=(self._loop.time() - occurrence.at) * 1000,
             kind=rule.kind,
-            aim=self._role_of(nodes, cue) if rule.aim in (Aim.ONE, Aim.OTHER, Aim.PREVIOUS) else rule.aim,
+            aim=self._role_of(nodes, cue) if _has_vague_aim(rule) else rule.aim,
             settings=rule.settings,
             duration_ms=duration_ms,
         )
         cue_ms, previous_ms = ((at - self._began_at) * 1000 for at in (occurrence.at, occurrence.previous_at))
-        ended_term_ms = self._end_term(fault, nodes)
-        record = Struck(step=step, cue_ms=cue_ms, previous_cue_ms=max(0, previous_ms), ended_term_ms=ended_term_ms)
+        seats = {node: seat for seat, node in enumerate(self._circle)}
+        peers = getattr(fault, "peers", None) or ()
+        ends = (*nodes, *peers) if rule.aim is Aim.LINK else nodes
+        record = Struck(
+            step=step,
+            cue_ms=cue_ms,
+            previous_cue_ms=max(0, previous_ms),
+            ended_term_ms=self._end_term(fault, nodes),
+            seats=tuple(seats[node] for node in ends if node in seats),
+            leader_seat=seats.get(self._cluster.cues.leader or 0),
+            circle=len(seats),
+        )
         return Strike(kind=rule.kind, fault=fault, nodes=nodes, cause=cue.sentence if cue.node else "", record=record)
 
     def _end_term(self, fault: Fault, nodes: tuple[int, ...]) -> float | None:
@@ -394,6 +405,13 @@ class StormRunner:
         # The node of the cue, or the last known leader, may not be among the cluster's current nodes.
         return tuple(target for target in targets[reaction.aim] if target in everyone), settings
 
+    def _seated(self, step: Step) -> tuple[tuple[int, ...], dict[str, Any]]:
+        """Return the nodes in a step's seats and its settings, like `_choose_targets`."""
+        nodes = [self._circle[seat % len(self._circle)] for seat in step.seats]
+        if step.aim is Aim.LINK and nodes[1:]:
+            return (nodes[0],), step.settings | {"peers": nodes[1:]}
+        return tuple(sorted(set(nodes))), step.settings
+
     def _can_inject(self, fault: Fault, nodes: tuple[int, ...]) -> bool:
         """Return whether the nodes are running if they must be, and no active fault conflicts with this one."""
         needs_running_nodes = fault.needs != "links"
@@ -446,6 +464,18 @@ def _reason_to_spare_majority(storm: Storm, cluster: Cluster) -> str:
         if reason := cluster.survival.objection(by_name(reaction.kind).traits):
             return reason
     return ""
+
+
+def _has_vague_aim(rule: Reaction | Step) -> bool:
+    """Return whether a rule's aim says nothing about the role of the node that it hits."""
+    has_one_seat = isinstance(rule, Step) and len(rule.seats) == 1 and rule.aim is not Aim.LINK
+    return has_one_seat or rule.aim in (Aim.ONE, Aim.OTHER, Aim.PREVIOUS)
+
+
+def _circle_from(leader: int | None, everyone: Sequence[int]) -> list[int]:
+    """Return the nodes in the order of their seats."""
+    first = everyone.index(leader) if leader in everyone else 0
+    return [*everyone[first:], *everyone[:first]]
 
 
 def _minority_with(node: int, everyone: Sequence[int], rng: Rng) -> tuple[int, ...]:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from seatrial.checkers.problems import Harm, Signature
+from seatrial.checkers.problems import OF_STATUSES, Harm, Signature
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.stored_findings import Cover, StoredFinding
 from seatrial.harness.trial.settings.model import Trial
@@ -46,6 +46,15 @@ class Finding:
     @property
     def signature(self) -> Signature:
         return self.failure.problem.signature
+
+    @property
+    def is_short(self) -> bool:
+        return self.example.faults <= FEW_FAULTS
+
+    @property
+    def can_lead(self) -> bool:
+        """Whether it explains a group better than a more harmful finding with a long script."""
+        return self.is_short and self.signature.anomaly not in OF_STATUSES
 
     @property
     def title(self) -> str:
@@ -124,7 +133,7 @@ class FindingSet:
         return _worst_first([*by_signature.values()])
 
     def grouped(self) -> list[list[Finding]]:
-        """Arrange the reported findings for the page. Each group begins with its most harmful finding."""
+        """Arrange the reported findings in groups. Each begins with its most harmful one with a short script."""
         groups: list[list[Finding]] = []
         for finding in self.reported():
             group = next((group for group in groups if _occur_together(group[0], finding)), None)
@@ -132,7 +141,7 @@ class FindingSet:
                 groups.append([finding])
             else:
                 group.append(finding)
-        return groups
+        return [sorted(group, key=lambda finding: not finding.can_lead) for group in groups]
 
     def entry_of(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that describes a reported finding, if there is one."""
@@ -147,7 +156,7 @@ class FindingSet:
 
 def _worst_first(findings: list[Finding]) -> list[Finding]:
     """Among equally harmful findings, those with a short script come first."""
-    return sorted(findings, key=lambda one: (one.signature.rank, one.example.faults > FEW_FAULTS, one.signature))
+    return sorted(findings, key=lambda one: (one.signature.rank, not one.is_short, one.signature))
 
 
 def _occur_together(first: Finding, second: Finding) -> bool:

@@ -21,7 +21,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, measure, store_reproductions
 from seatrial.harness.trial.shrinking.script import Script, without_kinds
-from seatrial.harness.trial.shrinking.shrink import FEW_FAULTS, shrink
+from seatrial.harness.trial.shrinking.shrink import shrink
 from seatrial.harness.trial.shrinking.verification import verify
 from seatrial.text.wording import plural
 
@@ -132,7 +132,8 @@ class FollowUp:
         usual = self._benches.bench(Budget(seconds, RUNS_MIN))
 
         def is_wanted() -> bool:
-            return finding in self._findings.reported() and (usual.has_time() or finding.example.faults > FEW_FAULTS)
+            group = next((group for group in self._findings.grouped() if finding in group), None)
+            return group is not None and (usual.has_time() or not group[0].is_short)
 
         bench = self._bench(Budget(SHRINKING_OVERTIME * seconds, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, self._announce)

@@ -86,3 +86,22 @@ def test_kinds_of_fault_can_be_removed_but_upgrades_stay():
     script = Script.of(trial, list(injections_of(trial)))
     assert [fault["kind"] for fault in without_kinds(script, ["kill"]).plan] == ["upgrade", "pause"]
     assert without_kinds(script, ["kill", "pause"]) is None
+
+
+def test_a_timetable_keeps_the_times_and_counts_the_seats_from_its_first_leader():
+    facts = [((0,), 0), ((2,), 1), ((1,), 1), ((0, 1), 2)]
+    faults = [
+        replace(
+            fault,
+            struck=msgspec.structs.replace(fault.struck, seats=seats, leader_seat=leader_seat, circle=3),
+            end_ns=fault.event.time_ns + 40_000_000,
+        )
+        for fault, (seats, leader_seat) in zip(SCRIPT.faults, facts, strict=True)
+    ]
+    (storm,) = Script(SCRIPT.trial, faults).part([faults[1], faults[3]], Fidelity(timetable=True)).plan
+    assert [
+        (step["on"], step["wait_ms"], step["seats"], step["duration_ms"]) for step in storm["settings"]["script"]
+    ] == [
+        ("clock", [100, 100], [1], 40),
+        ("clock", [1000, 1000], [2, 0], 40),
+    ]

@@ -137,3 +137,13 @@ def test_a_write_that_a_later_episode_loses_is_cut_there_even_if_only_its_own_se
         return [loss] * bool(needing("cut", "kill", share=0)(trial, kinds))
 
     assert kinds_of(shrunk(trial, rule, runs=6).attempt) == ["cut", "kill"]
+
+
+def test_wrong_data_in_another_form_leads_to_the_part_but_is_never_the_result():
+    def rule(trial, kinds):
+        has_cause = bool(needing("cut", "kill")(trial, kinds))
+        loses = len(kinds) > 30 or Rng(trial.seed).chance(0.15)
+        return [LOST if loses else Signature("nonlinearizable")] * has_cause
+
+    result = shrunk(storming(["pause"] * 15 + ["cut", "kill"] + ["pause"] * 15), rule).attempt
+    assert result.signatures == {LOST} and result.faults <= 5

@@ -72,6 +72,7 @@ class Fidelity:
 
     Attributes:
         nodes: Whether a random target becomes the node that was hit, and a held call the site that was held.
+        timetable: Whether a storm's faults have the same times and seats, and ignore their cues and roles.
         term_ends: The moments of the faults that ended a leader's term.
         gaps: Whether a storm's faults keep their distances, instead of taking the first cue that fits.
         ends: Whether each lasts as long as it did, even if the storm ended it early.
@@ -83,6 +84,7 @@ class Fidelity:
     """
 
     nodes: bool = True
+    timetable: bool = False
     term_ends: TermEnds = TermEnds.AT_OWN_CUES
     gaps: bool = True
     ends: bool = False
@@ -200,6 +202,8 @@ def _planned(fault: PlannedFault, injected: Sequence[Injected], fidelity: Fideli
     load = storm.load if fidelity.load == 1 else max(LOADS[0], min(storm.load * fidelity.load, LOADS[1]))
     loaded = replace(fault, settings={**fault.settings, "load": round(load, 2)})
     loaded = loaded if fidelity.flood is None else replace(loaded, flood=fidelity.flood)
+    if fidelity.timetable:
+        return _with_script(loaded, _timetable(injected, fidelity.warm_up * storm.failover_ms))
     return _with_script(loaded, _steps(injected, storm.failover_ms, fidelity))
 
 
@@ -238,6 +242,25 @@ def _steps(injected: Sequence[Injected], failover_ms: float, fidelity: Fidelity)
             step = structs.replace(step, aim=Aim.PREVIOUS)
         previous = struck, fault
         yield step
+
+
+def _timetable(injected: Sequence[Injected], warm_up_ms: float) -> Iterator[Step]:
+    """Yield steps that repeat some of a storm's faults by the clock. The first one's leader gets seat 0."""
+    in_order = sorted(injected, key=lambda fault: fault.event.time_ns)
+    records = [(fault.struck, fault) for fault in in_order if fault.struck]
+    first, first_fault = records[0]
+    previous_ns = first_fault.event.time_ns - min(warm_up_ms, first.cue_ms + first.step.delay_ms) * 1e6
+    for struck, fault in records:
+        gap_ms, previous_ns = (fault.event.time_ns - previous_ns) / 1e6, fault.event.time_ns
+        yield structs.replace(
+            struck.step,
+            on=CueKind.CLOCK,
+            what="",
+            wait_ms=(gap_ms, gap_ms),
+            delay_ms=0,
+            seats=tuple((seat - (first.leader_seat or 0)) % struck.circle for seat in struck.seats),
+            duration_ms=(fault.end_ns - fault.event.time_ns) / 1e6,
+        )
 
 
 def _after_election(struck: Struck, fault: Injected, failover_ms: float, term_ends: TermEnds) -> Struck:

@@ -1,8 +1,8 @@
 """Looks for a run with the same signature and fewer faults, by trying parts of a failure's script under many seeds.
 
-Starting and finishing a cluster costs more than a short part does. So one trial tries several parts, as consecutive
-episodes. The part that fails there is a lead, which is then tried alone. A write may also be lost by a later episode.
-So the run is repeated under its own seed with ever more of its episodes, until it fails.
+Large parts keep the times of their faults, so that they often fail too. Small parts follow cues, which can hit a brief
+moment under any seed. One trial tries several of those, as consecutive episodes, because starting a cluster costs more.
+The part that fails there is a lead, which is then tried alone.
 
 Invariant: the result has the signature, and is no larger than the failure.
 """
@@ -13,10 +13,10 @@ import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import count, islice, repeat, tee
+from itertools import count
 from typing import Final
 
-from msgspec import structs
+from msgspec import json, structs
 
 from seatrial.checkers.problems import Harm, Problem, Signature
 from seatrial.env import Rng
@@ -35,10 +35,12 @@ from seatrial.harness.trial.shrinking.reproduction import in_one_run
 from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, TermEnds, with_steps_changed
 
 FEW_FAULTS: Final = 5  # A script of this size is tried without each of its faults, and the search for parts then ends.
-TRIES_WITHOUT_EACH: Final = 4
-PARTS_IN_A_TRIAL: Final = 6
-SINGLE_PARTS: Final = 3  # trials with one part after each that has several, whose parts may act together
-TRIES_OF_A_LEAD: Final = 4  # It may only have failed because of the other episodes.
+TRIES_WITHOUT_EACH: Final = 3
+SINGLE_PARTS: Final = 8  # trials with one part before each that has several
+PARTS_IN_A_TRIAL: Final = 5
+LARGE_CHANCE: Final = 0.7
+LARGE_SHARE: Final = (0.6, 0.95)
+OMISSIONS_MAX: Final = 20
 BRIEF_STORM: Final = (2.0, 4.5)  # in failover times
 PART_FAULTS_MAX: Final = 10
 STRETCH_MAX: Final = 6
@@ -48,6 +50,8 @@ FURTHER_FAULTS: Final = (0, 0, 0, 1, 2, 3)
 TERM_ENDS: Final = (TermEnds.AT_OWN_CUES, *[TermEnds.AFTER_SAME_TIME, TermEnds.AT_ONCE] * 2)
 WARM_UPS: Final = (0.1, 0.1, 0.1, 0.3, 1.0)  # in failover times
 LOAD_FACTORS: Final = (0.3, 0.3, 1, 1, 2.5)
+SAME_TIMES: Final = Fidelity(timetable=True, warm_up=1.0)
+SAME_SEED_CHANCE: Final = 0.5
 FLOOD_CHANCE: Final = 0.2  # Some failures need much data.
 FLOOD_WRITES: Final = (40, 200)
 FLOOD_WARM_UP: Final = 0.5
@@ -88,24 +92,12 @@ class _Lead:
         episodes = self._episodes()
         return self._only([index for index, episode in enumerate(episodes) if episode == episodes[self.suspect]])
 
-    def from_suspects_episode(self) -> _Lead:
-        episodes = self._episodes()
-        return self._only([*range(episodes.index(episodes[self.suspect]), len(episodes))]) if episodes else self
-
     def _episodes(self) -> list[int | None]:
         return [self.script.trial.plan[fault.number].get("episode") for fault in self.faults]
 
     def _only(self, indexes: list[int]) -> _Lead:
         faults = [self.faults[index] for index in indexes]
         return _Lead(self.script, faults, suspect=indexes.index(self.suspect)) if faults else self
-
-    def beginnings(self, first: int) -> Iterator[Trial]:
-        """Yield ever longer beginnings of the run's trial that include this fault. Each runs as the whole did."""
-        trial = self.script.trial
-        plan = FaultPlan.from_data(trial.plan).faults
-        for end in range(self.faults[first].number + 1, len(plan)):
-            if plan[end].episode != plan[end - 1].episode:
-                yield with_plan(trial, FaultPlan(plan[:end]))
 
 
 def _nearest(faults: Sequence[Injected], time_ns: int) -> int:
@@ -124,12 +116,10 @@ def shrink(
 ) -> Shrunk:
     """Return the smallest run with the signature that is found while the bench has time."""
     progress = _Progress.of(failure, signature)
+    tried: set[bytes] = set()
     for generation in count():
         rng = Rng(failure.trial.seed).child(f"shrink {generation}")
-        for_bench, for_results = tee(progress.tries(rng, is_first=generation == 0))
-        attempts = bench.attempts(trial for trial, _ in for_bench)
-        advanced = (before.after(attempt) for attempt, (_, before) in zip(attempts, for_results, strict=False))
-        further = next(filter(None, advanced), None)
+        further = _advance(progress.tries(rng, is_first=generation == 0), progress, bench, tried)
         if further is None:
             break
         if further.best is not progress.best:
@@ -138,19 +128,23 @@ def shrink(
     return Shrunk(progress.best, is_minimal=bench.has_time() or not progress.best.faults)
 
 
+def _advance(trials: Iterator[Trial], progress: _Progress, bench: Bench, tried: set[bytes]) -> _Progress | None:
+    """Run those trials that are new, until one makes progress."""
+    for attempt in bench.attempts(trial for trial in trials if json.encode(trial) not in tried):
+        tried.add(json.encode(attempt.trial))
+        if further := progress.after(attempt):
+            return further
+    return None
+
+
 @dataclass(frozen=True, slots=True)
 class _Progress:
-    """The smallest failing run so far, and a shorter lead that may give a smaller one.
-
-    `is_cut` is whether the beginnings of that run have been tried, and `has_misled` whether a lead was false.
-    """
+    """The smallest failing run so far, and a shorter lead that may give a smaller one."""
 
     signature: Signature
     best: Attempt
     of_best: _Lead
     lead: _Lead | None = None
-    is_cut: bool = False
-    has_misled: bool = False
 
     @classmethod
     def of(cls, run: Attempt, signature: Signature) -> _Progress:
@@ -159,89 +153,124 @@ class _Progress:
 
     def after(self, attempt: Attempt) -> _Progress | None:
         """Return the progress with an attempt that is a smaller run or gives a shorter lead, or else None."""
-        if self.signature not in attempt.signatures:
+        has_signature = self.signature in attempt.signatures
+        if has_signature and attempt.size < self.best.size:
+            return _Progress.of(attempt, self.signature).with_lead(self.lead)
+        # One mistake often gives wrong data in several forms.
+        related = [other for other in attempt.signatures if other.harm is self.signature.harm is Harm.DATA]
+        shown = self.signature if has_signature else min(related, default=None)
+        if shown is None:
             return None
-        if attempt.size < self.best.size:
-            return _Progress.of(attempt, self.signature)
-        progress = self.with_lead(_Lead.of_run(attempt, attempt.problem(self.signature)).suspects_episode())
+        progress = self.with_lead(_Lead.of_run(attempt, attempt.problem(shown)).suspects_episode())
         return None if progress is self else progress
 
-    def with_lead(self, lead: _Lead) -> _Progress:
+    def with_lead(self, lead: _Lead | None) -> _Progress:
         shortest = self.lead or self.of_best
-        return replace(self, lead=lead) if 0 < len(lead.faults) < len(shortest.faults) else self
+        return replace(self, lead=lead) if lead and 0 < len(lead.faults) < len(shortest.faults) else self
 
-    def tries(self, rng: Rng, *, is_first: bool) -> Iterator[tuple[Trial, _Progress]]:
-        """Yield smaller trials, the most promising first, each with the progress if all earlier ones have passed."""
-        if self.best.size.unused and self.best.faults <= PART_FAULTS_MAX:
-            yield _without_unused(self.best), self
-        if self.best.faults and (is_first or len(self.of_best.faults) <= 1):
-            yield _without_faults(self.best, self.signature), self
-        of_lead = _trials_of_lead(self.lead, rng) if self.lead else iter(())
-        yield from zip(islice(of_lead, 1), repeat(self))
-        if not self.is_cut:
-            yield from zip(self._beginnings(), repeat(self))
-        yield from zip(of_lead, repeat(replace(self, is_cut=True)))
-        without_lead = replace(self, is_cut=True, lead=None, has_misled=self.has_misled or self.lead is not None)
-        yield from zip(without_lead._trials_of_best(rng), repeat(without_lead))
+    def tries(self, rng: Rng, *, is_first: bool) -> Iterator[Trial]:
+        """Yield smaller trials, the most promising first. They end only if the smallest run's script is short."""
+        best, whole = self.best, self.of_best
+        if best.size.unused and best.faults <= PART_FAULTS_MAX:
+            yield _without_unused(best)
+        if best.faults and (is_first or len(whole.faults) <= 1):
+            yield _without_faults(best, self.signature)
+        has_more_than_its_script = len(whole.script.faults) < best.faults or best.size.random_storms or best.size.unused
+        untidy = whole if has_more_than_its_script else None
+        if lead := self.lead or untidy:
+            yield from _as_it_was(lead)
+        if is_first or len(whole.faults) <= FEW_FAULTS:
+            yield from _suspect_alone(whole)
+        while len(whole.faults) > FEW_FAULTS:
+            yield from self._round(rng)
+        yield from _without_each(whole, rng)
+        for _ in range(TRIES_WITHOUT_EACH if untidy and whole.faults else 0):
+            yield _by_chance(whole.script, whole.faults, rng)
+        yield from _plainer(best.trial)
 
-    def _beginnings(self) -> Iterator[Trial]:
-        lead = self.of_best
-        is_seen_at_end = self.best.problem(self.signature).seen_ns is None
-        if lead.faults:
-            yield from lead.beginnings(lead.suspect if is_seen_at_end else -1)
-
-    def _trials_of_best(self, rng: Rng) -> Iterator[Trial]:
-        """Yield smaller versions of the smallest run. They end only if its script is short."""
-        lead, size = self.of_best, self.best.size
-        has_more_than_its_script = len(lead.script.faults) < size.faults or size.random_storms or size.unused
-        can_be_tidied = has_more_than_its_script and 0 < len(lead.faults) <= PART_FAULTS_MAX
-        if can_be_tidied:
-            yield lead.script.part(lead.faults, Fidelity())
-        end = lead.from_suspects_episode()
-        if len(lead.suspects_episode().faults) < len(end.faults) < len(lead.faults):
-            yield from _trials_of_lead(end, rng)
-        parts = _parts(lead, rng)
-        if self.has_misled and len(lead.faults) <= FEW_FAULTS:  # Together, its few parts would mislead again.
-            yield from parts
-        while trials := list(islice(parts, PARTS_IN_A_TRIAL)):
-            yield from _combined(trials)
-            yield from islice(parts, SINGLE_PARTS)
-        for _ in range(TRIES_WITHOUT_EACH if can_be_tidied else 0):
-            yield _by_chance(lead.script, lead.faults, rng)
-        yield from _plainer(self.best.trial)
+    def _round(self, rng: Rng) -> Iterator[Trial]:
+        """Yield some random parts of the long script, and of the lead."""
+        leads = [self.of_best, self.of_best.suspects_episode(), self.lead or self.of_best]
+        for _ in range(SINGLE_PARTS):
+            lead = rng.choice(leads)
+            is_large = rng.chance(LARGE_CHANCE)
+            yield _by_timetable(lead.script, _large_part(lead, rng), rng) if is_large else _brief(lead, rng)
+        yield from _combined([_small_part(rng.choice(leads[1:]), rng) for _ in range(PARTS_IN_A_TRIAL)])
 
 
-def _trials_of_lead(lead: _Lead, rng: Rng) -> Iterator[Trial]:
-    """Yield a few trials with only the lead, or with parts of it if it is long."""
-    parts = _parts(lead, rng)
-    for turn in range(TRIES_OF_A_LEAD):
-        if len(lead.faults) > PART_FAULTS_MAX:
-            yield from _combined(list(islice(parts, PARTS_IN_A_TRIAL)))
-            continue
-        fidelity = _flooded(Fidelity(), rng) if turn == 2 else Fidelity()
-        yield structs.replace(lead.script.part(lead.faults, fidelity), seed=rng.integer(0, SEEDS))
+def _as_it_was(lead: _Lead) -> Iterator[Trial]:
+    """Yield trials with all of a lead's faults, and no others."""
+    if lead.faults:
+        yield lead.script.part(lead.faults, SAME_TIMES)
+    if 0 < len(lead.faults) <= PART_FAULTS_MAX:
+        yield lead.script.part(lead.faults, Fidelity())
 
 
-def _parts(lead: _Lead, rng: Rng) -> Iterator[Trial]:
-    """Yield trials with some of a lead's faults. They end if it is short, and has been tried without each."""
+def _suspect_alone(lead: _Lead) -> Iterator[Trial]:
+    """Yield the trial of the suspect, and then with its neighbor."""
+    for length in range(1, min(len(lead.faults), 3)):
+        first = max(0, min(lead.suspect, len(lead.faults) - length))
+        yield lead.script.part(lead.faults[first : first + length], Fidelity())
+
+
+def _without_each(lead: _Lead, rng: Rng) -> Iterator[Trial]:
     script, faults = lead.script, lead.faults
-    for length in range(1, min(len(faults), 3)):
-        yield script.part(faults[max(0, min(lead.suspect, len(faults) - length)) :][:length], Fidelity())
-    while len(faults) > FEW_FAULTS:
-        yield structs.replace(_any_part(lead, rng), seed=rng.integer(0, SEEDS))
     for turn in range(TRIES_WITHOUT_EACH if len(faults) > 1 else 0):
         for omitted in faults:
             others = [fault for fault in faults if fault is not omitted]
-            yield _by_chance(script, others, rng) if turn else script.part(others, Fidelity())
+            if turn == 0:
+                yield script.part(others, Fidelity())
+            else:
+                yield (_by_timetable if turn == 1 else _by_chance)(script, others, rng)
 
 
-def _any_part(lead: _Lead, rng: Rng) -> Trial:
+def _large_part(lead: _Lead, rng: Rng) -> Sequence[Injected]:
+    """Return a lead without its beginning, its end, a kind of fault or some others. A short one may stay whole."""
+    faults, suspect = lead.faults, lead.suspect
+    part = faults
+    length_max = len(faults) if len(faults) <= FEW_FAULTS else len(faults) * rng.uniform(*LARGE_SHARE)
+    for _ in range(OMISSIONS_MAX):
+        if len(part) <= length_max:
+            break
+        way = rng.choice(("beginning", "end", "end", "kind", "some"))
+        if way == "beginning":
+            began_ns = faults[rng.integer(0, suspect)].event.time_ns
+            part = [fault for fault in part if max(fault.end_ns, fault.event.time_ns) >= began_ns]
+        elif way == "end":
+            ended_ns = faults[rng.integer(suspect, len(faults) - 1)].event.time_ns
+            part = [fault for fault in part if fault.event.time_ns <= ended_ns]
+        elif way == "kind":
+            kind = rng.choice(part).event.fault
+            part = [fault for fault in part if fault.event.fault != kind] or part
+        else:
+            part = [fault for fault in part if rng.chance(0.8)] or part
+        part = part or [faults[suspect]]
+    return part
+
+
+def _by_timetable(script: Script, part: Sequence[Injected], rng: Rng) -> Trial:
+    """Return the trial of a part at the same times. Under the same seed and load, it comes closest to the run."""
+    if rng.chance(SAME_SEED_CHANCE):
+        return script.part(part, SAME_TIMES)
+    fidelity = replace(SAME_TIMES, warm_up=rng.choice(WARM_UPS[-2:]), load=rng.choice(LOAD_FACTORS[-2:]))
+    return structs.replace(script.part(part, fidelity), seed=rng.integer(0, SEEDS))
+
+
+def _small_part(lead: _Lead, rng: Rng) -> Trial:
     script, faults = lead.script, lead.faults
+    if len(faults) <= FEW_FAULTS:
+        return _by_chance(script, faults, rng)
     if any(fault.ends_a_term for fault in faults) and rng.chance(0.55):
         return _by_chance(script, _some_terms(faults, lead.suspect, rng), rng)
-    # A stretch from the middle of a storm may lack its preconditions. The rules can make a short one that has them.
-    by_rules = script.brief_storm(faults[lead.suspect], rng.uniform(*BRIEF_STORM)) if rng.chance(0.25) else None
-    return by_rules or _by_chance(script, _random_part(faults, lead.suspect, rng), rng)
+    return _by_chance(script, _random_part(faults, lead.suspect, rng), rng)
+
+
+def _brief(lead: _Lead, rng: Rng) -> Trial:
+    """Return a small part, or a brief storm. A part may lack its preconditions, which the storm's rules can bring."""
+    by_rules = lead.script.brief_storm(lead.faults[lead.suspect], rng.uniform(*BRIEF_STORM))
+    if by_rules and rng.chance(0.4):
+        return structs.replace(by_rules, seed=rng.integer(0, SEEDS))
+    return _small_part(lead, rng)
 
 
 def _some_terms(faults: Sequence[Injected], suspect: int, rng: Rng) -> list[Injected]:
@@ -289,8 +318,6 @@ def _random_part(faults: Sequence[Injected], suspect: int, rng: Rng) -> list[Inj
     part = [fault for fault in ongoing if rng.chance(0.6)] + part
     if rng.chance(0.25):  # A failure shows soon after the fault that completes it.
         part += [fault for fault in faults[-rng.integer(1, 2) :] if fault not in part]
-    if rng.chance(0.1):  # The faults that a failure needs may be far apart.
-        part = rng.sample(faults, max(length, math.ceil(len(faults) * rng.uniform(0.4, 0.8))))
     if len(part) == len(faults):
         part.remove(rng.choice(part))
     return part or [faults[suspect]]
