@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import platform
 import re
 import shutil
@@ -10,7 +11,8 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
-from functools import cache
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -62,6 +64,8 @@ def _compile(scratch: Path, flags: Sequence[str]) -> Path:
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
         raise CannotRunHere("there is no C compiler; install one (cc, gcc or clang)")
+    if sys.stderr.isatty():
+        print("compiling the exact engine, which is needed only once …", file=sys.stderr, flush=True)
 
     def run(*arguments: str | Path) -> str:
         command = [compiler, "-std=gnu11", "-Wall", "-Wextra", *map(str, arguments)]
@@ -74,9 +78,12 @@ def _compile(scratch: Path, flags: Sequence[str]) -> Path:
     (scratch / "call_names.inc").write_text("".join(f'[{number}] = "{name}",\n' for name, number in calls))
     for name, more in PARTS.items():
         run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / f"{name}.c")
+    sources = sorted(path for path in SOURCES.glob("*.c") if path.stem not in PARTS)
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        list(pool.map(partial(run, *flags, "-I.", "-c"), sources))
     # A static engine also runs on hosts with another C library, to which a bundle may take it.
     has_static_library = Path(run("-print-file-name=libc.a").strip()).is_absolute()
     if has_static_library and "-fsanitize" not in " ".join(flags):
         flags = [*flags, "-static"]
-    run(*flags, "-I.", "-o", "engine", *sorted(path for path in SOURCES.glob("*.c") if path.stem not in PARTS))
+    run(*flags, "-o", "engine", *(f"{source.stem}.o" for source in sources))
     return scratch / "engine"
