@@ -49,8 +49,8 @@ def search(
 ) -> int:
     """Search for bugs without a plan.
 
-    Each episode sends a few requests, injects faults and checks the replicas. Each finding is shrunk to a short script
-    and stored. The exit status is 1 if there is a finding that is not accepted.
+    It runs many small generated trials. Each finding is shrunk to a short script and stored. The exit status is 1 if
+    there is a finding that is not accepted.
 
     Example:
 

@@ -62,7 +62,7 @@ INVALID_REQUESTS: Sequence[tuple[str, object]] = (
 
 
 class EtcdDriver(Driver):
-    """etcd, the key-value store of Kubernetes (the installed one, or else 3.7.5; Go builds any from 3.5 on)."""
+    """etcd (the installed one, or else 3.7.5 with Go and 3.5.1 without; Go builds any from 3.5 on)."""
 
     name = program = "etcd"
     links = "per_destination"

@@ -41,7 +41,7 @@ def progress_line(progress: Progress, phase: str) -> Text:
     """Format the elapsed time, the operations by outcome, the leaders and the active faults as one line."""
     line = Text(no_wrap=True, overflow="ellipsis")
     if progress.elapsed_s <= progress.duration_s:
-        line.append(f"{progress.elapsed_s:6.1f} / {progress.duration_s:g} s  ", style="bold")
+        line.append(f"{progress.elapsed_s:6.1f} / {round(progress.duration_s, 1):g} s  ", style="bold")
     else:
         line.append(f"{progress.elapsed_s:6.1f} s  ", style="bold")
         phase = "waiting for the last faults" if phase == "under faults" else phase
