@@ -1,4 +1,4 @@
-"""Replaces the load by volleys during the episodes that ask for them, and reports a request that is never answered.
+"""Replaces the load by volleys of simultaneous requests in some episodes, and reports one that is never answered.
 
 Invariant: a missing response is reported only if its volley met neither another fault nor an election.
 """
@@ -34,13 +34,13 @@ class Contention:
         self._collected = collected
         self._timeout = timeout
         self._report = report
-        # The faults during which volleys (groups of simultaneous requests) are sent, by their ids.
+        # The faults during which volleys are sent, by their ids.
         self._volley_faults: dict[int, PlannedFault] = {}
         self._injections: asyncio.Queue[FaultEvent] = asyncio.Queue()  # of those faults, until `run` handles them
         self._is_disturbed = False  # whether another fault or an election may delay the volley that is in flight
 
     def on_fault(self, event: FaultEvent) -> None:
-        """Queue the injection of a fault during which `run` sends volleys (groups of simultaneous requests).
+        """Queue the injection of a fault during which `run` sends volleys.
 
         An event of any other fault marks the volley in flight as disturbed, so a missing response is not reported.
         """
@@ -56,7 +56,7 @@ class Contention:
     async def run(
         self, plan: FaultPlan, workloads: Sequence[Workload], endpoints: Sequence[Endpoint], rng: Rng
     ) -> None:
-        """Send volleys (groups of simultaneous requests) during each fault that asks for them, until cancelled.
+        """Send volleys during each fault that asks for them, until cancelled.
 
         If no workload has linearizable registers, the ordinary load sends a burst instead.
         """
