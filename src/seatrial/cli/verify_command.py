@@ -43,6 +43,7 @@ from seatrial.harness.trial.shrinking.verification import Answer, Verification, 
 from seatrial.text.terminal import printable
 
 VALIDITIES: Final = {Answer.STILL_FAILS: "INVALID", Answer.CANNOT_TELL: "UNKNOWN", Answer.FIXED: "VALID"}
+RUNS_IN_A_LINE: Final = 4
 MEASURING_SHARE: Final = 0.3  # of a finding's time, if its rate of failure is not yet known well enough
 
 
@@ -165,7 +166,14 @@ def _verify(subject: _Subject, benches: Benches, listing: Listing, seconds: floa
         if first_run.answer is Answer.STILL_FAILS:
             return first_run
         before = _measure_with_bundle(subject, before, _for_seconds(MEASURING_SHARE * seconds))
-    return check(before, benches.bench(Budget(math.inf), is_in_time))
+    return check(before, benches.bench(Budget(math.inf), is_in_time), on_progress=_print_progress)
+
+
+def _print_progress(so_far: Verification) -> None:
+    passed = so_far.passes + so_far.variations
+    if (passed + so_far.inconclusive) % RUNS_IN_A_LINE == 0:
+        needed = (so_far.before.passes_needed or so_far.variations_needed) + so_far.variations_needed
+        print(f"{min(passed, needed)} of {needed} runs have passed", file=sys.stderr, flush=True)
 
 
 def _known_beside(subject: _Subject, listing: Listing) -> set[Signature]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -136,12 +137,12 @@ class FollowUp:
             return group is not None and (usual.has_time() or not group[0].is_short)
 
         bench = self._bench(Budget(SHRINKING_OVERTIME * seconds, RUNS_MIN), is_wanted)
-        shrunk = shrink(finding.example, finding.signature, bench, self._announce)
+        shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))
         self._shrunk.add(finding.signature)
         finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size
 
-    def _announce(self, attempt: Attempt) -> None:
-        self._note(f"found it again with {plural(attempt.faults, 'fault')}")
+    def _announce(self, signature: Signature, attempt: Attempt) -> None:
+        self._note(f"found {signature.describe()} again with {plural(attempt.faults, 'fault')}")
 
     def _measure(self, finding: Finding, budget: Budget) -> None:
         """Measure how often the finding's script fails. If one of these runs is smaller, the finding is due again."""

@@ -23,7 +23,7 @@ from seatrial.history import StatusSample
 from seatrial.text.wording import plural
 
 OPERATIONS_LISTED: Final = 20
-ENDING_NS: Final = 500_000_000  # A response this soon after a heal came as the fault ended.
+ENDING_NS: Final = 100_000_000  # A response this soon after a heal came as the fault ended.
 NONLINEARIZABLE: Final = "nonlinearizable"
 VERBS: Final = {Fate.STALE: "answered", Fate.DUPLICATED: "received"}
 

@@ -115,6 +115,7 @@ def verify(
     *,
     counts: Callable[[Signature], bool] = lambda _: True,
     draw: Callable[[int], Trial] | None = None,
+    on_progress: Callable[[Verification], None] = lambda _: None,
 ) -> Verification:
     """Run a finding's script until the answer means something, or the bench has no more time.
 
@@ -123,6 +124,7 @@ def verify(
     Args:
         counts: Returns whether a problem does that. The runs with other problems are inconclusive.
         draw: Returns the trial of a search with this number and the same settings.
+        on_progress: Is called after each run that has not ended the wait.
     """
     evidence = Verification(before=before, variations_needed=_effort_for(trial).variations)
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
@@ -142,6 +144,7 @@ def verify(
             evidence.passes += 1
         if evidence.inconclusive > evidence.passes + evidence.variations + INCONCLUSIVE_RUNS_MAX:
             break
+        on_progress(evidence)
     return evidence
 
 
