@@ -273,7 +273,9 @@ class _Leaders:
             for group, leader in self._cluster.leaders_in(statuses).items():
                 term = of_group(statuses, group)[leader].term
                 last_leader, last_term = self._known.get(group, (None, None))
-                self._left -= leader != last_leader or (term or 0) > (last_term or 0)
+                has_newer_term = (term or 0) > (last_term or 0)
+                if leader != last_leader or has_newer_term:
+                    self._left -= 1
                 self._known[group] = leader, term
                 if not self._left:
                     return Event(leader, f"node {leader} became the leader" + (f" in term {term}" if term else ""))

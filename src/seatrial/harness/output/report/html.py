@@ -161,6 +161,10 @@ def _context(records: RunRecords) -> dict[str, Any]:
     incident = first_incident(records, faults)
     story = summary.leading_story
     groups, focus = group_names(records.statuses), _focus(records, faults)
+    acting = [fault for fault in faults if fault.acts]
+    without_lane = [
+        fault for fault in acting if not (story and fault.targets)
+    ]  # A story draws the others on the nodes.
     context = {
         "summary": summary,
         "validity": summary.validity,
@@ -168,7 +172,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "figures": _figures(records, bins, faults),
         "end_ns": end_ns,
         "faults": faults,
-        "fault_levels": levels([fault for fault in faults if fault.acts and not (story and fault.targets)]),
+        "fault_levels": levels(without_lane),
         "ticks": axis_ticks(end_ns),
         "fault_kinds": _fault_kinds(summary, faults),
         "nodes": nodes,
@@ -178,7 +182,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "panels": log_panels(records.statuses, groups[0], story) if story and len(groups) == 1 else None,
         "indexes": draw_indexes(records.statuses, groups[0], end_ns, focus) if len(groups) == 1 else None,
         "index_height": HEIGHT,
-        "faults_by_node": {node: levels([one for one in faults if one.acts and node in one.targets]) for node in nodes},
+        "faults_by_node": {node: levels([one for one in acting if node in one.targets]) for node in nodes},
         "throughput": draw_throughput(bins.all, bins, end_ns, CHART_HEIGHT),
         "latencies": [
             (name, draw_latency(ms, bins.width_ns, end_ns, LATENCY_HEIGHT)) for name, ms in bins.latencies.items()
