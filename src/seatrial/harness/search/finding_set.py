@@ -14,8 +14,8 @@ from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.stored_findings import Cover, StoredFinding
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.parts import FEW_FAULTS
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
-from seatrial.harness.trial.shrinking.shrink import FEW_FAULTS
 
 KINDS_IN_TITLE_MAX: Final = 3
 
