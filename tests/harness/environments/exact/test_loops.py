@@ -24,6 +24,7 @@ def program(tmp_path_factory):
     ("mode", "error", "place"),
     [
         ("rereads", "repeats a read that fails, without waiting", "read_again"),
+        ("rereads-with-stale-word", "repeats a read that fails, without waiting", "read_through_library"),
         ("spins", "spins without a system call", "await_flag"),
     ],
 )

@@ -1,5 +1,6 @@
 /* loops MODE: loops in one way until an alarm ends the process. */
 #include <pthread.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <time.h>
@@ -11,6 +12,15 @@ static void read_again(int fd, useconds_t pause, time_t until) {
     char byte;
     while (read(fd, &byte, 1) <= 0 && time(NULL) < until)
         if (pause) usleep(pause);
+}
+
+/* The C library saves this register on the stack, where it looks like a return address in code that has never run. */
+static void read_through_library(FILE *file, void *(*never_called)(void *)) {
+    for (;;) {
+        clearerr(file);
+        asm volatile("" : : "b"((char *)never_called + 1));
+        fgetc(file);
+    }
 }
 
 static void *await_flag(void *unused) {
@@ -26,6 +36,10 @@ int main(int argc, char **argv) {
     if (!strcmp(argv[1], "rereads")) {
         alarm(5);
         read_again(ends[0], 0, time(NULL) + 99);
+    }
+    if (!strcmp(argv[1], "rereads-with-stale-word")) {
+        alarm(5);
+        read_through_library(fdopen(ends[0], "r"), await_flag);
     }
     if (!strcmp(argv[1], "polls")) {
         alarm(5);

@@ -18,6 +18,12 @@ static size_t first_from(const Program *program, u64 offset) {
     return low;
 }
 
+/* A block learns its program only here, so that the memory of unused blocks stays untouched. */
+static Block *block_of(Program *program, size_t index) {
+    program->blocks[index].program = program;
+    return &program->blocks[index];
+}
+
 const Code *code_at(const Process *process, u64 address) {
     const Code *code = process->code;
     while (code && (address < code->start || address >= code->end)) code = code->next;
@@ -30,7 +36,7 @@ const Block *own_block_at(const Process *process, u64 address) {
     if (!code) return NULL;
     size_t next = first_from(code->program, address - code->start + code->offset + 1);
     if (!next) return NULL;
-    const Block *block = &code->program->blocks[next - 1];
+    const Block *block = block_of(code->program, next - 1);
     return entry_of(block)->traits & OWN_CODE ? block : NULL;
 }
 
@@ -158,8 +164,7 @@ static Block *block_at(const Process *process, u64 address) {
     Program *program = code->program;
     size_t index = first_from(program, code->offset + address - code->start);
     if (index == program->count || address_in(code, &program->table->entries[index]) != address) return NULL;
-    program->blocks[index].program = program;
-    return &program->blocks[index];
+    return block_of(program, index);
 }
 
 static void count_visit(Block *block) {
