@@ -9,6 +9,7 @@ import pytest
 from seatrial.api import Client, Failed
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.faults.plan import Load, PlannedFault
@@ -57,7 +58,7 @@ class Bench:
         self.values, self.requests, self.phases, self.overdue, self.tracked = {}, [], [], {}, []
         self.accepts = self.answers = lambda node, key: True
         self.state = lambda node: (1, "same")
-        self.machines, self.digests = self, 0
+        self.machines, self.digests, self.samples = self, 0, []
         self.collected = Collected(recorder=Recorder(RealClock(), lambda op: self.live.on_op(op)))
         self.shape, self.recorder = self.collected.shape, self.collected.recorder
         self.workload = KvWorkload(kind=self._client(), open_http=LeanHttp, **{"rate": 20, "clients": 2} | workload)
@@ -66,7 +67,7 @@ class Bench:
             workloads=[self.workload],
             endpoints=NODES,
             collected=self.collected,
-            poll=StatusPoll(self, lambda sample: None, self.recorder.now_ns),
+            poll=StatusPoll(self, self.samples.append, self.recorder.now_ns),
             rng=Rng(1),
             timeout=TIMEOUT,
             announce=self.phases.append,
@@ -449,6 +450,22 @@ async def test_a_cluster_that_never_serves_again_is_an_outage_although_the_clien
         await bench.live.finish()
         await final_phase.look_for_outage(bench.quiet)
         assert bench.outage().startswith(outage) and bool(bench.outage()) is bool(outage)
+
+
+@pytest.mark.parametrize(("stops_load", "last_seen"), [(True, 1), (False, 2)], ids=["episodes", "steady load"])
+@in_virtual_time
+async def test_final_reads_do_not_hide_a_replica_that_stayed_behind_after_the_last_episode(stops_load, last_seen):
+    async def no_consensus(timeout):
+        await asyncio.sleep(timeout)
+        raise DeadlineExceeded("consensus of all nodes", timeout, {})
+
+    async with Bench(stops_load=stops_load) as bench:
+        await bench.live.stop_load()
+        bench.heal(state=lambda node: (1 if node == 3 and not bench.requests else 2, "same"))
+        bench.wait_for_consensus = no_consensus
+        await bench.live.finish()
+    assert bench.requests
+    assert [sample.last_applied for sample in bench.samples if sample.node == 3][-1] == last_seen
 
 
 @in_virtual_time

@@ -8,7 +8,7 @@ from typing import Final
 from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.trial.live.audit import Audit, audit_recovery, auditable
-from seatrial.harness.trial.live.convergence import converged
+from seatrial.harness.trial.live.convergence import converged, have_unequal_indexes
 from seatrial.harness.trial.live.quiet_check import QuietCheck
 from seatrial.harness.trial.live.recovery import Part
 from seatrial.harness.workloads.base import Workload
@@ -21,13 +21,16 @@ FINAL_READS_S: Final = 30.0  # The final reads get this much longer than the con
 OVERDUE_NODE_S: Final = 8.0  # The extra time that a node gets after it has already exceeded its start timeout.
 
 
-async def finish(quiet: QuietCheck) -> None:
-    """Run the phase on the cluster that `quiet` has been checking."""
+async def finish(quiet: QuietCheck, *, stops_load: bool) -> None:
+    """Run the phase on the cluster that `quiet` has been checking.
+
+    With `stops_load`, idle replicas had to converge after each episode, and the last one is judged like the others.
+    """
     collected = quiet.collected
     is_settled = quiet.is_healed() or not quiet.is_shared  # A test may finish with a fault that is still active.
     if not quiet.is_shared:  # Other clients could keep the nodes from agreeing.
         quiet.announce("waiting for consensus")
-        await _await_consensus(quiet)
+        await _await_consensus(quiet, stops_load=stops_load)
     if not (collected.observed and collected.observed.audited):  # An audit's writes are not in the history.
         quiet.announce("final reads")
         outcomes = {workload.name: await _read_finally(workload, quiet) for workload in quiet.workloads}
@@ -57,7 +60,7 @@ async def _await_convergence(quiet: QuietCheck) -> None:
         await quiet.difference_unless_busy(requests_follow=False)
 
 
-async def _await_consensus(quiet: QuietCheck) -> None:
+async def _await_consensus(quiet: QuietCheck, *, stops_load: bool) -> None:
     """Wait even after a violation, because reading a replica too early would produce false anomalies."""
     collected = quiet.collected
     if collected.lost_nodes() or collected.diverged:
@@ -71,6 +74,8 @@ async def _await_consensus(quiet: QuietCheck) -> None:
         quiet.note_silent_nodes(began_ns)
         if collected.watch is not None:
             collected.watch.written_off.update(overdue)
+        if stops_load and not overdue and have_unequal_indexes(await quiet.statuses(digests=False)):
+            quiet.keep_difference(in_state=False)
 
 
 async def _read_finally(workload: Workload, quiet: QuietCheck) -> FinalOutcome:

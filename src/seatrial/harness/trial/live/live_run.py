@@ -228,4 +228,4 @@ class LiveRun(Observer):
 
     async def finish(self) -> None:
         """Make the final reads, audit the recovery and compare the replicas. The load must have been stopped."""
-        await final_phase.finish(self.quiet)
+        await final_phase.finish(self.quiet, stops_load=self._stops_load)

@@ -265,11 +265,15 @@ class QuietCheck:
             f"the replicas did not converge while the clients were idle after {self.last_fault()} "
             f"({difference.text}): the limit is {self.timeout:g} s, so {self.advice}"
         )
-        self.collected.diverged = True
-        # In many systems, the final reads add to the log, which can free a stuck replica.
-        self.poll.is_recording = difference.in_state
+        self.keep_difference(in_state=difference.in_state)
         self.collected.enough.set()
         return False
+
+    def keep_difference(self, *, in_state: bool) -> None:
+        """Let the checkers see the replicas as they are now, after an idle wait in which they have not converged."""
+        self.collected.diverged = True
+        # In many systems, the final reads add to the log, which can free a stuck replica.
+        self.poll.is_recording = in_state
 
     def note_silent_nodes(self, since_ns: int) -> None:
         """Record an outage if a node of the healed cluster has given no status during a whole wait since this time."""
