@@ -6,7 +6,7 @@ The requests are built by kafka-python 3. Its admin client is not used, because 
 import asyncio
 import struct
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager
 from typing import Any
 
 from kafka.errors import for_code
@@ -18,12 +18,41 @@ from seatrial.api import Address, Client, Failed, Node, operation
 PREFIX = "operations-"  # of the names of topics, groups, users and producers
 OFFSETS_TOPIC = "operations"  # Groups commit offsets of this topic, because those of a deleted one expire.
 LENGTH = struct.Struct(">i")
-TOPIC, LITERAL, ALLOW, ANY, SET, SCRAM_SHA_256, LATEST, ALL_REPLICAS = 2, 3, 3, 1, 0, 1, -1, -1
+TOPIC = 2  # a type of resource
+LITERAL = 3  # a type of pattern
+ALLOW = 3
+ANY = 1
+SET = 0
+SCRAM_SHA_256 = 1
+LATEST = -1
+ALL_REPLICAS = -1
 ACL_OPERATIONS = (3, 4, 8)  # read, write, describe
-# Offset out of range; unknown topic; topic exists; invalid partitions, replication factor, assignment, configuration or
-# request; security disabled; unknown group; unknown user.
-REJECTIONS = {1, 3, 36, 37, 38, 39, 40, 42, 54, 69, 91}
+UNKNOWN_TOPIC = 3
+TOPIC_EXISTS = 36
+SECURITY_DISABLED = 54
+UNKNOWN_USER = 91
+# The numbers: offset out of range; invalid partitions, replication factor, assignment, configuration or request;
+# unknown group.
+REJECTIONS = {UNKNOWN_TOPIC, TOPIC_EXISTS, SECURITY_DISABLED, UNKNOWN_USER, 1, 37, 38, 39, 40, 42, 69}
 SERVER_TIMEOUT_MS = 4000
+
+
+class Rejected(Failed):
+    """A request that had no effect, with its error code."""
+
+    def __init__(self, code: int) -> None:
+        super().__init__(for_code(code).__name__)
+        self.code = code
+
+
+@contextmanager
+def tolerating(*codes: int) -> Iterator[None]:
+    """End the block without an error if a request is rejected with one of these codes."""
+    try:
+        yield
+    except Rejected as rejection:
+        if rejection.code not in codes:
+            raise
 
 
 def error_codes(value: Any) -> Iterator[int]:
@@ -31,9 +60,17 @@ def error_codes(value: Any) -> Iterator[int]:
     if isinstance(value, dict):
         if value.get("error_code"):
             yield value["error_code"]
-        value = list(value.values())
-    for inner in value if isinstance(value, list) else ():
-        yield from error_codes(inner)
+        yield from error_codes(list(value.values()))
+    elif isinstance(value, list):
+        for inner in value:
+            yield from error_codes(inner)
+
+
+def without_errors(response: Any) -> Any:
+    """Return the response, or raise its first error."""
+    for code in error_codes(response):
+        raise Rejected(code) if code in REJECTIONS else RuntimeError(for_code(code).__name__)
+    return response
 
 
 async def exchange(node: Node, request: Any, version: int, client_id: str = "operations") -> Any:
@@ -54,22 +91,23 @@ class AdminOperations(Client):
     timeout = 5
 
     async def send(self, request: Any, version: int, to: Node | None = None, client_id: str = "operations") -> Any:
-        response = await exchange(to or self.node, request, version, client_id)
-        for code in error_codes(response):
-            raise (Failed if code in REJECTIONS else RuntimeError)(for_code(code).__name__)
-        return response
+        return without_errors(await exchange(to or self.node, request, version, client_id))
 
     async def describe(self, request: Any, version: int) -> Any:
-        try:
+        """Return the response. It is empty if the user does not exist, or the cluster has no ACLs."""
+        response = {}
+        with tolerating(UNKNOWN_USER, SECURITY_DISABLED):
             response = await self.send(request, version)
-        except Failed as rejection:
-            return {"error": str(rejection)}
         return {name: value for name, value in response.items() if name != "throttle_time_ms"}
 
     async def topic(self, key: str) -> Any:
+        """Return the topic's metadata. It lists no partitions only if the topic does not exist."""
         wanted = [metadata.MetadataRequest.MetadataRequestTopic(name=PREFIX + key)]
         request = metadata.MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
-        return (await exchange(self.node, request, 10))["topics"][0]
+        (topic,) = (await exchange(self.node, request, 10))["topics"]
+        if topic["error_code"] not in (0, UNKNOWN_TOPIC):
+            raise Rejected(topic["error_code"])
+        return topic
 
     def broker(self, id: int) -> Node:
         for node in self.nodes:
@@ -90,11 +128,8 @@ class AdminOperations(Client):
         await self.send(admin.CreateTopicsRequest(topics=[topic], timeout_ms=SERVER_TIMEOUT_MS), 4)
 
     async def create_schema(self) -> None:
-        try:
+        with tolerating(TOPIC_EXISTS):
             await self.add_topic(OFFSETS_TOPIC, "delete")
-        except Failed as rejection:
-            if "AlreadyExists" not in str(rejection):
-                raise
         await self.coordinator("")  # The first such request creates the topic of the offsets.
 
     @operation()
@@ -109,8 +144,10 @@ class AdminOperations(Client):
         records.close()
         data = [(PREFIX + key, [(0, bytes(records.buffer()))])]
         request = producer.ProduceRequest(acks=ALL_REPLICAS, timeout_ms=SERVER_TIMEOUT_MS, topic_data=data)
-        response = await self.send(request, 7, self.leader(await self.topic(key)), client_id=PREFIX + key)
-        return {"end_offset": response["responses"][0]["partition_responses"][0]["base_offset"] + value}
+        leader = self.leader(await self.topic(key))
+        response = await self.send(request, 7, leader, client_id=PREFIX + key)
+        (partition,) = response["responses"][0]["partition_responses"]
+        return {"end_offset": partition["base_offset"] + value}
 
     @operation()
     async def delete_records(self, key: str, value: int) -> None:
@@ -154,8 +191,10 @@ class AdminOperations(Client):
 
     @operation()
     async def set_quota(self, key: str, value: int) -> None:
-        change = ("producer_byte_rate", value * 1e6, value % 3 == 0)  # The last field removes the quota.
-        await self.send(admin.AlterClientQuotasRequest(entries=[([("client-id", PREFIX + key)], [change])]), 0)
+        entity = [("client-id", PREFIX + key)]
+        is_removal = value % 3 == 0
+        change = ("producer_byte_rate", value * 1e6, is_removal)
+        await self.send(admin.AlterClientQuotasRequest(entries=[(entity, [change])]), 0)
 
     @operation()
     async def allow(self, key: str, value: int) -> None:
@@ -171,9 +210,10 @@ class AdminOperations(Client):
         topic = await self.topic(key)
         replicas = {str(partition["partition_index"]): partition["replica_nodes"] for partition in topic["partitions"]}
         answer = {"id": topic["topic_id"], "replicas": replicas}
-        with suppress(Failed):  # The topic does not exist.
+        with tolerating(UNKNOWN_TOPIC):
             request = admin.DescribeConfigsRequest(resources=[(TOPIC, PREFIX + key, ["retention.ms"])])
-            answer["retention"] = (await self.send(request, 1))["results"][0]["configs"][0]["value"]
+            (result,) = (await self.send(request, 1))["results"]
+            answer["retention"] = result["configs"][0]["value"]
         return answer
 
     @operation(reads=True, grows=["end_offset"])

@@ -45,7 +45,9 @@ class Session(Client):
 
 
 def commit(transaction: Any) -> None:
-    if errors := [result for result in transaction.commit() if isinstance(result, Exception)]:
+    """Commit a transaction. A response that lists an error means that the server has applied none of its steps."""
+    errors = [result for result in transaction.commit() if isinstance(result, Exception)]
+    if errors:
         raise Failed(repr(errors))
 
 
@@ -83,13 +85,14 @@ class TreeOperations(Session):
     @operation()
     def delete_child(self, key: str, value: int) -> None:
         with refused():
-            for child in sorted(self.zookeeper.get_children(f"/{key}"))[:1]:
-                self.zookeeper.delete(f"/{key}/{child}")
+            if children := self.zookeeper.get_children(f"/{key}"):
+                self.zookeeper.delete(f"/{key}/{min(children)}")
 
     @operation()
     def watch(self, key: str, value: int) -> None:
+        read = self.zookeeper.get if value % 2 else self.zookeeper.get_children
         with refused():
-            (self.zookeeper.get if value % 2 else self.zookeeper.get_children)(f"/{key}", watch=lambda event: None)
+            read(f"/{key}", watch=lambda event: None)
 
     @operation()
     def grant_user(self, key: str, value: int) -> None:

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -118,3 +119,10 @@ def test_a_client_is_replaced_after_a_definite_failure_only_if_it_is_unusable(wh
 
     assert asyncio.run(scenario()) == [OpType.FAIL, OpType.FAIL]
     assert len(calls) == opened
+
+
+@pytest.mark.parametrize(("code", "raised"), [(0, None), (3, None), (42, Failed), (7, RuntimeError)])
+def test_kafka_takes_only_an_unknown_topic_for_a_missing_one(code: int, raised: type[Exception] | None) -> None:
+    kafka = pytest.importorskip(f"{BUILT_IN}.kafka_operations", exc_type=ImportError)
+    with pytest.raises(raised) if raised else nullcontext(), kafka.tolerating(kafka.UNKNOWN_TOPIC):
+        kafka.without_errors({"results": [{"error_code": code, "configs": []}]})
