@@ -15,9 +15,9 @@ from kafka.admin import KafkaAdminClient
 from kafka.structs import TopicPartition
 
 from seatrial.api import Driver, Effect, Fault, Node, Rng, Service, Status, Target
-from seatrial.systems.java import java_lacks
+from seatrial.systems.java import CHEAP_START, java_lacks
 
-JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
+JAVA = shlex.join(("java", "-Xmx384m", *CHEAP_START, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"))
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, 0)  # size, API key, version, correlation id, empty client id
 HAS_KAFKA_PYTHON_3 = hasattr(KafkaAdminClient, "alter_partition_reassignments")
 SASL = "sasl.mechanism.inter.broker.protocol"
@@ -124,8 +124,10 @@ class Kafka(Driver):
 
     def start(self, node: Node) -> list[object]:
         conf = shlex.quote(str(node.directory / "conf"))
-        formatted = f"{JAVA} kafka.tools.StorageTool format --ignore-formatted -t c2VhdHJpYWwtdHJpYWxzYQ -c {conf}"
-        return ["sh", "-c", f"{formatted} && exec {JAVA} kafka.Kafka {conf}"]
+        marker = shlex.quote(str(node.directory / "logs" / "meta.properties"))
+        formatting = f"{JAVA} kafka.tools.StorageTool format --ignore-formatted -t c2VhdHJpYWwtdHJpYWxzYQ -c {conf}"
+        # The tool would do nothing after the first start, but a JVM is expensive to start.
+        return ["sh", "-c", f"[ -e {marker} ] || {formatting} && exec {JAVA} kafka.Kafka {conf}"]
 
     async def status(self, node: Node) -> Status:
         """Return the active controller and its epoch from this node's KRaft state.

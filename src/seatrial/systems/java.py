@@ -1,4 +1,4 @@
-"""Checks the Java runtime of the systems that need one."""
+"""Checks and configures the Java runtime of the systems that need one."""
 
 import functools
 import re
@@ -6,6 +6,11 @@ import shutil
 import subprocess
 
 INSTALL = "apt-get install openjdk-17-jre-headless, or dnf install java-latest-openjdk-headless"
+# Nodes restart often, so these options make a start cheaper. Java 8 lacks some of them.
+CHEAP_START = (
+    *("-XX:+IgnoreUnrecognizedVMOptions", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
+    *("-XX:CompileThresholdScaling=4", "-XX:-UseDynamicNumberOfCompilerThreads", "-XX:-UsePerfData"),
+)
 
 
 @functools.cache

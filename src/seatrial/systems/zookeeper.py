@@ -15,18 +15,13 @@ from kazoo.client import KazooClient
 
 from seatrial.api import Driver, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
-from seatrial.systems.java import java_lacks
+from seatrial.systems.java import CHEAP_START, java_lacks
 from seatrial.systems.zookeeper_operations import Session, TreeOperations, refused
 
 # The library's threads can report a lost connection after the run's log is closed. This keeps that off the terminal.
 logging.getLogger("kazoo").addHandler(logging.NullHandler())
 
-JAVA = (
-    *("java", "-Xmx256m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.showDateTime=true"),
-    # Nodes restart often, so these options make a start cheaper. Java 8 lacks some of them.
-    *("-XX:+IgnoreUnrecognizedVMOptions", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=4"),
-    *("-XX:-UseDynamicNumberOfCompilerThreads", "-XX:-UsePerfData"),
-)
+JAVA = ("java", "-Xmx256m", *CHEAP_START, "-Dorg.slf4j.simpleLogger.showDateTime=true")
 SASL = "quorum.auth.enableSasl"
 SASL_SETTINGS = {  # Recent releases allow passwords only outside their FIPS mode.
     "quorum.auth.learnerRequireSasl": "true",

@@ -16,10 +16,10 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.faults.catalogue import GENERATORS, MIXED, Generator
 from seatrial.harness.faults.episodes import Episode, Scope
-from seatrial.harness.faults.generators.storms import LEFT_US_MIN
+from seatrial.harness.faults.generators.storms import LEFT_FAILOVERS_MIN, LEFT_US_MIN
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.operations import Maintenance
-from seatrial.harness.faults.plan import Choice
+from seatrial.harness.faults.plan import SECOND_US, Choice
 from seatrial.harness.faults.registry import built_in_of
 
 # The sizes of a trial, as sums of `Generator.cost`. Its episodes pay for the start of its cluster and its final checks.
@@ -27,6 +27,10 @@ SMALL: Final = 6
 MEDIUM: Final = 12
 LARGE: Final = 32
 EPISODE_FAILOVERS: Final = 14  # More and shorter storms try more rules in the same time.
+# If an episode can last longer than `SLOW_US`, the first trials are small and have the shortest storms. A trial always
+# runs to its end, so a short search of a slow system would otherwise take many times its budget.
+BRIEF_TRIALS: Final = 2
+SLOW_US: Final = 30 * SECOND_US
 # The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
 TRIAL_SHARES: Final = {PowerFailure: 0.4, Maintenance: 0.7}
 
@@ -39,9 +43,13 @@ def draw_episodes(scope: Scope, number: int, size: int, rng: Rng, *, needs_every
     """
     choices = scope.choices if needs_every_fault else _without_some(scope.choices, rng.child("omitted"))
     longest_us = EPISODE_FAILOVERS * scope.setting.failover_us
+    is_early = size < LARGE and number < BRIEF_TRIALS
+    is_brief = is_early and longest_us > SLOW_US
+    if is_brief:
+        longest_us = LEFT_FAILOVERS_MIN * scope.setting.failover_us
     scope = replace(scope, choices=choices, uses=Counter(), left_us=max(LEFT_US_MIN, longest_us))
     episodes = []
-    for place, generator in enumerate(_turns(scope, number, size)):
+    for place, generator in enumerate(_turns(scope, number, size, is_brief=is_brief)):
         if episode := generator.draw(scope, rng.child(f"episode {place}")):
             scope.uses.update(fault.kind for fault in episode.faults)
             episodes.append(episode)
@@ -50,14 +58,14 @@ def draw_episodes(scope: Scope, number: int, size: int, rng: Rng, *, needs_every
     return [*episodes, *filter(None, of_lacking)]
 
 
-def _turns(scope: Scope, number: int, size: int) -> list[Generator]:
+def _turns(scope: Scope, number: int, size: int, *, is_brief: bool) -> list[Generator]:
     """Return the generators of a trial's episodes: those whose turns begin in its stretch of an endless cycle."""
     order = _cycle(scope)
     if not order:
         return []
     *starts, length = accumulate((generator.cost for generator in order), initial=0)
     # Episodes with large values cost more. A stretch that is as long as the costliest turn always has one.
-    used = max(SMALL, size // 2) if scope.setting.has_large_values else size
+    used = max(SMALL, size // 2) if is_brief or scope.setting.has_large_values else size
     turns = dict(zip(starts, order, strict=True))
     stretch = (position % length for position in range(number * size, number * size + used))
     return sorted((turns[position] for position in stretch if position in turns), key=GENERATORS.index)
