@@ -12,6 +12,7 @@ from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.trial.settings.episode_load import follow_cue
 from seatrial.harness.workloads import arrivals
 from seatrial.harness.workloads.base import Completion
+from seatrial.harness.workloads.handovers import Errand, Need
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
@@ -160,3 +161,31 @@ def test_clients_keep_no_connection_that_a_long_check_may_need():
 
     during_stall, *later = simulate(main, seed=1).value
     assert during_stall > 12 and later == [12, 12, 0, 12]
+
+
+def test_an_errand_may_take_an_idle_client_while_another_one_disconnects():
+    class SlowToDisconnect:
+        async def reconnect(self):
+            await asyncio.sleep(1)
+
+        async def close(self):
+            pass
+
+    async def main(network):
+        store, stop, sent = Store(), asyncio.Event(), []
+        store.client = lambda endpoints, number, rng: SlowToDisconnect()
+        store.generator(Rng(1))
+
+        async def perform(client, request):
+            sent.append(request)
+            await asyncio.sleep(0.01 if len(sent) <= 2 else 2)
+            return Completion(type=OpType.FAIL)
+
+        spares, loop = arrivals.Arrivals(store, NODES, Rng(1), perform), asyncio.get_running_loop()
+        for at_s in (0, 0, 0.9):
+            loop.call_later(at_s, spares.send_errand, Errand(Need.WRITE, 1))
+        loop.call_later(3, stop.set)
+        await spares.run(lambda: 0, stop)
+        assert len(sent) == 3
+
+    simulate(main, seed=1)

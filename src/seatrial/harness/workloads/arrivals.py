@@ -92,9 +92,11 @@ class Arrivals:
     async def _disconnect_idle(self) -> None:
         cutoff = asyncio.get_running_loop().time() - CONNECTED_IDLE_S
         for lane in self._lanes:
-            for client in [client for client, since in lane.idle_since.items() if since < cutoff]:
-                del lane.idle_since[client]
-                await client.reconnect()  # It connects again only for its next request.
+            for client in list(lane.idle_since):
+                # An errand may have taken this client while the previous one was disconnecting.
+                if lane.idle_since.get(client, cutoff) < cutoff:
+                    del lane.idle_since[client]
+                    await client.reconnect()  # It connects again only for its next request.
 
     def send_errand(self, errand: Errand) -> None:
         """Send the request that an errand needs, unless the clients cannot address its node."""
