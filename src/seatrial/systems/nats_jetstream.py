@@ -17,7 +17,7 @@ from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
-from seatrial.systems.nats_operations import PREFIX, StreamOperations
+from seatrial.systems.nats_operations import PREFIX, TENANT, StreamOperations
 from seatrial.systems.nats_streams import Queue, Stream, connected
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
@@ -25,6 +25,11 @@ FIRST_TO_SURVIVE_DISK_LOSS = (2, 12)  # Before, the vote of an empty server coun
 NO_MESSAGE = 10037  # JetStream's error code for a subject without a message
 NOT_A_MEMBER = 10044
 ADMIN = "admin"  # the name and the password of the system account's user. Other clients need no login.
+MAIN = "main"  # With several accounts, a client without a login belongs to this one.
+
+
+def account(name: str, user: str, settings: str = "") -> str:
+    return f"{name} {{ users: [{{ user: {user}, password: {user} }}], {settings} }}"
 
 
 async def configs_of(server: Any) -> list[Any]:
@@ -37,14 +42,14 @@ async def monitored(node: Node, page: str, **parameters: str) -> httpx.Response:
     return await http_request("GET", f"http://{node.address('monitor')}/{page}?{urlencode(parameters)}")
 
 
-async def term_of(node: Node, group: str | None) -> int | None:
+async def term_of(node: Node, account_name: str, group: str | None) -> int | None:
     """Return the term of a Raft group, or None if the server does not report it."""
     if not group:
         return None
-    response = await monitored(node, "raftz", acc="$G", group=group)
+    response = await monitored(node, "raftz", acc=account_name, group=group)
     if not response.is_success:
         return None
-    replica = response.json().get("$G", {}).get(group, {})
+    replica = response.json().get(account_name, {}).get(group, {})
     # A replica that has been reset starts its terms again, until it hears from a leader.
     return replica.get("term") if replica.get("leader") else None
 
@@ -76,7 +81,7 @@ class Registers(Client):
 
 
 class Nats(Driver):
-    """NATS with JetStream (2.15.1, or another version); options: sync_interval, storage, max_bytes, cipher."""
+    """NATS with JetStream (2.15.1, or another version); options: sync_interval, storage, max_bytes, cipher, quota."""
 
     default_version = "2.15.1"
     program = "nats-server"
@@ -95,6 +100,7 @@ class Nats(Driver):
     tunables = {
         "max_bytes": (None, 16 << 20),  # With a size limit, NATS uses smaller message blocks.
         "cipher": (None, None, None, "chachapoly", "aes"),  # encrypts the stored data
+        "quota": (None, None, 1500, 6000),  # The declared operations get an account that may store so many bytes.
     }
     log_events = {"snapshot-transfer": "Catchup for stream", "snapshot-installed": "Catchup for stream .* complete"}
     maintenance = ("update-stream",)
@@ -106,6 +112,8 @@ class Nats(Driver):
         self.removals: Counter[int] = Counter()
         if self.release < FIRST_TO_SURVIVE_DISK_LOSS:
             self.survives_disk_loss = False
+        if "quota" in self.options and self.clients.get("operations") is StreamOperations:
+            self.clients = {**self.clients, "operations": StreamOperations.configured(is_tenant=True)}
 
     @property
     def release(self) -> tuple[int, ...]:
@@ -128,8 +136,14 @@ class Nats(Driver):
         jetstream = f"sync_interval: {self.options.get('sync_interval', '2m')}"
         if "cipher" in self.options:
             jetstream += f", cipher: {self.options['cipher']}, key: seatrial"
-        accounts = f"$SYS {{ users: [{{ user: {ADMIN}, password: {ADMIN} }}] }}"
-        (node.directory / "nats.conf").write_text(f"jetstream {{ {jetstream} }}\naccounts {{ {accounts} }}\n")
+        lines = [f"jetstream {{ {jetstream} }}"]
+        accounts = [account("$SYS", ADMIN)]
+        if "quota" in self.options:
+            lines.append(f"no_auth_user: {MAIN}")
+            accounts.append(account(MAIN, MAIN, "jetstream: enabled"))
+            accounts.append(account(TENANT, TENANT, f"jetstream {{ max_file: {self.options['quota']} }}"))
+        lines.append(f"accounts {{ {', '.join(accounts)} }}")
+        (node.directory / "nats.conf").write_text("".join(f"{line}\n" for line in lines))
 
     def start(self, node: Node) -> list[object]:
         peer, client = node.address("peer"), node.address("client")
@@ -166,7 +180,8 @@ class Nats(Driver):
         if stream["name"] != "KV_registers":
             return Status(leader=leader, applied=state["last_seq"])
         digest = f"{state['messages']} messages of {state['bytes']} bytes"
-        term = await term_of(node, stream.get("stream_raft_group"))
+        account_name = MAIN if "quota" in self.options else "$G"
+        term = await term_of(node, account_name, stream.get("stream_raft_group"))
         return Status(leader=leader, term=term, applied=state["last_seq"], digest=digest)
 
     async def ready(self, node: Node) -> None:

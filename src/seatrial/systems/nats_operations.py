@@ -8,6 +8,7 @@ from seatrial.api import Client, Failed, operation
 from seatrial.systems.nats_streams import connected
 
 PREFIX = "OPERATIONS_"  # of the names of the streams
+TENANT = "tenant"  # the name of an account with a quota, and the name and the password of its user
 RETENTIONS = ("limits", "limits", "interest", "workqueue")
 REPLICAS_MAX = 5
 SECOND_NS = 10**9
@@ -17,10 +18,12 @@ REPORT_S = 0.2  # A server reports all its streams at once, so one report answer
 class StreamOperations(Client):
     """Each key stands for a stream with a durable consumer and temporary ones."""
 
+    is_tenant = False
     report: tuple[float, dict[str, Any]] | None = None  # its time, and the node's replicas by name
 
     async def open(self) -> None:
-        self.server = await connected(self.node)
+        login = {"user": TENANT, "password": TENANT} if self.is_tenant else {}
+        self.server = await connected(self.node, **login)
 
     async def close(self) -> None:
         await self.server.close()

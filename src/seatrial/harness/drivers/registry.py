@@ -62,9 +62,9 @@ BUILT_IN: Mapping[str, BuiltIn] = {
     ),
     "nats": BuiltIn(
         "nats_jetstream:Nats",
-        "NATS with JetStream (2.15.1, or another version); options: sync_interval, storage, max_bytes, cipher.",
+        "NATS with JetStream (2.15.1, or another version); options: sync_interval, storage, max_bytes, cipher, quota.",
         ("nats-py>=2.10",),
-        ("cipher", "max_bytes", "storage", "sync_interval"),
+        ("cipher", "max_bytes", "quota", "storage", "sync_interval"),
     ),
     "openraft": BuiltIn(
         "open_raft:Openraft",
