@@ -40,12 +40,13 @@ class _Outage(NamedTuple):
 
     fault: FaultEvent
     node: int
+    begin_ns: int
     end_ns: int
 
 
 @dataclass(frozen=True, slots=True)
 class MajorityServes:
-    """Reports an outage of one node during which no write succeeded."""
+    """Reports an outage of one node at the end of which no write had succeeded for too long."""
 
     record: MajorityRecord
     name = "majority-serves"
@@ -63,26 +64,27 @@ class MajorityServes:
     def _is_observed(self, evidence: Evidence) -> bool:
         """Return whether no node stalled the system, or one did that a consensus protocol has done without before."""
         stalls = list(self._stalls(evidence))
-        return not stalls or any(_is_dispensable(stall.node, evidence) for stall in stalls)
+        return not stalls or any(_is_dispensable(stall, evidence) for stall in stalls)
 
     def check(self, evidence: Evidence) -> Verdict:
-        stalls = [one for one in self._stalls(evidence) if self.record.declared or _is_dispensable(one.node, evidence)]
+        stalls = [one for one in self._stalls(evidence) if self.record.declared or _is_dispensable(one, evidence)]
         verdict = Findings(self.name, map(self._anomaly, stalls)).verdict({})
         return replace(verdict, examined=len(self.record.faults))
 
     def _stalls(self, evidence: Evidence) -> Iterator[_Outage]:
+        """Yield the rest of each outage after its last acknowledged write, if that is too long."""
         for outage in _outages(evidence):
-            begin_ns = outage.fault.time_ns
-            running_ns = outage.end_ns - begin_ns - stalled_ns(evidence, begin_ns, outage.end_ns)
-            if outage.fault.id not in self.record.faults or running_ns < self.record.limit_s * 1e9:
+            if outage.fault.id not in self.record.faults:
                 continue
-            writes = list(_writes_during(outage, evidence))
-            elsewhere = [write for write in writes if write.node != outage.node]
-            if len(elsewhere) >= WRITES_MIN and all(write.type is not OpType.OK for write in writes):
-                yield outage
+            acknowledged = [write.time_ns for write in _writes_during(outage, evidence) if write.type is OpType.OK]
+            rest = outage._replace(begin_ns=max(acknowledged, default=outage.begin_ns))
+            running_ns = rest.end_ns - rest.begin_ns - stalled_ns(evidence, rest.begin_ns, rest.end_ns)
+            elsewhere = [write for write in _writes_during(rest, evidence) if write.node != rest.node]
+            if running_ns >= self.record.limit_s * 1e9 and len(elsewhere) >= WRITES_MIN:
+                yield rest
 
     def _anomaly(self, stall: _Outage) -> Anomaly:
-        seconds = (stall.end_ns - stall.fault.time_ns) / 1e9
+        seconds = (stall.end_ns - stall.begin_ns) / 1e9
         return Anomaly(
             name=MAJORITY_STALLS,
             message=f"no write was acknowledged for {seconds:.0f} s after '{stall.fault.description}', although all "
@@ -92,11 +94,11 @@ class MajorityServes:
         )
 
 
-def _is_dispensable(node: int, evidence: Evidence) -> bool:
-    """Return whether the nodes report terms and a commit index, and a write succeeded while this node did not run."""
+def _is_dispensable(stall: _Outage, evidence: Evidence) -> bool:
+    """Return whether the nodes report terms and a commit index, and a write succeeded in another outage of the node."""
     if not any(sample.term is not None and sample.commit_index is not None for sample in evidence.statuses):
         return False
-    outages = (outage for outage in _outages(evidence) if outage.node == node)
+    outages = (outage for outage in _outages(evidence) if outage.node == stall.node and outage.fault != stall.fault)
     return any(write.type is OpType.OK for outage in outages for write in _writes_during(outage, evidence))
 
 
@@ -105,13 +107,14 @@ def _outages(evidence: Evidence) -> Iterator[_Outage]:
     for event in evidence.faults:
         facts = event.evidence or {}
         if "halted_until_ns" in facts and event.id in injections:
-            yield from (_Outage(injections[event.id], node, facts["halted_until_ns"]) for node in facts["halted_nodes"])
+            fault = injections[event.id]
+            yield from (_Outage(fault, node, fault.time_ns, facts["halted_until_ns"]) for node in facts["halted_nodes"])
 
 
 def _writes_during(outage: _Outage, evidence: Evidence) -> Iterator[Op]:
     """Yield the completions of the writes that began and ended within an outage."""
     writers = set()
-    for op in evidence.history.since(outage.fault.time_ns):
+    for op in evidence.history.since(outage.begin_ns):
         if op.time_ns >= outage.end_ns:
             return
         if op.type is OpType.INVOKE and access_of(op) == "write":

@@ -141,13 +141,14 @@ class TransferLeadership(Fault):
     takes_out: ClassVar[bool] = False
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
     every_ms: Period = 1000
+    to_stopped: bool = False  # Choose a successor that does not run, so that the transfer cannot complete.
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
         return {"every_ms": rng.choice((100, 500, 2000))}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        effect = Effect(description="transfer the leadership")
+        effect = Effect(description=f"transfer the leadership{' to a stopped node' if self.to_stopped else ''}")
 
         async def transfer() -> None:
             group, leader, running = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
@@ -157,7 +158,14 @@ class TransferLeadership(Fault):
             await cluster.wait_for_leader(TRANSFER_S, other_than=leader, group=group)
             effect.counted["leader_changes"] += 1
 
-        async with _repeated(transfer, self.every_ms, effect):
+        async def transfer_to_stopped() -> None:
+            _, leader, _ = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
+            if not (stopped := sorted(set(cluster.nodes).difference(cluster.running()))):
+                raise ClusterError("every node is running")
+            await cluster.operate("transfer_leadership", leader, rng.choice(stopped))
+            effect.counted["transfers_begun"] += 1
+
+        async with _repeated(transfer_to_stopped if self.to_stopped else transfer, self.every_ms, effect):
             yield effect
 
 
