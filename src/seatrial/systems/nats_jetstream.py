@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 from urllib.parse import urlencode
 
@@ -112,8 +113,6 @@ class Nats(Driver):
         self.removals: Counter[int] = Counter()
         if self.release < FIRST_TO_SURVIVE_DISK_LOSS:
             self.survives_disk_loss = False
-        if "quota" in self.options and self.clients.get("operations") is StreamOperations:
-            self.clients = {**self.clients, "operations": StreamOperations.configured(is_tenant=True)}
 
     @property
     def release(self) -> tuple[int, ...]:
@@ -144,6 +143,11 @@ class Nats(Driver):
             accounts.append(account(TENANT, TENANT, f"jetstream {{ max_file: {self.options['quota']} }}"))
         lines.append(f"accounts {{ {', '.join(accounts)} }}")
         (node.directory / "nats.conf").write_text("".join(f"{line}\n" for line in lines))
+
+    def client_view(self, node: Node) -> Node:
+        """Announce the account with a quota as an endpoint, because clients do not know a trial's tunables."""
+        tenant = {TENANT: f"nats://{node.address('client')}"} if "quota" in self.options else {}
+        return replace(super().client_view(node), endpoints=tenant)
 
     def start(self, node: Node) -> list[object]:
         peer, client = node.address("peer"), node.address("client")

@@ -18,11 +18,10 @@ REPORT_S = 0.2  # A server reports all its streams at once, so one report answer
 class StreamOperations(Client):
     """Each key stands for a stream with a durable consumer and temporary ones."""
 
-    is_tenant = False
     report: tuple[float, dict[str, Any]] | None = None  # its time, and the node's replicas by name
 
     async def open(self) -> None:
-        login = {"user": TENANT, "password": TENANT} if self.is_tenant else {}
+        login = {"user": TENANT, "password": TENANT} if TENANT in self.node.endpoints else {}
         self.server = await connected(self.node, **login)
 
     async def close(self) -> None:
