@@ -211,6 +211,15 @@ def test_a_request_may_be_slow_but_must_end(seconds, names):
     assert (names_in(verdict), verdict.stats["repeated"]) == (names, 1)
 
 
+def test_a_request_that_is_lost_while_its_shard_recovers_does_not_hang():
+    def drop_purges_for_a_while(store):
+        store.purge_s = 1000
+        asyncio.get_running_loop().call_later(20, setattr, store, "purge_s", 0)
+
+    verdict, _, _ = Store().after(drop_purges_for_a_while)
+    assert (names_in(verdict), verdict.stats["repeated"]) == ([], 1)
+
+
 @pytest.mark.parametrize(("seconds", "names"), [(1, []), (1000, ["request-hangs"])])
 def test_maintenance_that_timed_out_must_end_in_the_healthy_cluster(seconds, names):
     evidence = {"unanswered": {"snapshot": 2}}

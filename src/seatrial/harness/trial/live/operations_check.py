@@ -32,6 +32,8 @@ NEW_KEYS_MAX: Final = 30
 OLD_KEYS: Final = 10  # after an episode
 FINAL_KEYS: Final = 100
 PAUSE_S: Final = 0.1
+# One attempt may be lost although the cluster serves, for example while the shard of its key still elects a leader.
+ATTEMPTS_MIN: Final = 2
 
 
 class OperationsCheck:
@@ -133,9 +135,11 @@ class OperationsCheck:
         self._repeated += 1
         now = asyncio.get_running_loop().time
         deadline = now() + self._timeout
-        while now() < deadline:
+        attempts = 0
+        while attempts < ATTEMPTS_MIN or now() < deadline:
             if await ends():
                 return
+            attempts += 1
             await asyncio.sleep(PAUSE_S)
         message = (
             f"{'the system' if node is None else f'node {node}'} did not respond to the operation {operation} within "
