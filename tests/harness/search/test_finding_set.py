@@ -122,3 +122,10 @@ def test_a_short_script_leads_its_group_if_a_client_saw_its_harm(name, leading):
         campaign.add(BASE, run)
     (first,) = campaign.to_data()["findings"]
     assert (first["anomaly"], len(first["related"])) == (leading, 1)
+
+
+def test_a_crash_that_names_its_function_comes_before_one_that_does_not():
+    campaign = searched()
+    for place in ("", "compact"):
+        campaign.add(BASE, finished(failure("kill", name="process-crashed", error="SIGSEGV", place=place)))
+    assert [finding["place"] for finding in campaign.to_data()["findings"]] == ["compact", ""]

@@ -155,8 +155,13 @@ class FindingSet:
 
 
 def _worst_first(findings: list[Finding]) -> list[Finding]:
-    """Among equally harmful findings, those with a short script come first."""
-    return sorted(findings, key=lambda one: (one.signature.rank, not one.is_short, one.signature))
+    """Among equally harmful findings, those with a short script come first, and then those that name a function."""
+
+    def order(finding: Finding) -> tuple[object, ...]:
+        signature = finding.signature
+        return signature.rank, not finding.is_short, not signature.place, signature
+
+    return sorted(findings, key=order)
 
 
 def _occur_together(first: Finding, second: Finding) -> bool:
