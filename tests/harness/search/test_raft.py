@@ -102,6 +102,7 @@ def test_an_absence_a_tail_and_a_stall_end_when_they_have_been_observed(raft, re
 
 
 @pytest.mark.full
+@pytest.mark.timeout(1800)  # Each of its many findings is shrunk.
 def test_the_first_trial_of_a_default_search_finds_one_of_all_mistakes(raft, result_of):
     assert result_of("search", *raft(",".join(MISTAKES)), "--repeat", 1, "--budget", "5s")["findings"]
 
