@@ -131,8 +131,9 @@ def _signatures_of(run: RunDirectory) -> list[Signature]:
         summary = load_summary(run.verdict)
     except MalformedVerdict as error:
         raise BadTrial(str(error)) from error
-    # The verdicts of release 0.5 and earlier have no signatures.
-    signatures = [one.signature for one in summary.problems] or [Signature(one.name) for _, one in summary.anomalies]
+    signatures = [one.signature for one in summary.problems]
+    if not signatures:  # The verdicts of release 0.5 and earlier have no signatures.
+        signatures = [Signature(one.name) for _, one in summary.anomalies]
     if not signatures:
         raise BadTrial(f"the run in {run.root} had no problem, so there is no fix to verify")
     return sorted(signatures, key=lambda signature: signature.rank)

@@ -134,7 +134,8 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
 def unavailable(driver: Driver) -> str | None:
     """Return why this host cannot run the system or one of its companions, or None."""
     drivers = (driver, *driver.companion_drivers.values())
-    if any(each.container for each in drivers) and (reason := images.unavailable()):
+    needs_images = any(each.container for each in drivers)
+    if needs_images and (reason := images.unavailable()):
         return reason
     reasons = (each.unavailable() or installer.unavailable(_packages(each)) for each in drivers)
     return programs.missing_build(driver) or next(filter(None, reasons), None)

@@ -162,9 +162,8 @@ def _context(records: RunRecords) -> dict[str, Any]:
     story = summary.leading_story
     groups, focus = group_names(records.statuses), _focus(records, faults)
     acting = [fault for fault in faults if fault.acts]
-    without_lane = [
-        fault for fault in acting if not (story and fault.targets)
-    ]  # A story draws the others on the nodes.
+    # With a story, a fault that has targets is drawn on their lanes.
+    without_lane = [fault for fault in acting if not fault.targets] if story else acting
     context = {
         "summary": summary,
         "validity": summary.validity,
