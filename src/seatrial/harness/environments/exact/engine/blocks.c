@@ -143,19 +143,24 @@ bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned cha
     return before == after || !ptrace(PTRACE_POKETEXT, t->tid, start, memory.word);
 }
 
-/* Put the block's breakpoint back into every process that has its code. */
-void rearm(Block *block) {
+/* Insert or remove the block's breakpoint in every process that has its code, apart from `skipped`. */
+static void set_armed(Block *block, bool is_armed, const Process *skipped) {
     const Entry *entry = entry_of(block);
-    block->disarmed = false;
     EACH_THREAD(t) {
-        if (t->tid != t->process->pid) continue;
+        if (t->tid != t->process->pid || t->process == skipped) continue;
         for (const Code *code = t->process->code; code; code = code->next) {
             u64 address = address_in(code, entry);
             if (code->program != block->program || code_at(t->process, address) != code) continue;
-            replace_byte(t, address, entry, *entry->code, INT3);
+            if (is_armed) replace_byte(t, address, entry, *entry->code, INT3);
+            else replace_byte(t, address, entry, INT3, *entry->code);
             hand_over_breakpoint(t->process, address);
         }
     }
+}
+
+void rearm(Block *block) {
+    block->disarmed = false;
+    set_armed(block, true, NULL);
 }
 
 static Block *block_at(const Process *process, u64 address) {
@@ -198,6 +203,8 @@ Visit visit_block(Thread *t) {
         block->disarmed = true;
         count_visit(block);
         queue_block(block);
+        /* The nodes start alike, and each would stop here. Later, the block may hold a thread of each of them. */
+        if (!has_preemption_started()) set_armed(block, false, t->process);
     }
     return preempt(t, block) ? HELD_AT_BLOCK : PASSED_BLOCK;
 }

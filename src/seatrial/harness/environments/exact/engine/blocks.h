@@ -78,6 +78,7 @@ long preempt_densely(int node, u64 rarity, u64 longest);
 void preempt_call(Thread *t);
 void choose_blocks(const Thread *t);
 void arm_by_key(uint32_t key);
+bool has_preemption_started(void);
 void queue_block(Block *block);
 bool preempt(Thread *t, Block *block);
 bool await_held_threads(Thread *t);

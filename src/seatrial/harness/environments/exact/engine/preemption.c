@@ -49,6 +49,10 @@ void start_preemption(void) {
     pace = paces[draw(PREEMPTION, LENGTH(paces))];
 }
 
+bool has_preemption_started(void) {
+    return pace;
+}
+
 /* Hold a thread once in about `rarity` turns. Return the number of the node's holds so far. */
 long preempt_densely(int node, u64 rarity, u64 longest) {
     dense[node].rarity = rarity;
