@@ -309,6 +309,17 @@ def test_silent_clients_send_at_once_when_the_harness_waits_for_a_recovery(is_ea
     assert simulate(scenario, seed=1).value is is_eased
 
 
+def test_silent_clients_send_one_burst_on_demand():
+    async def scenario(world):
+        workload, shape, stop = ScriptedWorkload(ok, rate=1, limit=100), Bursts(Rng(1), 1.0), asyncio.Event()
+        asyncio.get_running_loop().call_later(3, shape.send_burst)
+        asyncio.get_running_loop().call_later(3.1, stop.set)
+        await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop, shape=shape)
+        return len(workload.told)
+
+    assert 8 <= simulate(scenario, seed=1).value <= 16
+
+
 @pytest.mark.parametrize("is_loaded", [False, True])
 def test_bursts_become_steady_during_a_fault_that_acts_on_requests(is_loaded):
     def seconds_with_requests(seed):

@@ -62,6 +62,9 @@ class Observer:
     async def after_episode(self) -> None:
         """Examine the cluster. All faults are healed, and none starts meanwhile."""
 
+    def on_armed(self, fault: PlannedFault) -> None:
+        """React to a fault that has begun to wait for its trigger's event."""
+
     def is_serving(self, node: int) -> bool:
         """Return false if the node is known to have served no requests recently."""
         return True
@@ -321,6 +324,7 @@ class _Nemesis:
             nodes = await self._watched(trigger, turn, nodes)
             wait = await turn.trigger.enter_async_context(armed(trigger, self._cluster, nodes))
             self._timetable.reach(start_of(turn.number, turn.planned))
+            self._observer.on_armed(turn.planned)
             event = await self._timetable.event_before(wait, self._now_ns() + trigger.within_us * 1000)
             reason = f"there was no {trigger.describe()} within {(self._now_ns() - began_ns) / 1e9:.1f} s"
         except ClusterError as error:

@@ -42,6 +42,7 @@ class Load(StrEnum):
     SINGLE_WRITES = "single-writes"  # Each write gets a key of its own, so that none repairs an interrupted one.
     VOLLEYS = "volleys"  # Several of them send at the same moment, mostly to one key and node.
     OVERWRITING_VOLLEYS = "overwriting-volleys"  # Those use few keys, so that the garbage starts compactions.
+    AT_TRIGGERS = "at-triggers"  # They send a burst whenever a trigger has been armed.
     QUIET_RECOVERY = "quiet-recovery"  # They stop during the last fault, so that no new write repairs its target.
     SERVED = "served"  # They send throughout, and the nodes that are up must acknowledge their writes.
     BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.

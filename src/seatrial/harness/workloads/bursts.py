@@ -18,6 +18,7 @@ from seatrial.harness.workloads.load import LoadShape
 from seatrial.history import FaultEvent
 
 LARGEST: Final = (2, 2, 2, 4, 4, 4, 8, 16)  # Each burst has up to one of these numbers of requests.
+TRIGGER_BURST: Final = 12  # requests, so that a thread can be held between two writes
 SOON_S: Final = 0.002
 STEADY_CHANCE: Final = 0.1  # The load continues after a heal, until a write is acknowledged.
 WRITE_FIRST_CHANCE: Final = 0.8  # An episode begins just after an acknowledgement.
@@ -108,6 +109,9 @@ class Bursts(LoadShape):
 
     def end_faults(self) -> None:
         self._set_steady(True)
+
+    def send_burst(self) -> None:
+        self._allow(TRIGGER_BURST)
 
     def hold(self) -> None:
         super().hold()

@@ -184,6 +184,10 @@ class LoadShape:
     def burst_for(self, seconds: float) -> None:
         self._burst_until = asyncio.get_running_loop().time() + seconds
 
+    def send_burst(self) -> None:
+        """Send a few requests in quick succession."""
+        self.burst_for(BURST_S[0])
+
     def rest_until_fault(self) -> None:
         """Begin a short quiet period. The injection of a `loaded` fault ends it."""
         self._quiet_from = asyncio.get_running_loop().time()

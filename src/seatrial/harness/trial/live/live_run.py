@@ -113,6 +113,10 @@ class LiveRun(Observer):
         else:
             collected.active.pop(event.id, None)
 
+    def on_armed(self, fault: PlannedFault) -> None:
+        if fault.load is Load.AT_TRIGGERS:
+            self.collected.shape.send_burst()
+
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
 
