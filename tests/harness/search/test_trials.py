@@ -70,12 +70,16 @@ def test_trials_are_small_unless_the_user_counts_them_or_a_start_is_expensive():
     assert small <= 4 < medium < large
 
 
-def test_the_first_trials_of_a_system_with_a_slow_failover_are_brief(tmp_path):
+def test_most_trials_of_a_system_with_a_slow_failover_are_brief_and_so_is_the_first(tmp_path):
     file = tmp_path / "store.toml"
     file.write_text('name = "s"\ncommand = ["true"]\nfailover_time = "10s"\n[ports]\npeer = 7000\nhttp = 8000')
     space = Space.of({"system": str(file), "environment": "local", "nodes": 3, "workloads": ("kv",), "seed": 0})
-    first, second, *later = (space.trial(seed).duration_s for seed in range(6))
-    assert max(first, second) < 120 < max(later)
+    storms_s = [
+        {fault["duration_us"] / 1e6 for fault in space.trial(seed).plan if fault["kind"] == "storm"}
+        for seed in range(20)
+    ]
+    assert space.trial(0).duration_s < 120
+    assert 2 <= sum(max(of_trial, default=0) > 40 for of_trial in storms_s) <= 8
 
 
 def test_backlogs_outages_and_tails_span_orders_of_magnitude(trials):

@@ -19,7 +19,7 @@ from seatrial.harness.faults.episodes import Episode, Scope
 from seatrial.harness.faults.generators.storms import LEFT_FAILOVERS_MIN, LEFT_US_MIN
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.operations import Maintenance
-from seatrial.harness.faults.plan import SECOND_US, Choice
+from seatrial.harness.faults.plan import Choice
 from seatrial.harness.faults.registry import built_in_of
 
 # The sizes of a trial, as sums of `Generator.cost`. Its episodes pay for the start of its cluster and its final checks.
@@ -27,26 +27,21 @@ SMALL: Final = 6
 MEDIUM: Final = 12
 LARGE: Final = 32
 EPISODE_FAILOVERS: Final = 14  # More and shorter storms try more rules in the same time.
-# If an episode can last longer than `SLOW_US`, the first trials are small and have the shortest storms. A trial always
-# runs to its end, so a short search of a slow system would otherwise take many times its budget.
-BRIEF_TRIALS: Final = 2
-SLOW_US: Final = 30 * SECOND_US
 # The share of the trials that have these faults. A frequent failure after one of them would hide all other bugs.
 TRIAL_SHARES: Final = {PowerFailure: 0.4, Maintenance: 0.7}
 
 
-def draw_episodes(scope: Scope, number: int, size: int, rng: Rng, *, needs_every_fault: bool = False) -> list[Episode]:
+def draw_episodes(
+    scope: Scope, number: int, size: int, rng: Rng, *, needs_every_fault: bool = False, is_brief: bool = False
+) -> list[Episode]:
     """Return the episodes of the search's trial with this number, counted from 0.
 
     With `needs_every_fault`, each requested fault that they lack gets one more episode. A storm's faults do not count,
-    because their cues may never occur. Otherwise some faults are omitted at random.
+    because their cues may never occur. Otherwise some faults are omitted at random. A trial that `is_brief` is
+    small, and has the shortest storms.
     """
     choices = scope.choices if needs_every_fault else _without_some(scope.choices, rng.child("omitted"))
-    longest_us = EPISODE_FAILOVERS * scope.setting.failover_us
-    is_early = size < LARGE and number < BRIEF_TRIALS
-    is_brief = is_early and longest_us > SLOW_US
-    if is_brief:
-        longest_us = LEFT_FAILOVERS_MIN * scope.setting.failover_us
+    longest_us = (LEFT_FAILOVERS_MIN if is_brief else EPISODE_FAILOVERS) * scope.setting.failover_us
     scope = replace(scope, choices=choices, uses=Counter(), left_us=max(LEFT_US_MIN, longest_us))
     episodes = []
     for place, generator in enumerate(_turns(scope, number, size, is_brief=is_brief)):

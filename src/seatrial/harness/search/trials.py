@@ -22,9 +22,9 @@ from seatrial.harness.environments.exact.execution import Settings as EngineSett
 from seatrial.harness.environments.exact.execution import execute
 from seatrial.harness.environments.registry import EXACT, SIMULATED
 from seatrial.harness.faults.base import log_uniform
-from seatrial.harness.faults.episodes import FAILOVERS, Scope, episodes_of, plan_of
+from seatrial.harness.faults.episodes import FAILOVERS, QUICK_FAILOVER_US, Scope, episodes_of, plan_of
 from seatrial.harness.faults.network import Latency, Reorder
-from seatrial.harness.faults.plan import ALL_KINDS, Choice, FaultPlan, parse_kinds
+from seatrial.harness.faults.plan import ALL_KINDS, SECOND_US, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
@@ -48,6 +48,9 @@ OTHER_SIZES: Final = {1: 1, 5: 3}
 LARGE_VALUES_WEIGHTS: Final = {False: 11, True: 1}
 SMALLEST_WEIGHT: Final = 2  # of a tunable's smallest number, because a trial has too few writes for larger limits
 SMALL_LIMITS_WEIGHTS: Final = {True: 7, False: 3}
+# Most trials of a system with a slow failover are brief. A trial always runs to its end, so a short search would
+# otherwise take many times its budget.
+BRIEF_WEIGHTS: Final = {True: 3, False: 2}
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
@@ -64,6 +67,7 @@ class Settings:
     workloads: tuple[str, ...]
     tunables: dict[str, Any]
     has_small_limits: bool
+    is_brief: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,6 +143,11 @@ class Space:
         starts_cheaply = self.base.runs_in.has_engine and not self.driver.start_timeout
         return SMALL if starts_cheaply else MEDIUM
 
+    @property
+    def _is_slow(self) -> bool:
+        """Whether a trial's time matters to the user, and a storm of the usual length would take half a minute."""
+        return not self.counts_trials and (self.driver.failover_time or 0) * SECOND_US > QUICK_FAILOVER_US
+
     def for_seed(self, seed: int, *, is_interpreted: bool) -> Space:
         """Return the space from which to draw this seed's trial: this one, or at intervals one without the engine.
 
@@ -174,7 +183,9 @@ class Space:
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
         needs_every_fault = "faults" in self.fixed
         turn = self._turn_of(number)
-        plan = plan_of(draw_episodes(scope, turn, self._size, rng, needs_every_fault=needs_every_fault))
+        plan = plan_of(
+            draw_episodes(scope, turn, self._size, rng, needs_every_fault=needs_every_fault, is_brief=settings.is_brief)
+        )
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
         tunables = self._option_texts(settings, written_bytes(plan, RATE, trial.value_size))
@@ -234,10 +245,18 @@ class Space:
         # Each factor is one setting, and maps its possible values to their weights.
         factors: list[Mapping[Any, float]] = [self._sizes(), LARGE_VALUES_WEIGHTS, self._workloads()]
         factors += [SMALL_LIMITS_WEIGHTS, *map(_weights_of, tunables.values())]
-        for nodes, is_large, workloads, is_small, *indexes in covering(factors, Rng(self.base.seed).child("cover")):
+        rng = Rng(self.base.seed)
+        brevities = covering([BRIEF_WEIGHTS if self._is_slow else {False: 1}], rng.child("brief"))
+        for nodes, is_large, workloads, is_small, *indexes in covering(factors, rng.child("cover")):
+            (is_brief,) = next(brevities)
             drawn = {name: tunables[name][index] for name, index in zip(tunables, indexes, strict=True)}
             yield Settings(
-                nodes=nodes, has_large_values=is_large, workloads=workloads, tunables=drawn, has_small_limits=is_small
+                nodes=nodes,
+                has_large_values=is_large,
+                workloads=workloads,
+                tunables=drawn,
+                has_small_limits=is_small,
+                is_brief=is_brief,
             )
 
     def _option_texts(self, settings: Settings, written: float) -> dict[str, str]:
