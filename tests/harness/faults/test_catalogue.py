@@ -61,7 +61,8 @@ def test_a_seed_of_run_has_the_plan_that_it_had_in_release_0_5():
 
 @pytest.mark.parametrize("generator", GENERATORS, ids=lambda generator: generator.purpose)
 def test_a_stored_plan_keeps_each_episode_and_its_purpose(generator):
-    scope = Scope(parse_kinds("kill,isolate,cpu,maintenance,replace-node"), replace(SETTING, has_operations=True))
+    setting = replace(SETTING, has_operations=True, has_engine=True, maintenance=("compact",))
+    scope = Scope(parse_kinds("kill,isolate,preempt,maintenance,replace-node"), setting)
     plan = plan_of([generator.draw(scope, Rng(seed)) for seed in range(10)])
     stored = FaultPlan.from_data(json.loads(json.dumps(plan.to_data())))
     assert stored == plan

@@ -14,6 +14,7 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.faults.episodes import Composer, Episode, Scope, name_of
 from seatrial.harness.faults.generators.absences import draw_absence
+from seatrial.harness.faults.generators.background import draw_background
 from seatrial.harness.faults.generators.chains import draw_chain
 from seatrial.harness.faults.generators.contention import draw_contention
 from seatrial.harness.faults.generators.interruptions import draw_interruptions
@@ -58,6 +59,7 @@ GENERATORS: Final = (
     Generator("storm", draw_storm, run=3, search=18, cost=3),
     Generator("chain", draw_chain, run=0, search=10, cost=1),
     Generator("interruption", draw_interruptions, run=0, search=8, cost=3),
+    Generator("background", draw_background, run=0, search=10, cost=3),
     MIXED,
     Generator(OBLIGATION, draw_obligation, run=0, search=2, cost=2),
     Generator("minority", draw_minority, run=0, search=2, cost=4),
