@@ -309,6 +309,28 @@ def test_silent_clients_send_at_once_when_the_harness_waits_for_a_recovery(is_ea
     assert simulate(scenario, seed=1).value is is_eased
 
 
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_client_backs_off_only_while_no_node_runs_and_sends_again_at_the_heal(is_running):
+    async def scenario(world):
+        loop, stop, shape, times = asyncio.get_running_loop(), asyncio.Event(), LoadShape(), []
+        began = loop.time()
+
+        def refuse(request):
+            times.append(loop.time() - began)
+            return Completion(type=OpType.FAIL, error="refused")
+
+        shape.is_any_node_running = lambda: is_running
+        loop.call_later(20, shape.on_fault, FaultEvent(time_ns=0, type="heal", id=0, fault="kill", description=""))
+        loop.call_later(21, stop.set)
+        workload = ScriptedWorkload(refuse, clients=1, limit=1000)
+        await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop, shape=shape)
+        return times
+
+    times = simulate(scenario, seed=1).value
+    assert (sum(10 < time < 20 for time in times) > 10) is is_running
+    assert any(20 <= time < 20.2 for time in times)
+
+
 def test_silent_clients_send_one_burst_on_demand():
     async def scenario(world):
         workload, shape, stop = ScriptedWorkload(ok, rate=1, limit=100), Bursts(Rng(1), 1.0), asyncio.Event()

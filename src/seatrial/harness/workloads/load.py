@@ -32,6 +32,7 @@ QUIET_BEYOND_S: Final = (1.5, 4.0)
 QUIET_S_MAX: Final = 20.0
 REST_S_MAX: Final = 10.0
 WAIT_S_MIN: Final = 0.01
+BACK_OFF_S: Final = 1.3  # After a longer pause, the clients would count as idle.
 TURNS_S: Final = 8.0  # While the load is eased, each client has one turn in this time.
 STALL_FAILOVERS: Final = 0.3  # without an election or a commit
 STALLED_SHARE: Final = 0.3
@@ -72,6 +73,8 @@ class LoadShape:
         self.disconnect_after_s: float | None = None
         self.must_disconnect = False
         self._disconnection: asyncio.TimerHandle | None = None
+        self.is_any_node_running: Callable[[], bool] = lambda: True
+        self._healed = asyncio.Event()
         self._loaded = set(loaded)
         self._backlogged = backlogged
         self._woken = asyncio.Event()
@@ -113,6 +116,8 @@ class LoadShape:
 
         A storm (a rapid series of faults) has a steady load, so the events of other faults are ignored during it.
         """
+        if event.type == "heal":
+            self._healed.set()
         if event.type == "inject" and event.id in self.floods:
             self._flood(event)
         is_storm_event = event.id in self.storm_loads
@@ -231,6 +236,15 @@ class LoadShape:
         with suppress(TimeoutError):
             async with asyncio.timeout(max(left_s, WAIT_S_MIN)):
                 await self._woken.wait()
+
+    async def back_off(self) -> None:
+        """If no node runs, wait for a while or until a fault is healed."""
+        if self.is_any_node_running():
+            return
+        self._healed.clear()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(BACK_OFF_S):
+                await self._healed.wait()
 
     def direct(self, request: Request, client: int) -> Request:
         """Return the request of the client with this index, addressed to one of the `directed` nodes if it is due."""

@@ -30,6 +30,7 @@ from seatrial.lifetimes.cancellation import cancel_and_wait
 IDLE_S = 0.01
 ERROR_PAUSE_MIN_S = 0.005
 ERROR_PAUSE_MAX_S = 0.1
+BACK_OFF_AFTER_S = 5.0  # of errors. Until then, requests also meet the first moments of a restart.
 GRACE_S = 5.0  # The time that operations in flight get to finish at the end. It is longer than any client's timeout.
 FINAL_CLIENTS_PER_NODE = (4, 24)  # minimum and maximum
 FINAL_READS_PER_CLIENT = 40
@@ -132,7 +133,7 @@ class _Load:
         logical = self.record.new_client()  # The client's number in the history.
         offset_s = self._interval_s * number / self._clients  # Stagger the clients over one interval.
         due = self._now() + offset_s
-        errors = 0
+        errors, failing_since = 0, 0.0
         is_connected = False
         while True:
             is_urgent = isinstance(generator, ReadingBack) and generator.is_urgent(number)
@@ -155,6 +156,7 @@ class _Load:
                 await asyncio.sleep(IDLE_S)
                 continue
             self._waiting_since[number] = now
+            failing_since = failing_since if errors else now
             is_connected = True
             completion = await self.perform(client, shape.direct(request, number), logical)
             del self._waiting_since[number]
@@ -165,6 +167,8 @@ class _Load:
                 await client.reconnect()
                 while shape.must_wait(number, self._clients, self._now()) and not self.stop.is_set():
                     await asyncio.sleep(IDLE_S)
+            if errors and self._now() - failing_since >= BACK_OFF_AFTER_S:
+                await shape.back_off()
 
 
 async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event, shape: LoadShape) -> None:

@@ -68,10 +68,14 @@ class LiveRun(Observer):
         self._has_large_values = value_size is not None
         if not self.cluster.answers_at_once:  # A seed of the simulator must keep its history.
             collected.shape.disconnect_after_s = DISCONNECT_AFTER_S
+            collected.shape.is_any_node_running = self._is_any_node_running
         run = partial(run_workload, record=collected.recorder, stop=self._stop, shape=collected.shape)
         for workload in quiet.workloads:
             rng = quiet.rng.child(f"workload {workload.name}")
             self.load.append(asyncio.ensure_future(run(workload, quiet.endpoints, rng=rng, value_size=value_size)))
+
+    def _is_any_node_running(self) -> bool:
+        return any(self.cluster.node_state(node).state == "running" for node in self.cluster.nodes)
 
     async def stop_load(self) -> None:
         """Stop starting operations, and wait for those in flight. A client's exception stays in its task."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import stat
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -36,6 +37,7 @@ class LogSizes:
         self._run = run
         self._sizes: dict[Path, int] = {}
         self._logs: dict[Path, BinaryIO] = {}
+        self._inodes: dict[Path, int] = {}  # of the open logs
         self._records: BinaryIO | None = None
         self._files = ExitStack()
         self._listed_ns = -LISTING_NS
@@ -58,15 +60,19 @@ class LogSizes:
                 self._records.write(msgspec.json.Encoder().encode_lines(changed))
 
     def _reopen(self) -> None:
-        """Close all files and open the nodes' current logs, to pick up those that are new or have been replaced."""
-        self.close()
+        """Open the nodes' current logs, if some are new or have been replaced."""
         nodes_directory = self._run.node(0).parent  # It has a subdirectory for each node, named by the node's id.
-        for path in nodes_directory.glob("*/*.log"):
-            if path.parent.name.isdecimal() and path.is_file():
-                self._logs[path] = self._files.enter_context(path.open("rb", buffering=0))
+        found = {path: path.stat() for path in nodes_directory.glob("*/*.log") if path.parent.name.isdecimal()}
+        inodes = {path: status.st_ino for path, status in found.items() if stat.S_ISREG(status.st_mode)}
+        if inodes == self._inodes:
+            return
+        self.close()
+        self._logs = {path: self._files.enter_context(path.open("rb", buffering=0)) for path in inodes}
+        self._inodes = inodes
 
     def close(self) -> None:
         self._logs.clear()
+        self._inodes.clear()
         self._records = None
         self._files.close()
 

@@ -21,6 +21,7 @@ from seatrial.inputs import plugins
 
 T = TypeVar("T")
 LOOK_S: Final = 1.0
+IDLE_LOOK_S: Final = 4.0  # under the engine, where each look costs system calls
 SAMPLES_PER_LOOK: Final = 5
 LOOKS_UNTIL_REPORTED: Final = 10
 LOOKS_UNTIL_GIVEN_UP: Final = 300  # Equal to the longest time that injecting a fault may take.
@@ -73,6 +74,8 @@ class _Watch(threading.Thread):
         loop = self._task.get_loop()
         while self._sample():
             if isinstance(loop, EngineLoop) and loop.is_waiting:
+                if not plugins.has_users_code():
+                    self.over.wait(IDLE_LOOK_S)
                 continue
             looks, self._looks = self._looks, self._looks + 1
             try:
