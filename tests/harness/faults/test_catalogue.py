@@ -12,7 +12,7 @@ from seatrial.harness.faults.episodes import Scope, Setting, episodes_of, plan_o
 from seatrial.harness.faults.generators.obligations import draw_obligation, obligations_of
 from seatrial.harness.faults.plan import FaultPlan, Load, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
-from seatrial.harness.search.episodes import LARGE, draw_episodes
+from seatrial.harness.search.episodes import LARGE, Turn, draw_episodes
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -26,7 +26,7 @@ def plan_of_run(kinds, seed):
 
 
 def plan_of_search(kinds, seed):
-    return plan_of(draw_episodes(Scope(parse_kinds(kinds), SETTING), 0, LARGE, Rng(seed)))
+    return plan_of(draw_episodes(Scope(parse_kinds(kinds), SETTING), Turn(number=0, size=LARGE), Rng(seed)))
 
 
 @pytest.mark.slow

@@ -27,7 +27,7 @@ def episodes_in(trials):
 
 @pytest.fixture(scope="module")
 def trials():
-    return list(map(Space.of(ETCD).trial, range(300)))
+    return list(map(Space.of(ETCD).trial, range(400)))
 
 
 @pytest.mark.full

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import accumulate
 from typing import Final
 
@@ -31,20 +31,34 @@ EPISODE_FAILOVERS: Final = 14  # More and shorter storms try more rules in the s
 TRIAL_SHARES: Final = {PowerFailure: 0.4, Maintenance: 0.7}
 
 
-def draw_episodes(
-    scope: Scope, number: int, size: int, rng: Rng, *, needs_every_fault: bool = False, is_brief: bool = False
-) -> list[Episode]:
-    """Return the episodes of the search's trial with this number, counted from 0.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Turn:
+    """The place of a trial in its search.
+
+    Attributes:
+        number: Its number, counted from 0.
+        size: The size of the search's trials.
+        is_brief: Whether it is smaller than that, and has the shortest storms.
+        has_operations: Whether any trial of the search sends declared operations.
+    """
+
+    number: int
+    size: int
+    is_brief: bool = False
+    has_operations: bool = False
+
+
+def draw_episodes(scope: Scope, turn: Turn, rng: Rng, *, needs_every_fault: bool = False) -> list[Episode]:
+    """Return the episodes of one trial of a search.
 
     With `needs_every_fault`, each requested fault that they lack gets one more episode. A storm's faults do not count,
-    because their cues may never occur. Otherwise some faults are omitted at random. A trial that `is_brief` is
-    small, and has the shortest storms.
+    because their cues may never occur. Otherwise some faults are omitted at random.
     """
     choices = scope.choices if needs_every_fault else _without_some(scope.choices, rng.child("omitted"))
-    longest_us = (LEFT_FAILOVERS_MIN if is_brief else EPISODE_FAILOVERS) * scope.setting.failover_us
+    longest_us = (LEFT_FAILOVERS_MIN if turn.is_brief else EPISODE_FAILOVERS) * scope.setting.failover_us
     scope = replace(scope, choices=choices, uses=Counter(), left_us=max(LEFT_US_MIN, longest_us))
     episodes = []
-    for place, generator in enumerate(_turns(scope, number, size, is_brief=is_brief)):
+    for place, generator in enumerate(_generators_of(turn, scope)):
         if episode := generator.draw(scope, rng.child(f"episode {place}")):
             scope.uses.update(fault.kind for fault in episode.faults)
             episodes.append(episode)
@@ -53,23 +67,34 @@ def draw_episodes(
     return [*episodes, *filter(None, of_lacking)]
 
 
-def _turns(scope: Scope, number: int, size: int, *, is_brief: bool) -> list[Generator]:
-    """Return the generators of a trial's episodes: those whose turns begin in its stretch of an endless cycle."""
-    order = _cycle(scope)
-    if not order:
+def _generators_of(turn: Turn, scope: Scope) -> list[Generator]:
+    """Return the generators of a trial's episodes: those that begin in its stretch of an endless cycle.
+
+    Trials share one cycle, or some kinds would fall between their stretches. So a trial without operations has the
+    heaviest kind in place of one that needs them.
+    """
+    possible = _possible(scope)
+    if not possible:
         return []
+    with_operations = replace(scope, setting=replace(scope.setting, has_operations=True))
+    order = _cycle(_possible(with_operations) if turn.has_operations else possible)
     *starts, length = accumulate((generator.cost for generator in order), initial=0)
     # Episodes with large values cost more. A stretch that is as long as the costliest turn always has one.
-    used = max(SMALL, size // 2) if is_brief or scope.setting.has_large_values else size
-    turns = dict(zip(starts, order, strict=True))
-    stretch = (position % length for position in range(number * size, number * size + used))
-    return sorted((turns[position] for position in stretch if position in turns), key=GENERATORS.index)
+    used = max(SMALL, turn.size // 2) if turn.is_brief or scope.setting.has_large_values else turn.size
+    by_start = dict(zip(starts, order, strict=True))
+    first = turn.number * turn.size
+    due = [by_start[position % length] for position in range(first, first + used) if position % length in by_start]
+    heaviest = max(possible, key=lambda generator: generator.search)
+    return sorted((generator if generator in possible else heaviest for generator in due), key=GENERATORS.index)
 
 
-def _cycle(scope: Scope) -> list[Generator]:
-    """Return the possible generators, each as often as it weighs, and evenly spread."""
-    possible = [generator for generator in GENERATORS if generator.search and generator.draw(scope, Rng(0))]
-    turns = [((turn + 0.5) / generator.search, generator) for generator in possible for turn in range(generator.search)]
+def _possible(scope: Scope) -> list[Generator]:
+    return [generator for generator in GENERATORS if generator.search and generator.draw(scope, Rng(0))]
+
+
+def _cycle(generators: Sequence[Generator]) -> list[Generator]:
+    """Return the generators, each as often as it weighs, and evenly spread."""
+    turns = [((turn + 0.5) / one.search, one) for one in generators for turn in range(one.search)]
     return [generator for _, generator in sorted(turns, key=lambda turn: turn[0])]
 
 

@@ -30,9 +30,9 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.search.cover import covering
-from seatrial.harness.search.episodes import LARGE, MEDIUM, SMALL, draw_episodes
+from seatrial.harness.search.episodes import LARGE, MEDIUM, SMALL, Turn, draw_episodes
 from seatrial.harness.search.quotas import within_quotas, written_bytes
-from seatrial.harness.search.workloads import supported_workloads, weighted_workloads
+from seatrial.harness.search.workloads import OPERATIONS, supported_workloads, weighted_workloads
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -182,19 +182,19 @@ class Space:
         scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
         needs_every_fault = "faults" in self.fixed
-        turn = self._turn_of(number)
-        plan = plan_of(
-            draw_episodes(scope, turn, self._size, rng, needs_every_fault=needs_every_fault, is_brief=settings.is_brief)
-        )
+        plan = plan_of(draw_episodes(scope, self._turn_of(number), rng, needs_every_fault=needs_every_fault))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
         tunables = self._option_texts(settings, written_bytes(plan, RATE, trial.value_size))
         return with_plan(replace(trial, faults=(), tunables=tunables), plan)
 
-    def _turn_of(self, number: int) -> int:
-        """Return the number of a trial among its like. Single nodes count apart, because they allow fewer episodes."""
-        is_single = self._sequence[number].nodes == 1
-        return sum((self._sequence[earlier].nodes == 1) == is_single for earlier in range(number))
+    def _turn_of(self, number: int) -> Turn:
+        """Return the place of a trial among its like. Single nodes count apart, because they allow fewer episodes."""
+        settings = self._sequence[number]
+        is_single = settings.nodes == 1
+        like = sum((self._sequence[earlier].nodes == 1) == is_single for earlier in range(number))
+        has_operations = OPERATIONS in self.base.workloads
+        return Turn(number=like, size=self._size, is_brief=settings.is_brief, has_operations=has_operations)
 
     def _trial_without_plan(self, seed: int, settings: Settings, unusable: Unusable, rng: Rng) -> Trial:
         """Return the base trial with this seed and these settings, apart from the `unusable` ones."""
