@@ -56,7 +56,7 @@ class _Worker:
     """One process. Its standard output and error go to a file, because a user's code may print anything."""
 
     def __init__(self, *, forks: bool) -> None:
-        self._output = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115
+        self._output = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
         self.connection, theirs = Pipe()
         self._popen: subprocess.Popen[bytes] | None = None
         with theirs:
@@ -77,7 +77,8 @@ class _Worker:
         self.call = call
         self.deadline = time.monotonic() + call.timeout_s
         self.next_report = time.monotonic() + REPORT_EVERY_S
-        self._output.truncate(0)
+        self._output.seek(0)  # The worker shares this offset.
+        self._output.truncate()
         self.connection.send(call.function)
 
     def printed(self) -> str:
