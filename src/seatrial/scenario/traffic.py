@@ -210,6 +210,7 @@ class Traffic:
         retries = self._live.quiet.retries
         probes = [asyncio.ensure_future(self._probe_retries(retries))] if retries else []
         try:
+            await self._find_writers()
             yield self
             if probes:
                 await self._finish_retry()
@@ -219,6 +220,12 @@ class Traffic:
         for probe in probes:
             if not probe.cancelled():
                 probe.result()
+
+    async def _find_writers(self) -> None:
+        """Try a write on each node. One that the load misses could later refuse all writes, and pass as read-only."""
+        if self._live.quiet.is_healed() and not self._is_simulated:
+            await asyncio.sleep(0)  # The workloads' tasks first create their generators of keys.
+            await self._live.quiet.find_writers()
 
     def _quiet_check(self, endpoints: Sequence[Endpoint]) -> QuietCheck:
         cluster = self._cluster

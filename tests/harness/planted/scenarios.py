@@ -30,8 +30,6 @@ async def test_row(cluster, row):
     kind, target, seconds, load = row.fault
     async with cluster.traffic(kv=True, rate=20, consistency=row.consistency) as traffic:
         await traffic.progress(more=15)
-        # A node that has never accepted a write counts as read-only. Only an episode tries each node by itself.
-        await traffic._live.quiet.find_writers()
         if load in EPISODES:
             await cluster.episode(EPISODES[load].format(kind), faults=kind)
         else:
