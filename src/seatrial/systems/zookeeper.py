@@ -6,12 +6,13 @@ seatrial run --system zookeeper --faults kill,partition
 import asyncio
 import logging
 import re
-from collections.abc import Collection, Mapping
-from contextlib import closing, suppress
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from typing import Any
 
 from kazoo import exceptions
 from kazoo.client import KazooClient
+from kazoo.security import make_digest_acl_credential
 
 from seatrial.api import Driver, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
@@ -28,6 +29,10 @@ SASL_SETTINGS = {  # Recent releases allow passwords only outside their FIPS mod
     "quorum.auth.serverRequireSasl": "true",
     "fips-mode": "false",
 }
+RECONFIG = "reconfigEnabled"
+ADMIN = "super"  # the name and the password of the user who may change the members
+RECONFIG_SETTINGS = {"DigestAuthenticationProvider.superDigest": make_digest_acl_credential(ADMIN, ADMIN)}
+ADMIN_TIMEOUT_S = 2
 LOGINS = """
 QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_peer="peer"; };
 QuorumLearner { org.apache.zookeeper.server.auth.DigestLoginModule required username="peer" password="peer"; };
@@ -103,6 +108,7 @@ class ZooKeeper(Driver):
         "autopurge.purgeInterval": (None, 1),  # In hours. A node also deletes old logs and snapshots at each start.
         SASL: (None, None, True),
     }
+    options_for = {"membership": {RECONFIG: "true"}}
     log_events = dict.fromkeys(("snapshot-transfer", "snapshot-installed"), "Getting a snapshot from leader")
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
@@ -112,6 +118,14 @@ class ZooKeeper(Driver):
         if re.match(r"3\.[0-5]\.", version or ""):  # In these releases, an empty node votes.
             self.survives_disk_loss = False
         self.uses_sasl = str(self.options.get(SASL)).lower() == "true"
+        self.is_dynamic = str(self.options.get(RECONFIG)).lower() == "true"
+        if self.is_dynamic:  # The nodes then replicate one list of addresses.
+            self.links = "per_destination"
+
+    def implements(self, method: str) -> bool:
+        if method in ("remove_member", "add_member"):  # A new member is empty, and must not vote before it catches up.
+            return self.survives_disk_loss and (self.is_dynamic or RECONFIG not in self.options)
+        return super().implements(method)
 
     def unavailable(self) -> str | None:
         return java_lacks(8 if re.match(r"3\.\d\.", self.version or "") else 17)
@@ -123,7 +137,7 @@ class ZooKeeper(Driver):
         return {} if self.is_user_build else {"maven": [itself, *others, *logger]}
 
     def configure(self, node: Node) -> None:
-        own, client = node.address("peer"), node.address("client")
+        client = node.address("client")
         (node.directory / "myid").write_text(str(node.id))
         if node.id not in self.configured:  # Without this file, an empty node does not vote until it has caught up.
             (node.directory / "initialize").touch()
@@ -140,17 +154,29 @@ class ZooKeeper(Driver):
             "syncLimit": 8,
             "fastleader.maxNotificationInterval": 1000,
             **(SASL_SETTINGS if self.uses_sasl else {}),
+            **(RECONFIG_SETTINGS if self.is_dynamic else {}),
             **self.options,
+            **{f"server.{other}": self.server_entry(node, other) for other in node.peers},
         }
-        for other, at in node.peers.items():
-            host = f"node{node.id}" if other == node.id else at.host
-            settings[f"server.{other}"] = f"{host}:{at.port}:{node.peer(other, 'election').port}"
         (node.directory / "zoo.cfg").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-        # A node announces its listening address, and its peers would connect to that address and bypass the proxies. So
-        # each node announces a host name that its peers resolve to 0.0.0.0, which makes them use the address in their
-        # zoo.cfg.
-        known = {other: own.host if other == node.id else "0.0.0.0" for other in node.peers}
-        (node.directory / "hosts").write_text("".join(f"{host} node{other}\n" for other, host in known.items()))
+        (node.directory / "hosts").write_text("".join(f"{self.host(node, one)} node{one}\n" for one in node.peers))
+
+    def server_entry(self, node: Node, other: int) -> str:
+        """Return the addresses of the server `other` in this node's configuration."""
+        ports = f"{node.peer(other).port}:{node.peer(other, 'election').port}"
+        if self.is_dynamic:
+            return f"node{other}:{ports}:participant;{node.peer(other, 'client')}"
+        return f"node{other}:{ports}" if other == node.id else f"{node.peer(other).host}:{ports}"
+
+    def host(self, node: Node, other: int) -> str:
+        """Return the IP address to which this node resolves the name of the server `other`.
+
+        A node announces the host on which it listens, and its peers would connect to it and bypass the proxies. So that
+        host is a name. Peers resolve it to the proxy, or to 0.0.0.0, which makes them use the address in their zoo.cfg.
+        """
+        if other == node.id:
+            return node.address().host
+        return node.peer(other).host if self.is_dynamic else "0.0.0.0"
 
     def start(self, node: Node) -> list[object]:
         files = [f"-Djdk.net.hosts.file={node.directory / 'hosts'}"]
@@ -191,6 +217,12 @@ class ZooKeeper(Driver):
     async def send_invalid_requests(self, node: Node) -> None:
         await asyncio.to_thread(send_invalid_requests, node)
 
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        await asyncio.to_thread(reconfigure, leader, leaving=str(node.id))
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        await asyncio.to_thread(reconfigure, leader, joining=f"server.{node.id}={self.server_entry(leader, node.id)}")
+
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         if self.options.get("forceSync") == "no" and lost_in(POWER, anomaly, faults):
             return "with forceSync=no, ZooKeeper does not sync its transaction log; its guide lists this as unsafe"
@@ -208,11 +240,27 @@ async def server_details(node: Node) -> dict[str, str]:
     return dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)
 
 
-def send_invalid_requests(node: Node) -> None:
-    """Send a write with a wrong version, and a transaction whose second step fails after its first was prepared."""
+@contextmanager
+def session(node: Node) -> Iterator[KazooClient]:
     zookeeper = KazooClient(str(node.address("client")), connection_retry={"max_tries": 0})
     try:
-        zookeeper.start(timeout=2)
+        zookeeper.start(timeout=ADMIN_TIMEOUT_S)
+        yield zookeeper
+    finally:
+        zookeeper.stop()
+        zookeeper.close()
+
+
+def reconfigure(leader: Node, *, joining: str | None = None, leaving: str | None = None) -> None:
+    """Add or remove a server. ZooKeeper also accepts a change that it has already made."""
+    with session(leader) as zookeeper:
+        zookeeper.add_auth_async("digest", f"{ADMIN}:{ADMIN}").get(timeout=ADMIN_TIMEOUT_S)
+        zookeeper.reconfig_async(joining, leaving, new_members=None, from_config=-1).get(timeout=ADMIN_TIMEOUT_S)
+
+
+def send_invalid_requests(node: Node) -> None:
+    """Send a write with a wrong version, and a transaction whose second step fails after its first was prepared."""
+    with session(node) as zookeeper:
         transaction = zookeeper.transaction()
         transaction.create("/invalid")
         transaction.delete("/invalid/missing")
@@ -221,6 +269,3 @@ def send_invalid_requests(node: Node) -> None:
         with suppress(exceptions.BadVersionError):
             zookeeper.set("/", b"", version=1 << 30)
             raise AssertionError("a write with a wrong version was accepted")
-    finally:
-        zookeeper.stop()
-        zookeeper.close()

@@ -56,7 +56,7 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
         ("kafka", "--workload log,operations --faults kill --option sasl.mechanism.inter.broker.protocol=PLAIN"),
         ("nats", "--workload stream,operations --faults replace-node,wipe --option cipher=aes"),
         ("openraft", "--faults replace-node"),
-        ("zookeeper", "--workload kv,operations --faults wipe --option quorum.auth.enableSasl=true"),
+        ("zookeeper", "--workload kv,operations --faults replace-node,wipe --option quorum.auth.enableSasl=true"),
     ],
 )
 def test_its_operations_and_members_pass_with_its_security_settings(system: str, words: str, tmp_path: Path) -> None:

@@ -248,6 +248,29 @@ class Membership(Driver):
         self.options["members"].add(node.id)
 
 
+class Static(Membership):
+    def __init__(self, version=None, options=None):
+        super().__init__(version, options)
+        self.options_for = {"membership": {"dynamic": "true"}}
+
+
+@pytest.mark.parametrize(("fault", "options"), [("replace-node", {"dynamic": "true"}), ("kill", {})])
+def test_a_trial_sets_the_options_that_its_faults_need(fault, options):
+    trial = Trial(system=f"{__file__}:Static", faults=(fault,))
+    assert Prepared.of(trial, with_workloads=False).driver.options == options
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("options", "is_available"), [({}, False), ({"dynamic": True}, True)])
+def test_a_fault_is_unavailable_on_a_cluster_without_the_options_that_it_needs(options, is_available):
+    async def reason():
+        driver = Static(options={"needs": "stopped", "starts": [], **options})
+        async with spawn_cluster(ClusterSpec(nodes=1), driver=driver) as cluster:
+            return cluster.unsupported_reason("membership")
+
+    assert asyncio.run(reason()) == (None if is_available else "static was started without the option dynamic=true")
+
+
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("needs", ["stopped", "running", "late"])

@@ -22,7 +22,7 @@ from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority
 from seatrial.harness.cluster.consensus import Consensus
 from seatrial.harness.cluster.cues import Cues
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
-from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
+from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks, options_lack
 from seatrial.harness.cluster.driver_calls import encodable
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import SHARE, LinkFault, Message
@@ -126,7 +126,7 @@ class Cluster(NodeGroup):
         `machine_faults.NEEDS`.
         """
         if need in (*DRIVER_NEEDS, "logs", "companions"):
-            return driver_lacks(self.driver, need)
+            return driver_lacks(self.driver, need) or options_lack(self.driver, need)
         if need == "packets":
             return None if self.has_packets else WITHOUT_PACKETS
         if need == "engine":

@@ -217,6 +217,8 @@ class Driver:
     connects_to_itself: bool = False
     # Option -> the values from which each seed picks one, unless the user sets the option. None leaves it unset.
     tunables: Mapping[str, Sequence[object]] = {}
+    # A capability, such as "membership" -> the options that enable it. A trial sets them if its faults need it.
+    options_for: Mapping[str, Mapping[str, str]] = {}
     # "snapshot-transfer" and "snapshot-installed" -> a regular expression for the line that the receiving node logs.
     log_events: Mapping[str, str] = {}
     # The message of an assertion in the system's code, in which * matches any text -> the kinds of fault under which it
@@ -478,6 +480,14 @@ def driver_lacks(driver: Driver, need: str) -> str | None:
     if driver.tells_leader or need not in ("leaders", "transfers", "membership"):
         return None
     return f"the driver of {driver.name} does not report its leader (the method `status`, or [status] in a TOML file)"
+
+
+def options_lack(driver: Driver, need: str) -> str | None:
+    """Return why a system that has been started with its driver's options lacks a capability, or None."""
+    for name, value in driver.options_for.get(need, {}).items():
+        if str(driver.options.get(name)).lower() != value.lower():
+            return f"{shown_name(driver.name)} was started without the option {name}={value}"
+    return None
 
 
 async def accepts(address: Address) -> None:

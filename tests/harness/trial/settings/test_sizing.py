@@ -124,7 +124,7 @@ def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system,
     assert {resolve({"seed": seed}, asdict(trial)).tunables["segment"] for seed in range(20)} == {"1", "2", "3"}
     replace(trial, tunables={"segment": "9"}).save(tmp_path / "trial.toml")
     stored = resolve({}, Trial.read_fields(tmp_path / "trial.toml"))
-    assert options_of(stored, plan_for(stored, Driver())) == {"segment": "9"}
+    assert options_of(stored, plan_for(stored, Driver()), Driver()) == {"segment": "9"}
 
 
 def test_an_option_replaces_a_tunable_and_short_faults_use_none(slow_system):

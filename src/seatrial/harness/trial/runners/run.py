@@ -26,7 +26,7 @@ from seatrial.harness.environments.local.diagnosis import with_diagnosis
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.registry import of_processes
 from seatrial.harness.faults.clients import CutClients, SlowClients
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds
+from seatrial.harness.faults.plan import PlannedFault, parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.record_file import FileHistory, RecordFile
@@ -55,7 +55,6 @@ from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.live.quiet_check import convergence_timeout
 from seatrial.harness.trial.live.recovery import LONGER_WAIT
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
-from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import omitted_obligations, with_generated
 from seatrial.harness.workloads.base import Endpoint, Workload
@@ -82,7 +81,7 @@ async def on_processes(
     """Start the processes, run the trial, and stop them."""
     async with AsyncExitStack() as stack:
         console.phase(STARTING)
-        spec = _spec(prepared.trial, run, prepared.plan)
+        spec = _spec(prepared, run)
         environment = of_processes(prepared.trial.environment)
         try:
             # Under the engine, a timer would measure virtual time.
@@ -133,7 +132,8 @@ def begin(prepared: Prepared, run: RunDirectory) -> str:
     return datetime.now(UTC).isoformat(timespec="seconds")
 
 
-def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
+def _spec(prepared: Prepared, run: RunDirectory) -> ClusterSpec:
+    trial, plan = prepared.trial, prepared.plan
     needs = {need for fault in plan.faults for need in fault.needs}
     # A triggered power failure cannot wait for tracking to start, so unsynced writes are tracked from the start.
     tracked = {"power" for fault in plan.faults if fault.when and "power" in fault.needs}
@@ -141,7 +141,7 @@ def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
         system=trial.system,
         nodes=trial.nodes,
         version=trial.version,
-        options=options_of(trial, plan),
+        options=options_of(trial, plan, prepared.driver),
         clients="clients" in needs or ("messages" in needs and trial.system != "own"),
         forwards_clients=trial.runs_in.has_engine and not any(map(_needs_client_proxy, plan.faults)),
         needs=() if trial.runs_in.has_engine else needed_at_start(needs) | tracked,

@@ -57,7 +57,7 @@ class Prepared:
                 _sample_reads(workloads)
             if trial.load_shape == "bursts" and not trial.runs_in.is_simulated:
                 _allow_deletions(workloads, trial, driver)
-            options = options_of(trial, plan)
+            options = options_of(trial, plan, driver)
             if options != trial.options:
                 driver = systems.by_name(trial.system, trial.version, options)
         except ValueError as error:
@@ -150,11 +150,10 @@ def _sample_reads(workloads: tuple[Workload, ...]) -> None:
             workload.samples = True
 
 
-def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:
-    """Return the options to start the system with: the user's options, plus those that the seed picked.
-
-    If the plan has faults on individual messages, `test_hooks` is enabled on the built-in server, which needs it for
-    them.
-    """
-    needed = trial.system == "own" and any(by_name(fault.kind).needs == "messages" for fault in plan.faults)
-    return {**({"test_hooks": "true"} if needed else {}), **(trial.tunables or {}), **trial.options}
+def options_of(trial: Trial, plan: FaultPlan, driver: Driver) -> dict[str, str]:
+    """Return the options to start the system with: those that the seed picked, the plan needs and the user has set."""
+    options = dict(trial.tunables or {})
+    for need, enabling in driver.options_for.items():
+        if any(need in fault.requirements for fault in plan.faults):
+            options |= enabling
+    return options | trial.options
