@@ -3,10 +3,11 @@
 import asyncio
 from dataclasses import replace
 from functools import wraps
+from types import SimpleNamespace
 
 import pytest
 
-from seatrial.api import Client, Failed
+from seatrial.api import Client, Failed, Workload
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import DeadlineExceeded
@@ -26,6 +27,7 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import GRACE_S
+from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.history import FaultEvent, OpType
 from seatrial.sim import simulate
 
@@ -190,6 +192,29 @@ async def test_a_weak_store_is_neither_read_back_nor_overwritten():
         bench.heal()
         await bench.live.check()
         assert not {"kv.last", "kv.doubtful"} & {key for _, _, key in bench.requests}
+
+
+class Writes(Workload):
+    rate, clients = 20, 2
+
+    def requests(self, rng):
+        while True:
+            yield Request("write", "key", 1)
+
+
+@pytest.mark.parametrize("accepts", [True, False])
+@in_virtual_time
+async def test_idle_clients_of_any_workload_show_whether_a_cluster_without_a_leader_accepts_writes(accepts):
+    bench = Bench()
+    bench.driver = SimpleNamespace(tells_leader=True)
+    bench.quiet.workloads = [UserWorkload(Writes(), client=bench.workload.kind, threads=False)]
+    async with bench:
+        bench.shape.hold()
+        await bench.quiet.drained()
+        bench.heal(state=lambda node: (node, "same"), accepts=lambda node, key: accepts)
+        await bench.live.check()
+        assert "did not converge" in bench.collected.unfinished[-1] and bench.shape.is_held
+        assert ("no write of writes" in bench.outage()) is not accepts
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,8 @@ The load stops, the replicas must agree, and the episode's last acknowledged wri
 reads are part of the history, so the checkers judge them. Each node must then accept a write, and so must a sample
 of the keys in use.
 
-Invariant: if the replicas do not agree, the clients stay quiet, so that the checkers see the replicas as they are.
+Invariant: if the replicas do not agree, the clients stay quiet, so that the checkers see the replicas as they are. If
+there is not even a leader, they first show whether writes still succeed.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from seatrial.env import Rng
@@ -261,13 +263,29 @@ class QuietCheck:
         if difference is None:
             return True
         self.note_silent_nodes(began_ns)
+        self.keep_difference(in_state=difference.in_state)
+        if not auditable(self.workloads) and self._has_lost_its_leader():  # Registers are tried after the final reads.
+            await self._try_the_load()
         self.collected.unfinished.append(
             f"the replicas did not converge while the clients were idle after {self.last_fault()} "
             f"({difference.text}): the limit is {self.timeout:g} s, so {self.advice}"
         )
-        self.keep_difference(in_state=difference.in_state)
         self.collected.enough.set()
         return False
+
+    def _has_lost_its_leader(self) -> bool:
+        statuses = chain.from_iterable(self._last_statuses.values())
+        return self.cluster.driver.tells_leader and all(status.role != "leader" for status in statuses)
+
+    async def _try_the_load(self) -> None:
+        """Let the idle clients send until a write succeeds, and record an outage if none does."""
+        shape = self.collected.shape
+        shape.resume()
+        shape.ease()
+        try:
+            await self.require_writes()
+        finally:
+            shape.hold()
 
     def keep_difference(self, *, in_state: bool) -> None:
         """Let the checkers see the replicas as they are now, after an idle wait in which they have not converged."""
