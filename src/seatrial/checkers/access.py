@@ -38,6 +38,11 @@ def access_of(request: Op) -> Access | None:
     return "read" if request.value is None else "write"
 
 
+def is_particular(request: Op) -> bool:
+    """Return whether an operation is particular to its system or workload, and not one of the usual requests."""
+    return not any(request.f in names for names in (_READS, _WRITES, _NEITHER))
+
+
 def is_read_step(step: Json) -> bool:
     """Return whether a step of a transaction, such as ["r", key, value], is a read."""
     return isinstance(step, list | tuple) and len(step) == 3 and step[0] in ("r", "read")

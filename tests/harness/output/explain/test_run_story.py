@@ -112,6 +112,26 @@ def test_the_story_of_a_loss_names_the_node_that_acknowledged_the_write(seed):
     assert_is_true_and_whole(story, evidence, 61 * SECOND)
 
 
+@pytest.mark.parametrize(
+    ("f", "sent_s", "node", "outcome", "ending"),
+    [
+        ("purge", 9, 1, OpType.INFO, "mkdir msgs during purge"),
+        ("do:purge", 9, 1, OpType.INFO, "mkdir msgs during purge"),
+        ("purge", 11, 1, OpType.INFO, "mkdir msgs"),
+        ("purge", 9, 2, OpType.INFO, "mkdir msgs"),
+        ("purge", 9, 1, OpType.OK, "mkdir msgs"),
+        ("read", 9, 1, OpType.INFO, "mkdir msgs"),
+    ],
+)
+def test_a_crash_at_a_held_call_names_the_operation_that_it_interrupted(f, sent_s, node, outcome, ending):
+    faults = [replace(event, held_node=1, held_call="mkdir msgs") for event in fault(0, "kill", 1, 10)]
+    request = Op(index=0, time_ns=sent_s * SECOND, client=0, type=OpType.INVOKE, f=f, key="k")
+    history = History([request, replace(request, index=1, time_ns=12 * SECOND, type=outcome, node=node)])
+    evidence = replace(evidence_of([], faults, random_statuses(random.Random(1), 1, 20)), history=history)
+    (step,) = (step for step in story_of(ReplicaEquality(), evidence).steps if step.fault is not None)
+    assert step.text.endswith(ending)
+
+
 @pytest.mark.parametrize("seed", range(30))
 def test_writes_are_said_to_be_acknowledged_during_a_fault_only_if_they_were(seed):
     rng = random.Random(seed)

@@ -8,8 +8,10 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 from typing import Final, NamedTuple
 
+from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ, is_particular
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import NO_RECOVERY, Problem
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
@@ -18,13 +20,14 @@ from seatrial.harness.output.explain.hangs import first_hung_request
 from seatrial.harness.output.explain.roles import LEADER
 from seatrial.harness.output.explain.timing import FaultSpan, spans_of
 from seatrial.harness.output.report.summary import Step, Story
-from seatrial.history import OpType, StatusSample
+from seatrial.history import History, Op, OpType, StatusSample
 from seatrial.text.wording import plural
 
 FAULTS_MAX: Final = 12
 STATUSES_MAX: Final = 8
 VALUE_CHARACTERS: Final = 24
 BEFORE_STATUS_NS: Final = 1_000_000_000  # A status shows an event at most this late.
+INTERRUPTED_NS: Final = 10_000_000_000  # A client gives up on an interrupted request within this time.
 # The operation at which a node went wrong, by preference.
 FATES: Final = (Fate.LOST, Fate.DIVERGED, Fate.STALE, Fate.DUPLICATED)
 
@@ -60,7 +63,7 @@ def _story_of(
     changes = [*_elections(evidence.statuses), *_truncations(evidence.statuses)] if told else []
     changes = [step for step in changes if step.time_ns <= end_ns]
     steps = [
-        *(_step_of_fault(span, end_ns) for span in told),
+        *(_step_of_fault(span, end_ns, evidence.history) for span in told),
         *sorted(changes, key=lambda step: abs(step.time_ns - focus_ns))[:STATUSES_MAX],
         *(_step_of_operation(fate, operation) for fate, operation in onset.operations),
         *(_step_of_problem(other) for other in problems if other is not problem and _seen_ns(other) < end_ns),
@@ -122,16 +125,29 @@ def _onset_on_node(problem: Problem, anomaly: Anomaly, evidence: Evidence, spans
     return Onset(problem.node if problem.node in nodes else nodes[0], since_ns)
 
 
-def _step_of_fault(span: FaultSpan, end_ns: float) -> Step:
+def _step_of_fault(span: FaultSpan, end_ns: float, history: History) -> Step:
     event = span.injected
     text = event.description
     if span.healed is not None and span.end_ns <= end_ns:
         text += f", until {span.end_ns / 1e9:.3f} s"
     if event.held_call:
         text += f", while a thread of node {event.held_node} is held at {event.held_call}"
+        if span.is_crash and (interrupted := _interrupted_operations(span, history)):
+            text += f" during {' and '.join(interrupted)}"
     elif trigger := (event.evidence or {}).get("trigger"):
         text += f", after {trigger}"
     return Step(time_ns=event.time_ns, text=text, fault=event.id, end_ns=span.healed.time_ns if span.healed else None)
+
+
+def _interrupted_operations(span: FaultSpan, history: History) -> list[str]:
+    """Return the names of the particular operations that the held node had been sent, and did not acknowledge."""
+    held_ns = (span.injected.evidence or {}).get("triggered_ns", span.begin_ns)
+    first_events: dict[int, Op] = {}  # by client
+    for op in takewhile(lambda op: op.time_ns < held_ns + INTERRUPTED_NS, history.since(held_ns)):
+        first_events.setdefault(op.client, op)
+    unanswered = [op for op in first_events.values() if op.type is OpType.INFO and op.node == span.injected.held_node]
+    names = {op.f for op in unanswered if is_particular(op)}
+    return sorted(name.removeprefix(DECLARED_CHANGE).removeprefix(DECLARED_READ) for name in names)
 
 
 def _elections(statuses: Iterable[StatusSample]) -> Iterator[Step]:
