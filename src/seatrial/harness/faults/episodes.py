@@ -70,6 +70,7 @@ class Setting:
         maintenance: The names of the system's maintenance operations.
         has_large_values: Whether each write has kilobytes, so that an episode can afford only few.
         has_operations: Whether a workload sends the system's declared operations.
+        has_user_workload: Whether the user has written a workload, whose requests may also be such operations.
         majority_wait_us: The time in which a majority must serve without a node, or 0 if that is not expected.
     """
 
@@ -83,6 +84,7 @@ class Setting:
     maintenance: Sequence[str] = ()
     has_large_values: bool = False
     has_operations: bool = False
+    has_user_workload: bool = False
     majority_wait_us: int = 30 * SECOND_US
 
     @property

@@ -20,6 +20,10 @@ def test_each_crash_waits_for_a_file_operation_that_the_environment_can_see(has_
     assert {(fault.when.site == "file", fault.when.syscall is None) for fault in faults} == {(has_engine, has_engine)}
 
 
+def test_the_requests_of_a_users_workload_are_interrupted_too():
+    assert episode("kill", has_user_workload=True) == episode("kill", has_operations=True)
+
+
 def test_there_is_no_such_episode_without_operations_or_a_crash():
     assert episode("kill") is None
     assert episode("pause", has_operations=True) is None

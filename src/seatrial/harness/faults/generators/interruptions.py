@@ -1,4 +1,4 @@
-"""Generates series of brief crashes in the middle of the system's declared operations.
+"""Generates series of brief crashes in the middle of declared operations, or of the requests of a user's workload.
 
 Such operations create, rename and delete files in several steps. Under the engine, each crash waits for a rarely
 reached file operation, so a series tries many different steps.
@@ -29,7 +29,8 @@ CALLS_MAX: Final = 4
 def draw_interruptions(scope: Scope, rng: Rng) -> Episode | None:
     """Return such an episode, or None if no operations are sent, or no requested fault crashes a node."""
     crashes = untargeted(scope.choices, is_crash)
-    if not scope.setting.has_operations or not crashes:
+    sends_operations = scope.setting.has_operations or scope.setting.has_user_workload
+    if not (sends_operations and crashes):
         return None
     kind = crashes[0]
     faults: list[PlannedFault] = []

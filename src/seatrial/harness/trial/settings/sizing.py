@@ -27,6 +27,7 @@ from seatrial.harness.trial.settings.table import option_text
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.registry import Settings, by_names, check_at_level, takes
 from seatrial.harness.workloads.user_workload import UserWorkload
+from seatrial.inputs import plugins
 
 SHORTEST_S = 0.2
 DEFAULT_RANGE_S = (SHORTEST_S, 3.0)  # for episodes on a system that declares no failover time
@@ -145,6 +146,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         maintenance=tuple(driver.maintenance),
         has_large_values=(trial.value_size or 0) >= LARGE_VALUE_BYTES,
         has_operations="operations" in trial.workloads,
+        has_user_workload=any(map(plugins.is_reference, trial.workloads)),
         majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
 
