@@ -182,8 +182,7 @@ class Driver:
     # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
     survives_disk_loss: bool = False  # True if one node may return with an empty disk; a search then injects `wipe`
-    # True if the other nodes accept writes while one node is down, and False if they need not. With None, that is
-    # required only of a system that reports terms and a commit index, and has done without the same node before.
+    # Whether the other nodes must accept writes while one is down. With None, the episode `minority` infers this.
     majority_serves: bool | None = None
     # True if each node of a new cluster should start only when the one before it is ready and knows a leader.
     starts_in_order: bool = False
@@ -217,7 +216,7 @@ class Driver:
     connects_to_itself: bool = False
     # Option -> the values from which each seed picks one, unless the user sets the option. None leaves it unset.
     tunables: Mapping[str, Sequence[object]] = {}
-    # A capability, such as "membership" -> the options that enable it. A trial sets them if its faults need it.
+    # Capability, such as "membership" -> the options that a trial sets if its faults need it.
     options_for: Mapping[str, Mapping[str, str]] = {}
     # "snapshot-transfer" and "snapshot-installed" -> a regular expression for the line that the receiving node logs.
     log_events: Mapping[str, str] = {}
@@ -438,16 +437,16 @@ class Driver:
     async def remove_member(self, node: Node, leader: Node) -> None:
         """Remove a node from the cluster, for the fault `replace-node`.
 
-        If this method raises an exception, the harness calls it again.
+        An exception causes a retry.
         """
         raise NotImplementedError
 
     async def add_member(self, node: Node, leader: Node) -> None:
-        """Add a previously removed node back to the cluster.
+        """Add a removed node again.
 
-        If this method raises an exception, the harness calls it again. The node starts with an empty directory once a
-        call has succeeded, or else after 7 s, because some systems add only a node that runs. So if `start` must know
-        that the node joins, record that before sending the request.
+        An exception causes a retry. The node starts with an empty directory once a call has succeeded, or else after
+        7 s, because some systems add only a node that runs. So if `start` must know that the node joins, record that
+        before sending the request.
         """
         raise NotImplementedError
 
