@@ -107,6 +107,9 @@ class Bench:
     def overdue_nodes(self):
         return self.overdue
 
+    def node_state(self, node):
+        return SimpleNamespace(state="running")
+
     def running(self):
         return self.nodes
 
