@@ -21,6 +21,7 @@ def test_maintenance_begins_on_a_node_while_its_crash_waits_for_a_held_thread():
     for operation in operations:
         (crash,) = (one for one in crashes if one.at_us < operation.at_us < one.at_us + one.duration_us)
         assert (operation.target, operation.settings) == (crash.target, {"operation": "compact"})
+        assert crash.when.site == "file"  # A hold at a clock would often keep the operation from starting.
 
 
 def test_it_has_only_the_requested_faults():

@@ -7,6 +7,7 @@ thread has only half applied. Each crash follows a burst of requests, and some a
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from seatrial.env import Rng
@@ -29,12 +30,11 @@ from seatrial.harness.faults.triggers import Trigger
 NAME: Final = "interrupted background work"
 CRASHES: Final = 8
 CRASHES_IF_SLOW: Final = 3
-SITES: Final = ("clock", "clock", "clock", "file")  # Most work on a request makes no call but to read the clock.
 OPERATION_CHANCE: Final = 0.4
 # These times are in failover times.
-WATCHED: Final = 0.15
+WATCHED: Final = 0.2
 HELD_MAX: Final = 0.4
-OPERATION_LAG_MAX: Final = 0.05  # after the burst has begun
+OPERATION_LAG: Final = (0.02, 0.08)  # after the burst has begun
 
 
 def draw_background(scope: Scope, rng: Rng) -> Episode | None:
@@ -48,23 +48,27 @@ def draw_background(scope: Scope, rng: Rng) -> Episode | None:
     faults: list[PlannedFault] = []
     for _ in range(CRASHES if setting.failover_us <= QUICK_FAILOVER_US else CRASHES_IF_SLOW):
         at_us = end_us(faults) + RECONNECT_US if faults else 0
-        lag_us = 1 + round(setting.failover_us * rng.uniform(0, OPERATION_LAG_MAX))
+        if not (operations and rng.chance(OPERATION_CHANCE)):
+            # Most work on a request makes no call but to read the clock.
+            faults.append(_crash(crashes[0], node, at_us, "clock", setting, rng))
+            continue
+        lag_us = 1 + round(setting.failover_us * rng.uniform(*OPERATION_LAG))
+        crash = _crash(crashes[0], node, at_us, "file", setting, rng)
         # The crash is planned to end after the operation begins, which would otherwise wait for the restart.
-        faults.append(_crash(crashes[0], node, at_us, lag_us + DOWN_US, setting, rng))
-        if operations and rng.chance(OPERATION_CHANCE):
-            faults.append(_operation(operations, node, at_us + lag_us, setting, rng))
+        faults.append(replace(crash, duration_us=lag_us + DOWN_US))
+        faults.append(_operation(operations, node, at_us + lag_us, setting, rng))
     return Episode(name=NAME, faults=faults, load=Load.AT_TRIGGERS)
 
 
-def _crash(kind: str, node: int, at_us: int, duration_us: int, setting: Setting, rng: Rng) -> PlannedFault:
+def _crash(kind: str, node: int, at_us: int, site: str, setting: Setting, rng: Rng) -> PlannedFault:
     when = Trigger(
-        site=rng.choice(SITES),
+        site=site,
         delay_us=round(setting.failover_us * rng.uniform(0, HELD_MAX)),
         within_us=round(setting.failover_us * WATCHED),
         otherwise="inject",
     )
     settings = by_name(kind).draw(rng)
-    crash = PlannedFault(at_us=at_us, duration_us=duration_us, kind=kind, target=(node,), settings=settings, when=when)
+    crash = PlannedFault(at_us=at_us, duration_us=DOWN_US, kind=kind, target=(node,), settings=settings, when=when)
     return beyond_budget(crash)
 
 
