@@ -23,7 +23,8 @@ from seatrial.history import Json, OpType
 
 CLIENT_COUNTS: Final = (2, 2, 3, 3, 4, 6)
 INSERT: Final = "insert"  # a write to a key of its own
-RESENT: Final = "resent"  # a write that its session sends twice
+RESENT: Final = "resent"  # a write that its session sends several times
+COPY_COUNTS: Final = (2, 3, 4)
 Series = Sequence[str]
 # A volley has one of these mixes. Its first client performs the first series, and each other one any of the rest.
 MIXES: Final[Sequence[Sequence[Series]]] = (
@@ -37,6 +38,7 @@ MIXES: Final[Sequence[Sequence[Series]]] = (
     [[INSERT], [INSERT], [INSERT, "read"]],
     [[INSERT, INSERT], [INSERT], ["write"], ["read"], ["cas"]],
     [[RESENT, "write"], ["read"]],
+    [[RESENT, RESENT], ["read"]],
 )
 ONLY_INSERTS: Final[Sequence[Series]] = [[INSERT], [INSERT]]
 NEW_KEY_CHANCE: Final = 0.6  # A key that is left alone still shows its damage after a restart.
@@ -160,8 +162,8 @@ class Volleys:
     ) -> None:
         """Perform a series of operations in order, after a delay. Those after an insert use the inserted key.
 
-        A RESENT write is sent twice at once, by two clients of one session. The series continues after the first
-        acknowledgement, but this method also waits for the other copy.
+        A RESENT write is sent by several clients of one session at once. The series continues after the first
+        acknowledgement, but this method also waits for the other copies.
         """
         async with self._disconnecting:
             self._idle.pop(client, None)
@@ -170,7 +172,7 @@ class Volleys:
             for operation in series:
                 request = self._request(operation, key, node)
                 key = request.key or ""
-                sender = _Resending(self._two_clients_of_one_session(), copies) if operation == RESENT else client
+                sender = _Resending(self._clients_of_one_session(), copies) if operation == RESENT else client
                 await self._perform(sender, request)
         self._idle[client] = None
 
@@ -185,11 +187,12 @@ class Volleys:
             return Request("cas", key, [self._latest[key], registers.fresh_value()], node)
         return Request("write", key, registers.fresh_value(), node)
 
-    def _two_clients_of_one_session(self) -> list[Client]:
-        """Return two clients that share a new session. They do so because they get identical random streams."""
+    def _clients_of_one_session(self) -> list[Client]:
+        """Return a few clients that share a new session. They do so because they get identical random streams."""
         stream_name = f"session {self._record.events}"  # The number of events so far makes the name a new one.
         number = 0  # Only a client with an even number has a session.
-        return [self._workload.client(self._endpoints, number, self._rng.child(stream_name)) for _ in range(2)]
+        count = self._rng.choice(COPY_COUNTS)
+        return [self._workload.client(self._endpoints, number, self._rng.child(stream_name)) for _ in range(count)]
 
     async def _perform(self, client: Client, request: Request) -> None:
         """Perform a request and record it in the history.
@@ -228,9 +231,9 @@ class Volleys:
 
 
 class _Resending:
-    """A client that sends one write through two clients of a session at once, as if a proxy had duplicated it.
+    """A client that sends one write through several clients of a session at once, as if a proxy had duplicated it.
 
-    The first acknowledgement completes the write, so the other copy must have no effect. `copies` awaits that one.
+    The first acknowledgement completes the write, so the other copies must have no effect. `copies` awaits those.
     """
 
     def __init__(self, session: Sequence[Client], copies: asyncio.TaskGroup) -> None:
@@ -238,7 +241,7 @@ class _Resending:
         self._copies = copies
 
     async def perform(self, request: Request) -> Completion:
-        """Send both copies, and return the first acknowledgement. Without one, the outcome is unknown."""
+        """Send all copies, and return the first acknowledgement. Without one, the outcome is unknown."""
         tasks = [self._copies.create_task(_once(client, request)) for client in self._session]
         for outcome in asyncio.as_completed(tasks):
             if (completion := await outcome).type is OpType.OK:

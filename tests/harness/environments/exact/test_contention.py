@@ -39,7 +39,7 @@ TRIAL = "run --env exact --system cabinet.toml --workload kv --plan plan.toml --
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
-    """A function that runs eight episodes of contention on one node, and returns the verdict."""
+    """A function that runs four episodes of contention on one node, and returns the verdict."""
     directory = tmp_path_factory.mktemp("cabinet")
     source = Path(__file__).with_name("programs") / "cabinet.cpp"
     subprocess.run(["g++", "-O1", "-g", "-pthread", "-o", directory / "cabinet", source], check=True)
@@ -48,7 +48,7 @@ def run(tmp_path_factory):
 
     def verdict_of(mode):
         rng = Rng(1)
-        plan = plan_of([draw_contention(Scope(parse_kinds("preempt,kill"), setting), rng) for _ in range(8)])
+        plan = plan_of([draw_contention(Scope(parse_kinds("preempt,kill"), setting), rng) for _ in range(4)])
         (directory / "plan.toml").write_bytes(msgspec.toml.encode({"plan": plan.to_data()}))
         options = [f"--option=mode={mode}", "--seed=1", f"--duration={plan.faults[-1].at_us // 10**6 + 1}s"]
         command = [*warm.SEATRIAL, *TRIAL.split(), *options]
@@ -71,5 +71,5 @@ def test_a_request_that_hangs_is_reported_even_if_the_next_one_would_free_it(run
 
 def test_the_sound_twin_passes(run):
     verdict = run("sound")
-    assert (verdict["validity"], verdict["faults"]["bit"]["preempt"]) == ("VALID", 8)
-    assert 0 < verdict["faults"]["bit"]["kill"] < 8
+    assert (verdict["validity"], verdict["faults"]["bit"]["preempt"]) == ("VALID", 4)
+    assert 0 < verdict["faults"]["bit"]["kill"] < 4

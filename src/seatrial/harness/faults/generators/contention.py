@@ -20,6 +20,7 @@ NAME: Final = "contention"
 CRASH_CHANCE: Final = 0.5
 OVERWRITING_CHANCE: Final = 0.5  # Many stores compact only while most of their log is garbage.
 LARGE_VALUES_SHARE: Final = 0.2  # of the duration
+ONLY_NODE_FACTOR: Final = 3  # A single node has no storms, and its requests cost less.
 DURATION_US: Final = (700_000, 2_500_000)
 DOWN_US: Final = 5000
 THROTTLE: Final = {"share": 0.5, "period_ms": 10}
@@ -47,6 +48,7 @@ def _preemption(choice: Choice, setting: Setting, rng: Rng) -> PlannedFault:
     """Plan the fault that interrupts the nodes' threads for the length of one episode."""
     fault = plan_one(choice, at_us=0, pace=STEADY, rng=rng, tells_leader=setting.tells_leader)
     share = LARGE_VALUES_SHARE if setting.has_large_values else 1
+    share *= ONLY_NODE_FACTOR if setting.nodes == 1 else 1
     fault = replace(fault, duration_us=round(share * rng.integer(*DURATION_US)))
     if not setting.has_engine:
         # Without the engine, throttling the CPU interrupts the threads. It may slow down a majority of the nodes.
