@@ -77,6 +77,11 @@ class Signature(msgspec.Struct, frozen=True, order=True):
         """A key that sorts the most harmful signature first."""
         return list(Harm).index(self.harm), self.anomaly not in LOSSES, self.anomaly in OF_STATUSES
 
+    def resembles(self, other: Signature) -> bool:
+        """Return whether one mistake often gives both. Only the places of crashes tell equal harms apart."""
+        is_elsewhere = self.harm is Harm.CRASH and self.place != other.place
+        return self.harm is other.harm and not is_elsewhere
+
     def describe(self) -> str:
         return f"{self.anomaly} in {self.place}" if self.place else self.anomaly
 

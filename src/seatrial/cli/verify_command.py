@@ -156,17 +156,13 @@ def _verify(subject: _Subject, benches: Benches, listing: Listing, seconds: floa
     is_in_time = _for_seconds(seconds)
     before = load_reproductions(subject.run).get(subject.signature, Reproduction())
     known = _known_beside(subject, listing)
-    check = partial(
-        verify,
-        subject.trial,
-        counts=lambda signature: signature not in known,
-        draw=similar_trials(subject.trial, listing.requested_faults or subject.kinds),
-    )
+    draw = similar_trials(subject.trial, listing.requested_faults or subject.kinds)
+    check = partial(verify, subject.trial, counts=lambda signature: signature not in known, draw=draw)
     if before.is_too_vague:
         first_run = check(before, benches.bench(Budget(math.inf, runs_max=1)))
         if first_run.answer is Answer.STILL_FAILS:
             return first_run
-        before = _measure_with_bundle(subject, before, _for_seconds(MEASURING_SHARE * seconds))
+        before = _measure_with_bundle(subject, known, before, _for_seconds(MEASURING_SHARE * seconds))
     return check(before, benches.bench(Budget(math.inf), is_in_time), on_progress=_print_progress)
 
 
@@ -178,13 +174,10 @@ def _print_progress(so_far: Verification) -> None:
 
 
 def _known_beside(subject: _Subject, listing: Listing) -> set[Signature]:
-    """Return the signatures that a fix need not end: the accepted ones, and the search's findings that differ clearly.
-
-    One mistake often has several signatures with the same harm and no place. A wrong fix may turn one into another.
-    """
+    """Return the signatures that a fix need not end: the accepted ones, and the search's unlike findings."""
     known = {finding.signature for finding in listing.accepted}
     others = {finding.signature for finding in listing.reported} - set(_signatures_of(subject.run))
-    known |= {other for other in others if other.harm is not subject.signature.harm or other.place}
+    known |= {other for other in others if not other.resembles(subject.signature)}
     return known - {subject.signature}
 
 
@@ -194,15 +187,21 @@ def _for_seconds(seconds: float) -> Callable[[], bool]:
     return lambda: clock.now_us() < end_us
 
 
-def _measure_with_bundle(subject: _Subject, so_far: Reproduction, has_time: Callable[[], bool]) -> Reproduction:
+def _measure_with_bundle(
+    subject: _Subject, known: Collection[Signature], so_far: Reproduction, has_time: Callable[[], bool]
+) -> Reproduction:
     """Continue to measure how often a run's script fails, with the programs in its bundle if it has one."""
     bench = bench_of_bundle(subject.run)
     if bench is None:
         return so_far
     print("measuring how often the bundled programs fail", file=sys.stderr, flush=True)
     trial = with_stored_plan(subject.run.trial)
+
+    def counts(signature: Signature) -> bool:
+        return signature.resembles(subject.signature) and signature not in known
+
     with templates.kept():
-        before = measure(trial, subject.signature, replace(bench, has_time=has_time), so_far)
+        before = measure(trial, counts, replace(bench, has_time=has_time), so_far)
     if before.failed:
         try:
             store_reproductions(subject.run, {subject.signature: before})

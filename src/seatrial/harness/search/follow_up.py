@@ -69,7 +69,12 @@ class FollowUp:
         return bool(self._unclear) or self._unshrunk() is not None
 
     def _unshrunk(self) -> Finding | None:
-        return next((finding for finding in self._findings.reported() if finding.reproduction is None), None)
+        """Return the next finding to shrink. Those that lead their groups come first."""
+        findings = [*self._leading(), *self._findings.reported()]
+        return next((finding for finding in findings if finding.reproduction is None), None)
+
+    def _leading(self) -> list[Finding]:
+        return [first for first, *_ in self._findings.grouped()]
 
     def step(self) -> None:
         """Find out whether one failure is an accepted one, or else shrink the worst finding."""
@@ -89,11 +94,21 @@ class FollowUp:
         trial = entry.trial_for(self._space.base)
         budget = Budget(VERIFYING_S, RUNS_MIN) if entry.reproduction.failed else Budget(VERIFYING_S, 3, UNMEASURED_RUNS)
         draw = similar_trials(trial, entry.cause.faults)
+        is_alike = partial(self._is_alike, entry.signature)
         verification = verify(
-            trial, entry.reproduction, self._benches.bench(budget), counts=entry.has_signature, draw=draw
+            trial,
+            entry.reproduction,
+            self._benches.bench(budget),
+            counts=lambda signature: entry.has_signature(signature) or is_alike(signature),
+            draw=draw,
         )
         self._campaign.add_verification(entry, verification)
         self._benches.remove_empty_directories()
+
+    def _is_alike(self, signature: Signature, other: Signature) -> bool:
+        """Return whether another signature counts as a recurrence. An accepted one does not."""
+        is_accepted = any(entry.accepted and entry.has_signature(other) for entry in self._findings.stored)
+        return other == signature or (other.resembles(signature) and not is_accepted)
 
     def _try_without_accepted_faults(self, attempt: Attempt, failure: Failure) -> None:
         """Repeat a failure without the faults under which its signature was accepted. If it recurs, it is new."""
@@ -123,8 +138,7 @@ class FollowUp:
         total_s = max(TOTAL_S, self._budget_s / 2)
         if self._budget_s:
             total_s = min(total_s, TOTAL_PER_BUDGET_MAX * self._budget_s)
-        is_leading = any(finding is first for first, *_ in self._findings.grouped())
-        if not is_leading or finding.signature in self._shrunk or self._benches.spent_s > total_s:
+        if finding not in self._leading() or finding.signature in self._shrunk or self._benches.spent_s > total_s:
             return MINOR_SHARE
         return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
 
@@ -148,8 +162,10 @@ class FollowUp:
         """Measure how often the finding's script fails. If one of these runs is smaller, the finding is due again."""
         example = finding.example
         bench = self._bench(budget, lambda: finding.example is example)
-        is_reported = finding in self._findings.reported()
-        reproduction = measure(example.trial, finding.signature, bench) if is_reported else Reproduction()
+        # A long script is costly, and `verify` can measure it when it has to.
+        is_wanted = finding in (self._findings.reported() if finding.is_short else self._leading())
+        counts = partial(self._is_alike, finding.signature)
+        reproduction = measure(example.trial, counts, bench) if is_wanted else Reproduction()
         if finding.example is example:
             finding.reproduction = reproduction
             store_reproductions(RunDirectory(example.directory), {finding.signature: reproduction})

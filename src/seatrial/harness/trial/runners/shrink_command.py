@@ -48,7 +48,7 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
         benches = Benches(runner, run.root)
         try:
             smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt
-            reproduction = measure(smallest.trial, signature, benches.bench(MEASURING))
+            reproduction = measure(smallest.trial, signature.resembles, benches.bench(MEASURING))
             kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST)
             others = _keep_other_problems(benches.failures, failure.signatures | smallest.signatures, run.root)
         finally:

@@ -25,10 +25,12 @@ from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, 
 
 FEW_FAULTS: Final = 5  # A script of this size is tried without each of its faults, and the search for parts then ends.
 TRIES_WITHOUT_EACH: Final = 3
-SINGLE_PARTS: Final = 8  # trials with one part before each that has several
 PARTS_IN_A_TRIAL: Final = 5
-LARGE_CHANCE: Final = 0.7
-LARGE_SHARE: Final = (0.6, 0.95)
+MISSES_PER_PART: Final = 2  # After this many trials with small parts, the next ones may have one more.
+# Each large part that passes makes the next one rarer and larger.
+LARGE_CHANCE: Final = (0.15, 0.8)
+LARGE_SHARE: Final = (0.45, 0.95)
+DECAY: Final = 0.65
 OMISSIONS_MAX: Final = 20
 BRIEF_STORM: Final = (2.0, 4.5)  # in failover times
 PART_FAULTS_MAX: Final = 10
@@ -89,13 +91,26 @@ def _nearest(faults: Sequence[Injected], time_ns: int) -> int:
 
 
 def random_parts(whole: Lead, shortest: Lead, rng: Rng) -> Iterator[Trial]:
-    """Yield a few trials with parts of a long script, or of a shorter lead."""
+    """Yield trials with parts of a long script, or of a shorter lead, assuming that all earlier ones have passed."""
     episode = whole.suspects_episode()
-    for _ in range(SINGLE_PARTS):
+    large_misses = small_misses = 0
+    while True:
+        hope = DECAY**large_misses
         lead = rng.choice((whole, episode, shortest))
-        is_large = rng.chance(LARGE_CHANCE)
-        yield _by_timetable(lead.script, _large_part(lead, rng), rng) if is_large else _brief(lead, rng)
-    yield from _combined([_small_part(rng.choice((episode, shortest)), rng) for _ in range(PARTS_IN_A_TRIAL)])
+        if rng.chance(_between(LARGE_CHANCE, hope)):
+            yield _by_timetable(lead.script, _large_part(lead, _between(LARGE_SHARE, 1 - hope), rng), rng)
+            large_misses += 1
+            continue
+        parts = min(PARTS_IN_A_TRIAL, rng.integer(1, 1 + small_misses // MISSES_PER_PART))
+        if parts == 1:
+            yield _brief(lead, rng)
+        else:
+            yield from _combined([_small_part(rng.choice((episode, shortest)), rng) for _ in range(parts)])
+        small_misses += 1
+
+
+def _between(limits: tuple[float, float], position: float) -> float:
+    return limits[0] + position * (limits[1] - limits[0])
 
 
 def as_it_was(lead: Lead) -> Iterator[Trial]:
@@ -124,11 +139,11 @@ def without_each(lead: Lead, rng: Rng) -> Iterator[Trial]:
                 yield (_by_timetable if turn == 1 else by_chance)(script, others, rng)
 
 
-def _large_part(lead: Lead, rng: Rng) -> Sequence[Injected]:
+def _large_part(lead: Lead, share: float, rng: Rng) -> Sequence[Injected]:
     """Return a lead without its beginning, its end, a kind of fault or some others. A short one may stay whole."""
     faults, suspect = lead.faults, lead.suspect
     part = faults
-    length_max = len(faults) if len(faults) <= FEW_FAULTS else len(faults) * rng.uniform(*LARGE_SHARE)
+    length_max = len(faults) if len(faults) <= FEW_FAULTS else len(faults) * share
     for _ in range(OMISSIONS_MAX):
         if len(part) <= length_max:
             break

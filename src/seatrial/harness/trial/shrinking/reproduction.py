@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 from typing import Annotated, Final
@@ -34,7 +34,7 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 
 
 class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The number of runs with new seeds in which a script has shown its signature, and the number of all such runs."""
+    """The number of runs with new seeds in which a script has failed alike, and the number of all such runs."""
 
     failed: Count = 0
     runs: Count = 0
@@ -69,12 +69,17 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 UNMEASURED: Final = Reproduction()
 
 
-def measure(trial: Trial, signature: Signature, bench: Bench, so_far: Reproduction = UNMEASURED) -> Reproduction:
-    """Run a script under new seeds until its rate of failure is known well enough, or the bench has no more time."""
+def measure(
+    trial: Trial, counts: Callable[[Signature], bool], bench: Bench, so_far: Reproduction = UNMEASURED
+) -> Reproduction:
+    """Run a script under new seeds until its rate of failure is known well enough, or the bench has no more time.
+
+    A run fails if it has a signature that `counts`. Its verification must count those too.
+    """
     failed, runs = so_far.failed, so_far.runs
     after_used_seeds = structs.replace(trial, seed=trial.seed + RUNS_MAX * runs)
     for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds)), start=1):
-        failed += signature in attempt.signatures
+        failed += any(map(counts, attempt.signatures))
         runs += attempt.summary.was_checked
         is_known = (Reproduction(failed, runs).passes_needed or PASSES_MAX) <= FEW_PASSES
         if is_known or failed >= FAILURES_ENOUGH or tried >= RUNS_MAX:

@@ -98,8 +98,7 @@ class _Progress:
         has_signature = self.signature in attempt.signatures
         if has_signature and attempt.size < self.best.size:
             return _Progress.of(attempt, self.signature).with_lead(self.lead)
-        # One mistake often gives wrong data in several forms.
-        related = [other for other in attempt.signatures if other.harm is self.signature.harm is Harm.DATA]
+        related = [other for other in attempt.signatures if other.resembles(self.signature)]
         shown = self.signature if has_signature else min(related, default=None)
         if shown is None:
             return None
@@ -123,7 +122,7 @@ class _Progress:
             yield from as_it_was(lead)
         if is_first or len(whole.faults) <= FEW_FAULTS:
             yield from suspect_alone(whole)
-        while len(whole.faults) > FEW_FAULTS:
+        if len(whole.faults) > FEW_FAULTS:
             yield from random_parts(whole, self.lead or whole, rng)
         yield from without_each(whole, rng)
         if untidy and whole.faults:
