@@ -126,10 +126,10 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
     story = summary.leading_story
     if story is not None and story.op is not None:
         return _invocation(run, story.op)
-    if story is not None and story.onset_ns is not None:
-        return Moment(story.onset_ns, story.node, f", before the {story.signature.anomaly}")
     if story is not None and story.signature.anomaly == PROCESS_CRASHED and (moment := _before_first_crash(run)):
         return moment
+    if story is not None and story.onset_ns is not None:
+        return Moment(story.onset_ns, story.node, f", before the {story.signature.anomaly}")
     for _, anomaly in summary.anomalies:  # Earlier releases stored no story.
         if anomaly.ops:
             return _invocation(run, anomaly.ops[0])

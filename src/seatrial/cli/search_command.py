@@ -232,7 +232,8 @@ class _Search:
         findings = self._campaign.findings
         for directory in self._campaign.directories:
             shown = [one for one in (*findings.reported(), *findings.accepted()) if one.example.directory == directory]
-            verdict = complete_run(RunDirectory(directory), shown[0].signature if shown else None)
+            signature = shown[0].signature if shown else None
+            verdict = complete_run(RunDirectory(directory), signature, self._campaign.contrast)
             for finding in shown if verdict else ():
                 story = RunSummary.of(verdict).story_of(finding.signature)
                 finding.failure = structs.replace(finding.failure, story=story)

@@ -124,6 +124,14 @@ def test_a_short_script_leads_its_group_if_a_client_saw_its_harm(name, leading):
     assert (first["anomaly"], len(first["related"])) == (leading, 1)
 
 
+@pytest.mark.parametrize(("faults", "leading"), [(9, "nonlinearizable"), (25, "lost-write")])
+def test_a_much_shorter_script_leads_its_group_although_it_is_still_long(faults, leading):
+    many, fewer = " ".join(["kill"] * 30), " ".join(["kill"] * faults)
+    both = finished(failure(many, name="lost-write"), failure(many, name="nonlinearizable"))
+    (first,) = searched(both, finished(failure(fewer, name="nonlinearizable"))).to_data()["findings"]
+    assert first["anomaly"] == leading
+
+
 def test_a_crash_that_names_its_function_comes_before_one_that_does_not():
     campaign = searched()
     for place in ("", "compact"):

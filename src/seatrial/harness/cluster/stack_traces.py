@@ -68,11 +68,12 @@ class Frame(NamedTuple):
 
 
 class CrashSite(NamedTuple):
-    """The innermost frame of the program's own code when a signal ended a node's process."""
+    """When a node's process ended with an error, and the innermost frame of its own code if a signal ended it."""
 
     node: int
     exit_status: int
-    frame: Frame
+    frame: Frame | None
+    time_ns: int | None = None
 
 
 class Waiters(NamedTuple):

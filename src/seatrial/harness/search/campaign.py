@@ -17,6 +17,7 @@ import msgspec
 
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.env import Rng
+from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
@@ -93,6 +94,7 @@ class Campaign:
     novel_cpu_s: float = 0.0  # when the last new situation was reached
     situations: set[str] = field(default_factory=set)
     coverage: Coverage = field(default_factory=Coverage)
+    contrast: Contrast = field(default_factory=Contrast)
     progress: list[tuple[float, int]] = field(default_factory=list)  # the CPU time and situations after each trial
     routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing episodes
     effective: Counter[str] = field(default_factory=Counter)
@@ -114,6 +116,7 @@ class Campaign:
         summary, examination = run.summary, examination_of(run)
         example = attempt_of(trial, run)
         self._count(trial, run)
+        self.contrast.add(example.signatures, examination.coverage)
         for omission in summary.not_tested:
             text, trials = self.omissions.get(template_of(omission.text), (omission.text, 0))
             self.omissions[template_of(omission.text)] = text, trials + 1
@@ -130,6 +133,7 @@ class Campaign:
         attempt = attempt_of(trial, run)
         self.cpu_s += run.cpu_s
         self.routine.update(examination_of(run).routine)
+        self.contrast.add(attempt.signatures, examination_of(run).coverage)
         self._add_failures(_failures_of(trial, run), attempt, is_attempt=True)
         return attempt
 

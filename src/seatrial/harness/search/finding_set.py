@@ -5,6 +5,7 @@ Invariant: every signature that is added is either reported or accepted by name,
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -52,9 +53,10 @@ class Finding:
         return self.example.faults <= FEW_FAULTS
 
     @property
-    def can_lead(self) -> bool:
-        """Whether it explains a group better than a more harmful finding with a long script."""
-        return self.is_short and self.signature.anomaly not in OF_STATUSES
+    def obscurity(self) -> tuple[bool, int]:
+        """A key that sorts the findings of a group. A script that is half as long explains more than a worse harm."""
+        doublings = math.ceil(math.log2(max(1, self.example.faults / FEW_FAULTS)))
+        return self.signature.anomaly in OF_STATUSES, doublings
 
     @property
     def title(self) -> str:
@@ -141,7 +143,7 @@ class FindingSet:
                 groups.append([finding])
             else:
                 group.append(finding)
-        return [sorted(group, key=lambda finding: not finding.can_lead) for group in groups]
+        return [sorted(group, key=lambda finding: finding.obscurity) for group in groups]
 
     def entry_of(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that describes a reported finding, if there is one."""

@@ -148,7 +148,9 @@ class FollowUp:
 
         def is_wanted() -> bool:
             group = next((group for group in self._findings.grouped() if finding in group), None)
-            return group is not None and (usual.has_time() or not group[0].is_short)
+            if group is None:
+                return False
+            return usual.has_time() or (finding is group[0] and not finding.is_short)
 
         bench = self._bench(Budget(SHRINKING_OVERTIME * seconds, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))

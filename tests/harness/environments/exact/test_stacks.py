@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.stacks import Symbols, crash_site, waiters_of
+from seatrial.harness.environments.exact.stacks import Symbols, crashed_frame, waiters_of
 
 pytestmark = pytest.mark.slow
 PROGRAMS = Path(__file__).with_name("programs")
@@ -66,7 +66,7 @@ def test_a_goroutine_that_cannot_send_is_blamed_before_those_at_locks(as_node, t
 def frame_of_crash(program, mode, as_node):
     execution, _ = as_node(program, mode, 0, 0, preempt=False)
     crash = execution.error_exits[0]
-    return crash_site(execution.stacks, symbols_of(execution), crash.node, crash.status, crash.time_ns).frame
+    return crashed_frame(execution.stacks, symbols_of(execution), crash.node, crash.time_ns)
 
 
 @pytest.mark.parametrize(("mode", "line"), [("segv", 27), ("segv-in-libc", 28), ("abort", 29)])

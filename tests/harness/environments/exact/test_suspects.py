@@ -1,4 +1,4 @@
-"""Following a node's code changes nothing, and the function that did something unusual is the first suspect."""
+"""A kept run names the function that decided wrongly, left a write unsynced, or took a path that only failures take."""
 
 import shutil
 import subprocess
@@ -8,112 +8,120 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.coverage import Block
-from seatrial.harness.environments.exact.trial.holds import Place, describe_blocks
-from seatrial.harness.environments.exact.trial.suspects import Trace
+from seatrial.checkers.problems import Signature
+from seatrial.fault_traits import Trait
+from seatrial.harness.environments.exact.contrast import Contrast
+from seatrial.harness.environments.exact.coverage import Block, Coverage
+from seatrial.harness.environments.exact.trial.holds import Place
+from seatrial.harness.environments.exact.trial.suspects import forks_of, logic_of, moment_of, own_places
 from seatrial.harness.output.report.console import Console
-from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.report.summary import RunSummary, Step, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.dispatch import complete_run, run_in_environment
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.history import FaultEvent
 
 RAFT = Path(__file__).parents[4] / "examples" / "raft"
-PROGRAM = """
-#include <pthread.h>
-#include <unistd.h>
-int total;
-void tick(void) { total++; }
-void decide(int round) {
-    if (round == 29)
-        total = 0;
-}
-void *work(void *unused) {
-    for (int round = 0; round < 30; round++) usleep(5000), tick(), decide(round);
-    return unused;
-}
-int main(void) {
-    pthread_t other;
-    pthread_create(&other, 0, work, 0);
-    work(0);
-    pthread_join(other, 0);
-}
-"""
+SECOND_NS = 10**9
 
 
-@pytest.mark.slow
-def test_following_a_node_keeps_its_execution_and_shows_the_rare_branch(as_node, tmp_path):
-    (tmp_path / "rare.c").write_text(PROGRAM)
-    subprocess.run(["cc", "-g", "-pthread", "-o", tmp_path / "rare", tmp_path / "rare.c"], check=True)
-    holds = 0
-    for seed in range(4):
-        plain, _ = as_node(tmp_path / "rare", seed=seed)
-        followed, _ = as_node(tmp_path / "rare", seed=seed, follow_node=1)
-        assert (followed.digest, followed.coverage, plain.visits) == (plain.digest, plain.coverage, [])
-        holds += len(plain.coverage.holds)
-    assert holds
-    places = describe_blocks({block for _, block in followed.visits}, followed.coverage.programs, Path)
-    assert "decide (rare.c:8)" in [place.text for place in Trace.of(followed.visits, places).deciding()]
+def places_of(names, file="store.c"):
+    """Return a block for each name, such as "commit:2"."""
+    return {Block(file, n): Place(name.partition(":")[0], name, file=file) for n, name in enumerate(names.split())}
 
 
-def trace_of(*slices, with_lines=lambda function: True):
-    """Return a trace with the blocks of each slice, such as "commit:2", ten milliseconds apart."""
-    visits = [(n * 10**7, Block(name, 0)) for n, names in enumerate(slices) for name in names.split()]
-    functions = {block: block.program.partition(":")[0] for _, block in visits}
-    places = {block: Place(name, block.program, has_line=with_lines(name)) for block, name in functions.items()}
-    return Trace.of(visits, places)
+def functions(places):
+    return {place.function for place in places.values()}
 
 
-def texts(places):
-    return [place.text for place in places]
-
-
-USUAL = [*["poll:1 commit:1"] * 9, "commit:1 commit:2", "vote:1", "vote:1 vote:2"]
-
-
-def test_a_response_is_blamed_on_a_recent_and_unusual_branch():
-    assert texts(trace_of(*USUAL, "poll:1 commit:1 commit:2 load:1").deciding()) == ["commit:2"]
-
-
-def test_the_many_branches_of_an_event_loop_do_not_hide_the_deciding_one():
-    idle, request = ["loop:1 poll:1"] * 30, "loop:1 loop:2 loop:3 loop:4 poll:1 poll:2 poll:3 poll:4 commit:1"
-    assert "commit:2" in texts(trace_of(*idle, *[request] * 5, f"{request} commit:2").deciding()[:2])
-
-
-def test_a_status_is_blamed_on_recent_code_that_seldom_runs():
-    trace = trace_of(*USUAL, "poll:1 commit:1 commit:2 load:1")
-    assert texts(trace.seldom_run(len(USUAL) * 10**7))[:2] == ["load:1", "commit:2"]
-
-
-def test_a_write_is_given_up_in_the_first_new_code_after_it():
-    restart = " ".join(f"load:{line}" for line in range(99))
-    vote = " ".join(f"vote:{line}" for line in range(25))
-    assert texts(trace_of(*USUAL[:10], "poll:1 term:1", vote, restart).first_new(10**8)) == [
-        "vote:0",
-        "load:0",
-        "term:1",
-    ]
+def test_macros_accessors_and_codecs_are_suspected_only_if_there_is_no_other_code():
+    plumbing = f"{'hash_put:1 ' * 20} hash_put:2 term:1 unpack_vote:1 unpack_vote:2"
+    assert functions(logic_of(places_of(f"{plumbing} on_packet:1 on_packet:2"))) == {"on_packet"}
+    assert functions(logic_of(places_of(plumbing))) == {"hash_put", "term", "unpack_vote"}
 
 
 def test_code_without_lines_is_suspected_only_if_there_is_no_other():
-    slices = "own:1 linked:1", "own:1 own:2 linked:1 linked:2"
-    assert texts(trace_of(*slices, with_lines=lambda name: name == "own").deciding()) == ["own:2"]
-    assert texts(trace_of(*slices, with_lines=lambda name: False).deciding()) == ["own:2", "linked:2"]
+    linked = places_of("linked:1", file="")
+    assert functions(own_places(linked | places_of("own:1"))) == {"own"}
+    assert functions(own_places(linked)) == {"linked"}
+
+
+def test_an_event_is_blamed_on_its_first_block_that_goes_best_with_the_failure():
+    places = places_of("receive:1 vote:2 reply:3 truncate:4 idle:5")
+    receive, vote, reply, truncate, idle = places
+    first_visits = {receive: 0, vote: 0, reply: 0, idle: SECOND_NS, truncate: 2 * SECOND_NS}
+    scores = {reply: 0.9, truncate: 0.7, vote: 0.9, receive: 0.5}
+    assert list(forks_of(first_visits, scores, places)) == [vote, truncate]
+
+
+@pytest.mark.parametrize(("hit", "followed"), [(None, 2), ((2, 5), 2), ((1, 1), 1), ((2, 1), None), ((3, 5), None)])
+def test_a_response_is_examined_only_near_an_outage_of_its_node(hit, followed):
+    write, read = (Step(time_ns=at * SECOND_NS, text="", op=at, node=node) for node, at in ((1, 1), (2, 5)))
+    story = Story(signature=Signature("nonlinearizable"), node=2, op=4, harm_ns=read.time_ns, steps=(write, read))
+    faults = []
+    if hit:
+        node, at = hit
+        facts = {"id": 0, "fault": "pause", "description": "", "targets": (node,), "traits": (Trait.OUTAGE,)}
+        faults = [FaultEvent(type=kind, time_ns=at * SECOND_NS, **facts) for kind in ("inject", "heal")]
+    assert moment_of(story, faults).node == followed
+
+
+@pytest.fixture
+def raft(engine, tmp_path):
+    """A function that builds the example with one edit, and returns a function that runs a plan on it."""
+
+    def build(before="", after="", mistake="none"):
+        source = (RAFT / "raftkv.c").read_text()
+        assert before in source
+        (tmp_path / "raftkv.c").write_text(source.replace(before, after, 1))
+        subprocess.run(["cc", "-g", "-o", tmp_path / "raftkv", tmp_path / "raftkv.c"], check=True)
+        system = {"system": str(shutil.copy(RAFT / "raftkv.toml", tmp_path)), "options": {"mistake": mistake}}
+
+        def run(name, seconds, *plan):
+            load = {"nodes": 3, "seed": 1, "plan": plan, "duration_s": seconds, "rate": 50.0}
+            trial = resolve({"environment": "exact", "bundle": False, **system, **load}, None)
+            directory, prepared = RunDirectory(tmp_path / name), replace(Prepared.of(trial), postpones_report=True)
+            verdict = run_in_environment(prepared, directory, Console(sys.stderr, quiet=True), quiet=True)
+            return directory, RunSummary.of(verdict)
+
+        return run
+
+    return build
+
+
+def fault(kind, target, at_s, seconds):
+    times = {"at_us": int(at_s * 10**6), "duration_us": int(seconds * 10**6)}
+    return {"kind": kind, "target": target, "over_budget": True, **times}
+
+
+def suspects_of(run, summary, others=None):
+    summary = RunSummary.of(complete_run(run, summary.leading_problem.signature, others))
+    assert not summary.report_errors and "suspects: " in run.report.read_text()
+    return [suspect.split()[0] for suspect in summary.leading_story.suspects]
 
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.usefixtures("engine")
-def test_a_kept_run_with_a_stale_read_suspects_the_function_that_served_it(tmp_path):
-    subprocess.run(["cc", "-g", "-o", tmp_path / "raftkv", RAFT / "raftkv.c"], check=True)
-    cut = {"kind": "isolate", "target": "leader", "duration_us": 2 * 10**6}
-    plan = tuple(cut | {"at_us": (1 + 3 * turn) * 10**6} for turn in range(3))
-    system = {"system": str(shutil.copy(RAFT / "raftkv.toml", tmp_path)), "options": {"mistake": "long-lease"}}
-    load = {"nodes": 3, "seed": 1, "plan": plan, "duration_s": 10.0, "rate": 50.0}
-    trial = resolve({"environment": "exact", "bundle": False, **system, **load}, None)
-    run, prepared = RunDirectory(tmp_path / "run"), replace(Prepared.of(trial), postpones_report=True)
-    verdict = run_in_environment(prepared, run, Console(sys.stderr, quiet=True), quiet=True)
-    summary = RunSummary.of(complete_run(run, RunSummary.of(verdict).leading_problem.signature))
-    assert not summary.report_errors
-    assert "serve_reads" in [suspect.split()[0] for suspect in summary.leading_story.suspects]
-    assert "suspects: " in run.report.read_text()
+def test_a_stale_read_suspects_the_function_that_served_it(raft):
+    cuts = [fault("isolate", "leader", 1 + 3 * turn, 2) for turn in range(3)]
+    assert "serve_reads" in suspects_of(*raft(mistake="long-lease")("run", 10.0, *cuts))
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_loss_in_a_power_failure_suspects_the_function_that_wrote_without_a_sync(raft):
+    run = raft("    unsynced = 1;\n")
+    assert suspects_of(*run("run", 2.0, fault("power-failure", "all", 1, 0.2)))[0] == "store"
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_branch_that_only_the_failing_run_took_is_suspected(raft):
+    run = raft("            place(r.index, &r.entry);\n", "            if (r.index < 3) place(r.index, &r.entry);\n")
+    runs = [run(kind, 2.0, fault(kind, "all", 1, 0.2)) for kind in ("pause", "kill")]
+    others = Contrast()
+    for directory, summary in runs:
+        others.add({problem.signature for problem in summary.problems}, Coverage.of_run(directory.root))
+    assert runs[0][1].validity == "VALID"
+    assert "load" in suspects_of(*runs[1], others)

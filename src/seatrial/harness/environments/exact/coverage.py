@@ -24,7 +24,7 @@ class ProgramCoverage(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         path: The path at which the nodes found it.
         blocks: The number of its blocks that had a breakpoint.
-        reached: The time of the first visit to each block, by the block's offset in the file.
+        reached: The time of the first visit to each block, by its offset in the file, in the order of those visits.
     """
 
     hash: str
@@ -85,6 +85,9 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
         ]
         holds = [replace(hold, time_ns=hold.time_ns - origin_ns) for hold in self.holds]
         return replace(self, programs=programs, holds=holds)
+
+    def first_visits(self) -> dict[Block, int]:
+        return {Block(one.hash, offset): time_ns for one in self.programs for offset, time_ns in one.reached.items()}
 
     def block_at(self, number: int, offset: int) -> Block | None:
         """Return a block of the program with this number in the engine's report. The number -1 stands for none."""

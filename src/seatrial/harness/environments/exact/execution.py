@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Final, NamedTuple
+from typing import IO, Final, Literal, NamedTuple
 
 from seatrial.harness.environments.exact.build import built
 from seatrial.harness.environments.exact.coverage import Block, Coverage
@@ -39,7 +39,8 @@ class Settings:
         until_ns: The time at which the run is stopped.
         branch_ns: The time from which `branch_seed` changes all random choices.
         trace: A file that receives the nodes' system calls from `trace_from_ns` on, timed from `trace_origin_ns`.
-        follow_node: A node whose visits to blocks are reported, from `follow_from_ns` on.
+        follow_node: A node whose visits to blocks are reported, from `follow_from_ns` to `follow_until_ns`.
+        follow_writes: Whether the stacks of the writes that a power failure finds unsynced are reported.
         capture: A file that receives the network's messages, each cut to `capture_bytes` (see `messages`).
         inspector: The descriptor of a socket on which the engine takes requests at `until_ns` (see `inspector`).
         disassembler: The descriptor of a socket on which the engine asks for tables of blocks (see `blocks.cache`).
@@ -63,6 +64,8 @@ class Settings:
     trace_origin_ns: int = 0
     follow_node: int | None = None
     follow_from_ns: int | None = None
+    follow_until_ns: int | None = None
+    follow_writes: Literal[1] | None = None
     capture: Path | None = None
     capture_bytes: int = 1 << 16
     inspector: int | None = None

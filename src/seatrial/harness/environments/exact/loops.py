@@ -40,7 +40,7 @@ class Place(NamedTuple):
     function: str
     text: str
     is_foreign: bool = False  # whether the line is a library's
-    has_line: bool = True
+    file: str = ""  # if the program has debug information
 
 
 def endless(loops: Sequence[Loop], healed_ns: int) -> list[Loop]:

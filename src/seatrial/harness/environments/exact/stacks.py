@@ -12,7 +12,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from seatrial.harness.cluster.stack_traces import CrashSite, Frame, Waiters
+from seatrial.harness.cluster.stack_traces import Frame, Waiters
 from seatrial.harness.environments.exact.blocks.elf import MALFORMED
 from seatrial.harness.environments.exact.blocks.functions import Origin
 from seatrial.harness.environments.exact.blocks.sources import Sources
@@ -36,6 +36,7 @@ class Occasion(StrEnum):
     START = "start"  # The cluster is up, and has had no request.
     OUTAGE = "outage"
     SIGNAL = "signal"
+    UNSYNCED = "unsynced"  # The stack is that of a write which a power failure found without a sync.
 
 
 class Stack(NamedTuple):
@@ -187,9 +188,10 @@ def _has_passed(thread: Thread, queued: Thread) -> bool:
     return thread.stack.node == queued.stack.node and any(int(frame.line) > int(lock.line) for frame in same)
 
 
-def crash_site(stacks: Sequence[Stack], symbols: Symbols, node: int, status: int, time_ns: int) -> CrashSite | None:
+def crashed_frame(stacks: Sequence[Stack], symbols: Symbols, node: int, time_ns: int) -> Frame | None:
     """Return the place of the signal that led to the end of a node's process at a time, if it is known."""
     signalled = [stack for stack in stacks if stack.occasion is Occasion.SIGNAL and stack.node == node]
     recent = [stack for stack in signalled if 0 <= time_ns - stack.time_ns <= HANDLER_NS]
-    frames = (frame for stack in recent for frame in symbols.thread_of(stack).frames)
-    return next((CrashSite(node, status, frame) for frame in frames), None)
+    frames = [frame for stack in recent for frame in symbols.thread_of(stack).frames]
+    # Beside code that has debug information, the rest is probably a library that was linked statically.
+    return min(frames, key=lambda frame: not frame.line, default=None)

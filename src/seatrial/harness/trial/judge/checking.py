@@ -267,18 +267,26 @@ def verdict_of_exits(exits: Sequence[NodeExited], sites: Sequence[CrashSite] = (
     An exit that the host caused, for example through a full disk, gives UNKNOWN instead.
     """
     causes = [cause_outside(exit) for exit in exits]
-    anomalies = tuple(_anomaly_of(exit, sites) for exit, cause in zip(exits, causes, strict=True) if cause is None)
+    blamed = [exit for exit, cause in zip(exits, causes, strict=True) if cause is None]
+    anomalies = tuple(_anomaly_of(exit, exits, sites) for exit in blamed)
     reason = "; ".join(cause for cause in causes if cause is not None)
     validity = Validity.INVALID if anomalies else Validity.UNKNOWN if reason else Validity.VALID
     return Verdict(checker=PROCESSES, validity=validity, anomalies=anomalies, reason=reason)
 
 
-def _anomaly_of(crash: NodeExited, sites: Sequence[CrashSite]) -> Anomaly:
+def _anomaly_of(crash: NodeExited, crashes: Sequence[NodeExited], sites: Sequence[CrashSite]) -> Anomaly:
+    ending = crash.node, crash.exit_status
+    alike = [other for other in crashes if (other.node, other.exit_status) == ending]
+    sites = [site for site in sites if (site.node, site.exit_status) == ending]
+    time_ns = None
+    if len(sites) == len(alike):  # Otherwise other processes of the node have ended in the same way.
+        sites = [sites[alike.index(crash)]]
+        time_ns = sites[0].time_ns and max(0, sites[0].time_ns)
     detail = {"log_tail": crash.log_tail, **identity_of_crash(crash)}
-    frames = [site.frame for site in sites if (site.node, site.exit_status) == (crash.node, crash.exit_status)]
+    frames = [site.frame for site in sites if site.frame]
     if frames and "place" not in detail:
         detail |= {"place": frames[0].place, "location": frames[0].location}
-    return Anomaly(name=PROCESS_CRASHED, message=crash.summary, node=crash.node, detail=detail)
+    return Anomaly(name=PROCESS_CRASHED, message=crash.summary, node=crash.node, time_ns=time_ns, detail=detail)
 
 
 def cause_outside(exit: NodeExited) -> str | None:

@@ -9,6 +9,7 @@ import msgspec
 
 from seatrial.checkers.problems import Signature
 from seatrial.exit_status import INTERRUPTED, explain
+from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import nearly_full, write_with_report
@@ -35,10 +36,13 @@ def run_in_environment(
     return run_trial(prepared, run, console=console, keep_going=keep_going)
 
 
-def complete_run(run: RunDirectory, finding: Signature | None = None) -> dict[str, Json]:
+def complete_run(
+    run: RunDirectory, finding: Signature | None = None, others: Contrast | None = None
+) -> dict[str, Json]:
     """Write the report and the bundle that a run has postponed, and return its verdict, which is empty if it has none.
 
     Both cost more than a short trial does. The report leads with `finding`, for which the run is kept.
+    Its suspects come partly from a comparison with the `others`.
     """
     from seatrial.harness.environments.exact.trial.run import complete_exact, has_postponed
 
@@ -47,7 +51,7 @@ def complete_run(run: RunDirectory, finding: Signature | None = None) -> dict[st
     if verdict and finding is not None:
         verdict = verdict | {"finding": msgspec.to_builtins(finding)}
     if has_postponed(run):
-        return complete_exact(run, verdict, Console(sys.stderr, quiet=True))
+        return complete_exact(run, verdict, others or Contrast(), Console(sys.stderr, quiet=True))
     is_complete = run.report.exists() and verdict == stored
     return write_with_report(run, verdict) if verdict and not is_complete else verdict
 

@@ -11,16 +11,21 @@ from pathlib import Path
 from typing import Final, TextIO
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.environments.exact.contrast import Contrast
+from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate
-from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
+from seatrial.harness.trial.runners.benches import Benches, Budget, fault_events, jobs_for
 from seatrial.harness.trial.runners.dispatch import complete_run
-from seatrial.harness.trial.runners.repeat import Repeats, Runner
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.reproduction import measure, store_reproductions
 from seatrial.harness.trial.shrinking.shrink import shrink
+from seatrial.history import FaultEvent
 from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
@@ -44,12 +49,21 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
         attempt.trial.save(script)
         print(f"found it again with {plural(attempt.faults, 'fault')}", file=sys.stderr, flush=True)
 
+    contrast = Contrast()
+    contrast.add(failure.signatures, Coverage.of_run(run.root))
+
+    def attempt_of(trial: Trial, finished: Finished) -> Attempt:
+        events, coverage = finished.examination or ((), Coverage())
+        attempt = Attempt(trial, finished.summary, events)
+        contrast.add(attempt.signatures, coverage)
+        return attempt
+
     with closing(Runner(Repeats(runs=1, jobs=jobs_for(failure.trial, None)))) as runner:
-        benches = Benches(runner, run.root)
+        benches = Benches(runner, run.root, _job_of, attempt_of)
         try:
             smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt
             reproduction = measure(smallest.trial, signature.resembles, benches.bench(MEASURING))
-            kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST)
+            kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST, signature, contrast)
             others = _keep_other_problems(benches.failures, failure.signatures | smallest.signatures, run.root)
         finally:
             benches.remove_runs()
@@ -57,14 +71,27 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
     again = f"found again in {reproduction.failed} of {reproduction.runs} runs"
     print(f"smallest  {smallest.faults} of {failure.faults} faults, {again}", file=out)
     print(f"          seatrial run {shlex.quote(str(script))}", file=out)
+    story = load_summary(kept.verdict).story_of(signature)
+    if story and story.suspects:
+        print(f"suspects  {printable_line(', '.join(story.suspects))}", file=out)
     for other, command in others.items():
         print(f"also      {printable_line(other.describe())}\n          {command}", file=out)
     print(f"verify    seatrial verify {shlex.quote(str(kept.root))}", file=out)
 
 
-def keep_run(attempt: Attempt, directory: Path) -> RunDirectory:
-    """Move a run to a directory in which it stays, and write its report."""
-    complete_run(RunDirectory(attempt.directory))
+def _job_of(trial: Trial) -> Job:
+    return Job(trial, trial.seed, _examine, completes=False)
+
+
+def _examine(run: RunDirectory, summary: RunSummary) -> tuple[list[FaultEvent], Coverage]:
+    return fault_events(run, summary), Coverage.of_run(run.root)
+
+
+def keep_run(
+    attempt: Attempt, directory: Path, finding: Signature | None = None, others: Contrast | None = None
+) -> RunDirectory:
+    """Move a run to a directory in which it stays, and complete it as `complete_run` does."""
+    complete_run(RunDirectory(attempt.directory), finding, others)
     shutil.rmtree(directory, ignore_errors=True)
     kept = RunDirectory(attempt.directory.rename(directory))
     relocate(kept, shlex.join(["seatrial", "run", str(kept.trial)]))

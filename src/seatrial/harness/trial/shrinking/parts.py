@@ -24,7 +24,6 @@ from seatrial.harness.trial.shrinking.reproduction import in_one_run
 from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, TermEnds
 
 FEW_FAULTS: Final = 5  # A script of this size is tried without each of its faults, and the search for parts then ends.
-TRIES_WITHOUT_EACH: Final = 3
 PARTS_IN_A_TRIAL: Final = 5
 MISSES_PER_PART: Final = 2  # After this many trials with small parts, the next ones may have one more.
 # Each large part that passes makes the next one rarer and larger.
@@ -130,13 +129,10 @@ def suspect_alone(lead: Lead) -> Iterator[Trial]:
 
 def without_each(lead: Lead, rng: Rng) -> Iterator[Trial]:
     script, faults = lead.script, lead.faults
-    for turn in range(TRIES_WITHOUT_EACH if len(faults) > 1 else 0):
-        for omitted in faults:
-            others = [fault for fault in faults if fault is not omitted]
-            if turn == 0:
-                yield script.part(others, Fidelity())
-            else:
-                yield (_by_timetable if turn == 1 else by_chance)(script, others, rng)
+    parts = [[fault for fault in faults if fault is not omitted] for omitted in faults] if len(faults) > 1 else []
+    yield from (script.part(part, Fidelity()) for part in parts)
+    yield from (script.part(part, replace(SAME_TIMES, pauses=True)) for part in parts)
+    yield from (by_chance(script, part, rng) for part in parts)
 
 
 def _large_part(lead: Lead, share: float, rng: Rng) -> Sequence[Injected]:

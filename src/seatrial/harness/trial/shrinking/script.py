@@ -5,7 +5,8 @@ A storm's fault is tied to its cue and to the role of its node, so it keeps its 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+import math
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from itertools import groupby
@@ -160,12 +161,15 @@ def with_steps_changed(fault: PlannedFault, change: Callable[[Step], Step]) -> P
     storm = fault.build()
     if not isinstance(storm, Storm) or not storm.script:
         return fault
-    return _with_script(fault, map(change, storm.script))
+    return _with_script(fault, storm, [*map(change, storm.script)])
 
 
-def _with_script(storm: PlannedFault, steps: Iterable[Step]) -> PlannedFault:
-    settings = {name: value for name, value in storm.settings.items() if name != "reactions"}
-    return replace(storm, settings=settings | {"script": [step.to_data() for step in steps]})
+def _with_script(planned: PlannedFault, storm: Storm, steps: Sequence[Step]) -> PlannedFault:
+    """Return the storm with these steps in place of its rules, and with time for all of them."""
+    settings = {name: value for name, value in planned.settings.items() if name != "reactions"}
+    needed_ms = sum(step.wait_ms[1] + step.delay_ms for step in steps) + LAST_FAULT_MIN * storm.failover_ms
+    duration_us = max(planned.duration_us, math.ceil(needed_ms * 1000))
+    return replace(planned, duration_us=duration_us, settings=settings | {"script": [step.to_data() for step in steps]})
 
 
 def without_kinds(script: Script, kinds: Collection[str]) -> Trial | None:
@@ -203,8 +207,8 @@ def _planned(fault: PlannedFault, injected: Sequence[Injected], fidelity: Fideli
     loaded = replace(fault, settings={**fault.settings, "load": round(load, 2)})
     loaded = loaded if fidelity.flood is None else replace(loaded, flood=fidelity.flood)
     if fidelity.timetable:
-        return _with_script(loaded, _timetable(injected, fidelity.warm_up * storm.failover_ms))
-    return _with_script(loaded, _steps(injected, storm.failover_ms, fidelity))
+        return _with_script(loaded, storm, [*_timetable(injected, fidelity.warm_up * storm.failover_ms)])
+    return _with_script(loaded, storm, [*_steps(injected, storm.failover_ms, fidelity)])
 
 
 def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:

@@ -100,13 +100,3 @@ Program *find_program(int file, const char *path) {
     if (!is_same) *known = (KnownFile){find_by_content(file, path), status.st_size, status.st_mtim};
     return known->program;
 }
-
-void report_reached_blocks(void) {
-    for (const Program *program = programs; program; program = program->next) {
-        for (size_t i = 0; i < program->count; i++) {
-            const Entry *entry = &program->table->entries[i];
-            if (!program->blocks[i].visits) continue;
-            report("reached %d %u %lu", program->number, entry->offset, program->blocks[i].first_visit);
-        }
-    }
-}

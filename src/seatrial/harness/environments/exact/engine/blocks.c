@@ -173,7 +173,7 @@ static Block *block_at(const Process *process, u64 address) {
 }
 
 static void count_visit(Block *block) {
-    if (!block->visits) block->first_visit = NOW;
+    if (!block->visits) report("reached %d %u %lu", block->program->number, entry_of(block)->offset, NOW);
     if (block->visits < UINT32_MAX) block->visits++;
 }
 

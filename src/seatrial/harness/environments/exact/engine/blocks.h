@@ -23,7 +23,6 @@ typedef struct {
 } Table;
 
 typedef struct Block {
-    u64 first_visit;
     struct Program *program;
     uint32_t visits; /* Each arming adds at most one. */
     bool disarmed;
@@ -54,7 +53,6 @@ static inline const Entry *entry_of(const Block *block) {
 long set_table_directory(const Thread *t, u64 address);
 bool has_tables(void);
 Program *find_program(int file, const char *path);
-void report_reached_blocks(void);
 
 /* blocks.c */
 typedef enum { NO_BLOCK, PASSED_BLOCK, HELD_AT_BLOCK } Visit;

@@ -126,7 +126,9 @@ long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int optio
     long written = or_error(pwritev2(fd, &data, 1, offset, options));
     if (written == -ENOSPC) fail("the run's files no longer fit in memory");
     after_write(node, fd, change, written, flags);
-    if (written > 0) touch(t, &status);
+    if (written <= 0) return written;
+    note_writer(t, &status);
+    touch(t, &status);
     return written;
 }
 

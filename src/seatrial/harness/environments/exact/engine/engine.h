@@ -159,7 +159,7 @@ typedef long Handler(Thread *t);
 /* main.c */
 typedef struct {
     u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, capture_bytes;
-    u64 follow_node, follow_from;
+    u64 follow_node, follow_from, follow_until, follow_writes;
     u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
     const char *report, *trace, *capture, *import, *export;
@@ -407,6 +407,7 @@ typedef struct Change Change;
 #define REST_OF_FILE UINT64_MAX
 Change *before_change(int node, int fd, u64 offset, u64 length);
 void after_write(int node, int fd, Change *change, long written, int flags);
+void note_writer(const Thread *t, const struct stat *file);
 void after_truncation(int node, int fd, Change *change);
 void after_rename(int node, const char *from, const char *to, int replaced);
 void keep_changes(Inode *inode);

@@ -81,7 +81,6 @@ _Noreturn void finish(const char *how, int status) {
     signal(SIGALRM, SIG_IGN);
     end_debugging();
     if (!strcmp(how, "exited")) digest_final_files();
-    report_reached_blocks();
     if (!export_files()) {
         report("failure cannot copy the run's files to %s: %s", options.export, strerror(errno));
         how = "failed";

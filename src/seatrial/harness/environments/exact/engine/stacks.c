@@ -48,6 +48,14 @@ static bool report_thread(const Thread *t, const Modules *modules, const char *o
     return has_frame_pointers;
 }
 
+/* Return the frames of a thread that is in a call. The caller frees them. */
+char *stack_of(const Thread *t) {
+    Modules modules = list_modules(t);
+    char *frames = allocate(32 * FRAMES_MAX);
+    format_frames(t, &modules, (Registers){t->regs.rip, t->regs.rsp, t->regs.rbp}, frames);
+    return frames;
+}
+
 static bool peek_goroutine(const Thread *t, u64 array, u64 index, Goroutine *goroutine) {
     u64 address;
     if (!peek(t, array + index * sizeof address, &address, sizeof address)) return false;

@@ -45,6 +45,7 @@ static void arm_image(const Thread *t, u64 image) {
 /* Called before each turn of a thread. */
 void follow_code(const Thread *t) {
     if (!options.follow_node || (u64)t->process->node != options.follow_node || NOW < options.follow_from) return;
+    if (NOW > options.follow_until) return;
     u64 image = image_of(t->process);
     if (!map_get(&watches, image, 0)) arm_image(t, image);
     if (NOW < next_slice || visits > VISITS_MAX) return;
@@ -67,7 +68,7 @@ void hand_over_breakpoint(const Process *process, u64 address) {
 bool note_visit(const Process *process, const Block *block, u64 address) {
     Watch *watch = map_get(&watches, image_of(process), address);
     if (!watch) return false;
-    report("visit %d %u %lu", block->program->number, watch->entry->offset, NOW);
+    if (NOW <= options.follow_until) report("visit %d %u %lu", block->program->number, watch->entry->offset, NOW);
     visits++;
     if (passed_count == passed_capacity) passed = resize(passed, passed_capacity += 1024, sizeof *passed);
     passed[passed_count++] = watch;

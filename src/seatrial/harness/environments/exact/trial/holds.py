@@ -336,4 +336,4 @@ def _describe(location: Location, address: str) -> Place:
     """Return a location as "function (file:line)". `address` stands in for an unknown file and line."""
     place = f"{Path(location.file).name}:{location.line}" if location.file else address
     text = f"{location.function} ({place})" if location.function else place
-    return Place(location.function or place, text, location.is_foreign, has_line=bool(location.file))
+    return Place(location.function or place, text, location.is_foreign, location.file)

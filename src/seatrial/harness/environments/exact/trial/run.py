@@ -25,16 +25,18 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact import cluster as exact_cluster
 from seatrial.harness.environments.exact import messages
 from seatrial.harness.environments.exact.bundle import Bundle, can_trap_cpuid
+from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Block, Coverage
 from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
 from seatrial.harness.environments.exact.loops import endless, verdict_of_loops
 from seatrial.harness.environments.exact.recording import Recording
-from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crash_site, waiters_of
+from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crashed_frame, waiters_of
 from seatrial.harness.environments.exact.trial import inside as exact_inside
 from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
@@ -44,10 +46,10 @@ from seatrial.harness.environments.exact.trial.stored import (
     has_recorded_settings,
     identity_of,
 )
-from seatrial.harness.environments.exact.trial.suspects import find_suspects
+from seatrial.harness.environments.exact.trial.suspects import Replay, find_suspects, moment_of
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
-from seatrial.harness.output.report.summary import RunSummary, load_summary
+from seatrial.harness.output.report.summary import RunSummary, Story, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
@@ -206,17 +208,23 @@ class ExactRun:
             faults_ns=outcome.faults_ns,
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
-        environment = self._with_stacks(EnvironmentRecord(verdicts=more, departures=execution.departures), execution)
+        environment = EnvironmentRecord(verdicts=more, departures=execution.departures)
+        environment = self._with_stacks(environment, execution, outcome.origin_ns)
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
-    def _with_stacks(self, record: EnvironmentRecord, execution: Execution) -> EnvironmentRecord:
-        """Add the places at which threads waited during an outage, and at which processes crashed."""
+    def _with_stacks(self, record: EnvironmentRecord, execution: Execution, origin_ns: int) -> EnvironmentRecord:
+        """Add the places at which threads waited during an outage, and where and when processes crashed."""
         stacks = execution.stacks
-        if all(stack.occasion is Occasion.START for stack in stacks):
-            return record
+        has_only_idle_threads = all(stack.occasion is Occasion.START for stack in stacks)
+        stacks = [] if has_only_idle_threads else stacks
         symbols = Symbols(stacks, execution.coverage.programs, self.launcher.file)
-        sites = [crash_site(stacks, symbols, one.node, one.status, one.time_ns) for one in execution.error_exits]
-        return replace(record, waiters=waiters_of(stacks, symbols), crash_sites=[*filter(None, sites)])
+        crashes = {(crash.who, crash.exit_status) for crash in load_crashes(self.run)}
+        sites = [
+            CrashSite(node, status, crashed_frame(stacks, symbols, node, time_ns), time_ns - origin_ns)
+            for node, status, _, time_ns in execution.error_exits
+            if (f"node {node}", status) in crashes
+        ]
+        return replace(record, waiters=waiters_of(stacks, symbols), crash_sites=sites)
 
     def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
         """Add to a verdict, and to its report, where the engine had suspended a thread during an anomaly or a hang."""
@@ -298,7 +306,7 @@ def has_postponed(run: RunDirectory) -> bool:
     return (run.root / POSTPONED).is_dir()
 
 
-def complete_exact(run: RunDirectory, verdict: dict[str, Json], console: Console) -> dict[str, Json]:
+def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast, console: Console) -> dict[str, Json]:
     """Do what a run has postponed: the digests of its inputs, its report, and the bundle unless it has passed."""
     postponed = run.root / POSTPONED
     inputs, paths = json.loads((postponed / USED_FILES).read_bytes())
@@ -307,7 +315,7 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], console: Console
     order = msgspec.json.decode(recorded.launch.order, type=Order)
     launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, order, recorded)
     if "finding" in verdict:
-        verdict = amended(verdict, "the suspects", partial(_with_suspects, verdict, launcher, order.trial.seed))
+        verdict = amended(verdict, "the suspects", partial(_with_suspects, run, verdict, launcher, others))
     with writing(run.root):
         msgspec.structs.replace(recorded, inputs=launcher.inputs(execution)).save(run.root / RECORDING)
         verdict = verdict and write_with_report(run, verdict)
@@ -316,16 +324,21 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], console: Console
     return verdict
 
 
-def _with_suspects(verdict: dict[str, Json], launcher: Launcher, seed: int) -> dict[str, Json]:
+def _with_suspects(
+    run: RunDirectory, verdict: dict[str, Json], launcher: Launcher, others: Contrast
+) -> dict[str, Json]:
     """Return the field `stories`, with suspects in that of the finding."""
     summary = RunSummary.of(verdict)
-    stories = [
-        msgspec.structs.replace(story, suspects=find_suspects(story, launcher, ARGUMENTS, seed))
-        if story.signature == summary.finding
-        else story
-        for story in summary.stories
-    ]
-    return {"stories": msgspec.to_builtins(stories)}
+    replay = Replay(launcher, ARGUMENTS, Trial.load(run.trial).seed)
+
+    def with_suspects(story: Story) -> Story:
+        if story.signature != summary.finding:
+            return story
+        moment = moment_of(story, run.load_faults())
+        suspects = find_suspects(moment, replay, Coverage.of_run(run.root), others.scores(story.signature))
+        return msgspec.structs.replace(story, suspects=suspects)
+
+    return {"stories": msgspec.to_builtins([*map(with_suspects, summary.stories)])}
 
 
 def _add_evidence(

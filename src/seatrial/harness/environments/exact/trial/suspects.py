@@ -1,145 +1,185 @@
-"""Names the functions that may have caused wrong data, from replays that follow the code of one node.
+"""Names the functions that may have caused a failure. All of them are only leads, of three sorts:
 
-Just before a wrong response, a suspect took branches that it seldom takes. Before a wrong status, which may come much
-later than its cause, it ran although it seldom runs. A write may also have been acknowledged rightly, and given up
-later. So one suspect is the first new code that its node ran afterwards. All these are only leads.
+- the code that wrote what a power failure then found unsynced;
+- the unusual code of the node that went wrong, just before it did (`traces`);
+- the branches at which the failing runs left the paths of the passing ones (`contrast`).
 """
 
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 from seatrial.checkers.problems import Harm
-from seatrial.harness.environments.exact.coverage import Block
-from seatrial.harness.environments.exact.execution import Settings
+from seatrial.fault_traits import Trait
+from seatrial.harness.environments.exact.coverage import Block, Coverage
+from seatrial.harness.environments.exact.execution import Execution, Settings
 from seatrial.harness.environments.exact.launcher import Launcher
+from seatrial.harness.environments.exact.stacks import Occasion
 from seatrial.harness.environments.exact.trial.holds import Place, Places, describe_blocks
-from seatrial.harness.output.explain.affected import Fate
+from seatrial.harness.environments.exact.trial.traces import Trace
+from seatrial.harness.output.explain.timing import FaultSpan, spans_of
 from seatrial.harness.output.report.summary import Step, Story
+from seatrial.history import FaultEvent
 
 SUSPECTS_MAX: Final = 3
-FOLLOWED_NS: Final = 3_000_000_000
-BEFORE_RESPONSE_NS: Final = 3_000_000  # A sync may come between the code that decides and the response.
-NEW_BLOCKS: Final = 40  # about those of one unusual event
-
-Visit = tuple[int, Block]
-
-
-@dataclass(frozen=True, slots=True)
-class Trace:
-    """The blocks of its own code that a node ran in each millisecond."""
-
-    visits: Sequence[Visit]
-    places: Places
-
-    @classmethod
-    def of(cls, visits: Sequence[Visit], places: Places) -> Trace:
-        own = [(time_ns, block) for time_ns, block in visits if not places[block].is_foreign]
-        # Beside code that has debug information, the rest is probably a library that was linked statically.
-        return cls([(time_ns, block) for time_ns, block in own if places[block].has_line] or own, places)
-
-    def until(self, end_ns: int) -> Trace:
-        return Trace([(time_ns, block) for time_ns, block in self.visits if time_ns <= end_ns], self.places)
-
-    def deciding(self) -> list[Place]:
-        """Return the functions that may have decided on a response at the end of the trace, the likeliest first."""
-        if not self.visits:
-            return []
-        counts = Counter(block for _, block in self.visits)
-        last_ns, _ = self.visits[-1]
-        calls = {function: counts[blocks[-1]] for function, blocks in self._by_function(counts, counts).items()}
-        busiest = max(calls.values())
-        by_branches: dict[Place, float] = {}
-        by_calls: dict[Place, float] = {}
-        for function, blocks in self._by_function(self._since(last_ns - BEFORE_RESPONSE_NS), counts).items():
-            usual = calls[function]
-            if surprises := [math.log(usual / counts[block]) for block in blocks if counts[block] < usual]:
-                # An event loop has many branches that decide nothing. Each of the two scores discounts them.
-                by_branches[self.places[blocks[0]]] = sum(surprises) / math.sqrt(len(surprises))
-                by_calls[self.places[blocks[0]]] = sum(surprises) * math.log(busiest / usual)
-        in_turn = zip(_highest_first(by_branches), _highest_first(by_calls), strict=True)
-        return list(dict.fromkeys(place for pair in in_turn for place in pair))
-
-    def seldom_run(self, since_ns: int) -> list[Place]:
-        """Return the functions that have run since a time, those with the most rare blocks first."""
-        counts = Counter(block for _, block in self.visits)
-        most = max(counts.values(), default=0)
-        rare = [block for block in self._since(since_ns) if counts[block] < most]
-        surprises = {
-            self.places[blocks[0]]: sum(math.log(most / counts[block]) for block in blocks)
-            for blocks in self._by_function(rare, counts).values()
-        }
-        return _highest_first(surprises)
-
-    def first_new(self, since_ns: int) -> list[Place]:
-        """Return the functions of the first blocks that had not run before a time, those with the most first."""
-        known = {block for time_ns, block in self.visits if time_ns < since_ns}
-        new = [block for block in self._since(since_ns) if block not in known][:NEW_BLOCKS]
-        by_function = self._by_function(new, Counter())
-        return _highest_first({self.places[blocks[0]]: len(blocks) for blocks in by_function.values()})
-
-    def _since(self, since_ns: int) -> list[Block]:
-        return list(dict.fromkeys(block for time_ns, block in self.visits if time_ns >= since_ns))
-
-    def _by_function(self, blocks: Iterable[Block], counts: Counter[Block]) -> dict[str, list[Block]]:
-        """Return the blocks of each function, the rarest first."""
-        by_function = defaultdict(list)
-        for block in sorted(blocks, key=counts.__getitem__):
-            by_function[self.places[block].function].append(block)
-        return by_function
+FOLLOWED_NS: Final = 2_000_000_000
+NEAR_OUTAGE_NS: Final = 300_000_000
+EVENT_NS: Final = 3_000_000  # The blocks that are first reached within this time belong to one event.
+BLOCKS_PER_LINE_MAX: Final = 8  # A denser function is a macro's.
+CODECS: Final = re.compile(r"(?i)pack(?![a-z])|marshal|(en|de)code|seriali[sz]")
 
 
-def _highest_first(scores: Mapping[Place, float]) -> list[Place]:
-    return sorted(scores, key=scores.__getitem__, reverse=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Moment:
+    """When a run went wrong.
+
+    Attributes:
+        node: The node that did so at `time_ns`, if that is known.
+        since_ns: The earliest time of the cause, unless the node gave a wrong response at `time_ns`.
+        seen_ns: The time after which nothing can have caused the problem.
+        powered_ns: The end of the last power failure before that, or 0.
+    """
+
+    node: int | None = None
+    time_ns: int = 0
+    since_ns: int | None = None
+    seen_ns: float = math.inf
+    powered_ns: int = 0
 
 
-def find_suspects(story: Story, launcher: Launcher, arguments: Sequence[str], seed: int) -> tuple[str, ...]:
-    """Replay the launcher's recording, and return the suspects. Raises ValueError if the replay differs."""
-    recorded = launcher.recorded
-    if recorded is None or story.signature.harm is not Harm.DATA:
-        return ()
-    if story.node is None or story.onset_ns is None or story.harm_ns is None:
-        return ()
-    origin_ns = recorded.origin_ns
+def moment_of(story: Story, faults: Sequence[FaultEvent]) -> Moment:
+    seen_ns = story.seen_ns or math.inf
+    spans = [span for span in spans_of(faults) if span.begin_ns <= seen_ns]
+    power_failures = [span for span in spans if span.injected.has(Trait.LOSES_UNSYNCED_DATA)]
+    powered_ns = max(((span.healed or span.injected).time_ns for span in power_failures), default=0)
+    moment = Moment(seen_ns=seen_ns, powered_ns=powered_ns)
+    if story.signature.harm is Harm.OUTAGE or story.harm_ns is None:
+        return moment
+    if story.op is None:
+        return replace(moment, node=story.node, time_ns=story.harm_ns, since_ns=story.onset_ns)
+    response = _decisive_response(story, [span for span in spans if span.injected.has(Trait.OUTAGE)])
+    return moment if response is None else replace(moment, node=response.node, time_ns=response.time_ns)
 
-    def follow(node: int, around_ns: int, until_ns: int) -> Trace:
-        from_ns = origin_ns + max(0, around_ns - FOLLOWED_NS)
-        settings = Settings(seed=seed, until_ns=origin_ns + until_ns, follow_node=node, follow_from_ns=from_ns)
-        execution = launcher.execute(arguments, settings, len)
-        if reason := execution.failure or launcher.divergence(execution):
+
+def _decisive_response(story: Story, outages: Sequence[FaultSpan]) -> Step | None:
+    """Return a wrong response, or the acknowledgement of a write that it misses.
+
+    A node that no outage had hit near that time has probably only passed on earlier damage.
+    """
+    responses = [step for step in story.steps if step.op is not None]
+    responses.sort(key=lambda step: step.time_ns != story.harm_ns)
+    for response in responses:
+        if not outages or any(_disturbs(outage, response) for outage in outages):
+            return response
+    return None
+
+
+def _disturbs(outage: FaultSpan, response: Step) -> bool:
+    is_near = outage.begin_ns - NEAR_OUTAGE_NS <= response.time_ns <= outage.end_ns + NEAR_OUTAGE_NS
+    return is_near and response.node in outage.injected.targets
+
+
+class Replay(NamedTuple):
+    """The means to repeat the launcher's recording."""
+
+    launcher: Launcher
+    arguments: Sequence[str]
+    seed: int
+
+    @property
+    def origin_ns(self) -> int:
+        return self.launcher.recorded.origin_ns if self.launcher.recorded else 0
+
+    def follow(self, moment: Moment) -> Execution:
+        """Follow the node's code shortly before the moment, and all writes. Raises ValueError if the replay differs."""
+        if moment.node is None and not moment.powered_ns:
+            return Execution()
+        settings = Settings(
+            seed=self.seed,
+            until_ns=self.origin_ns + max(moment.time_ns, moment.powered_ns),
+            follow_node=moment.node,
+            follow_from_ns=self.origin_ns + max(0, moment.time_ns - FOLLOWED_NS),
+            follow_until_ns=self.origin_ns + moment.time_ns,
+            follow_writes=1 if moment.powered_ns else None,
+        )
+        execution = self.launcher.execute(self.arguments, settings, len)
+        if reason := execution.failure or self.launcher.divergence(execution):
             raise ValueError(reason)
-        visits = [(time_ns - origin_ns, block) for time_ns, block in execution.visits]
-        places = describe_blocks({block for _, block in visits}, execution.coverage.programs, launcher.file)
-        return Trace.of(visits, places)
-
-    write = _write_before_a_fault(story)
-    later: list[Place] = []
-    before = None
-    if write is not None and write.node is not None:
-        until_ns = min(write.time_ns + FOLLOWED_NS, story.seen_ns or recorded.elapsed_ns - origin_ns)
-        around_write = follow(write.node, write.time_ns, until_ns)
-        later = around_write.first_new(write.time_ns)
-        if (write.node, write.time_ns) == (story.node, story.harm_ns):
-            before = around_write.until(story.harm_ns)
-    before = before or follow(story.node, story.harm_ns, story.harm_ns)
-    earlier = before.seldom_run(story.onset_ns) if story.op is None else before.deciding()
-    return _named([*earlier[: SUSPECTS_MAX - 1], *later[:1], *earlier, *later])
+        return execution
 
 
-def _write_before_a_fault(story: Story) -> Step | None:
-    """Return the acknowledgement of the damaged write, unless all faults had ended by then."""
-    write = next((step for step in story.steps if step.label in (Fate.LOST.value, Fate.MISSED.value)), None)
-    ends_ns = [step.end_ns or math.inf for step in story.steps if step.fault is not None]
-    return write if write and write.time_ns < max(ends_ns, default=0) else None
+def find_suspects(moment: Moment, replay: Replay, coverage: Coverage, scores: Mapping[Block, float]) -> tuple[str, ...]:
+    """Return the suspects of a run with this coverage. Raises ValueError if its replay differs."""
+    first_visits = coverage.first_visits()
+    if not first_visits:
+        return ()
+    followed = replay.follow(moment)
+    calls = {call for stack in followed.stacks for call in stack.calls if stack.occasion is not Occasion.START}
+    places = logic_of(own_places(describe_blocks({*first_visits, *calls}, coverage.programs, replay.launcher.file)))
+    on_node = _unusual_on_node(moment, followed, replay.origin_ns, places)
+    new = {block: time_ns for block, time_ns in first_visits.items() if 0 < time_ns <= moment.seen_ns}
+    forks = _distinct(places[block] for block in forks_of(new, scores, places))
+    writes = Counter(calls[0] for calls in _stacks(followed, Occasion.UNSYNCED, places) if calls)
+    writers = [place for place, _ in writes.most_common(1)]
+    suspects = _distinct([*writers, *on_node[:1], *forks[:1], *on_node[1:], *forks[1:]])
+    return tuple(place.text for place in suspects[:SUSPECTS_MAX])
 
 
-def _named(places: Iterable[Place]) -> tuple[str, ...]:
-    """Return the first place in each of the first few functions."""
-    by_function: dict[str, str] = {}
+def _unusual_on_node(moment: Moment, followed: Execution, origin_ns: int, places: Places) -> list[Place]:
+    trace = Trace([(time_ns - origin_ns, block) for time_ns, block in followed.visits if block in places], places)
+    if moment.since_ns is None:
+        return trace.deciding()
+    crashing = [place for calls in _stacks(followed, Occasion.SIGNAL, places) for place in calls]
+    # A crash shows its own stack. Earlier code that damaged its data is usually in the same file.
+    on_stack = {place.function for place in crashing}
+    others = [place for place in trace.seldom_run(moment.since_ns) if place.function not in on_stack]
+    return sorted(others, key=lambda place: bool(crashing) and place.file != crashing[0].file)
+
+
+def own_places(places: Places) -> Places:
+    """Omit libraries. Beside code that has debug information, the rest is probably one that was linked statically."""
+    own = {block: place for block, place in places.items() if not place.is_foreign}
+    return {block: place for block, place in own.items() if place.file} or own
+
+
+def logic_of(places: Places) -> Places:
+    """Omit the functions that seldom decide anything: macros, functions of one line, and codecs."""
+    by_function = defaultdict(list)
+    for place in places.values():
+        by_function[place.function].append(place)
+    plumbing = {function for function, of_blocks in by_function.items() if _is_plumbing(function, of_blocks)}
+    return {block: place for block, place in places.items() if place.function not in plumbing} or places
+
+
+def _is_plumbing(function: str, of_blocks: Sequence[Place]) -> bool:
+    lines = len(set(of_blocks))
+    return lines == 1 or len(of_blocks) > BLOCKS_PER_LINE_MAX * lines or CODECS.search(function) is not None
+
+
+def forks_of(first_visits: Mapping[Block, int], scores: Mapping[Block, float], places: Places) -> Iterator[Block]:
+    """Yield the blocks that go best with the failure. The rest of each event follows from its first such block."""
+    candidates = [block for block in first_visits if block in scores and block in places]
+    events_ns: list[int] = []
+    for block in sorted(candidates, key=lambda block: (-scores[block], first_visits[block])):
+        if all(abs(first_visits[block] - time_ns) > EVENT_NS for time_ns in events_ns):
+            events_ns.append(first_visits[block])
+            yield block
+
+
+def _stacks(execution: Execution, occasion: Occasion, places: Places) -> list[list[Place]]:
+    """Return the known places of each stack at an occasion, the innermost first."""
+    stacks = [stack for stack in execution.stacks if stack.occasion is occasion]
+    return [[places[call] for call in stack.calls if call in places] for stack in stacks]
+
+
+def _distinct(places: Iterable[Place]) -> list[Place]:
+    """Return the first place in each function."""
+    by_function: dict[str, Place] = {}
     for place in places:
-        by_function.setdefault(place.function, place.text)
-    return tuple(by_function.values())[:SUSPECTS_MAX]
+        by_function.setdefault(place.function, place)
+    return list(by_function.values())
