@@ -82,8 +82,8 @@ class FollowUp:
             self._try_without_accepted_faults(*self._unclear.pop())
         elif finding := self._unshrunk():
             share = self._share_of(finding)
-            self._shrink(finding, share * SHRINKING_S)
-            self._measure(finding, Budget(share * MEASURING_S, MEASURED_RUNS_MIN))
+            if self._shrink(finding, share * SHRINKING_S):
+                self._measure(finding, Budget(share * MEASURING_S, MEASURED_RUNS_MIN))
         if not self.is_due:
             self._attempts.clear()
         self._benches.remove_empty_directories()
@@ -142,20 +142,31 @@ class FollowUp:
             return MINOR_SHARE
         return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
 
-    def _shrink(self, finding: Finding, seconds: float) -> None:
+    def _shrink(self, finding: Finding, seconds: float) -> bool:
+        """Return whether it has had its turn. It gives way if another long script comes to lead its group."""
         self._note(f"shrinking {finding.signature.describe()} from {plural(finding.example.faults, 'fault')}")
         usual = self._benches.bench(Budget(seconds, RUNS_MIN))
+        has_led = finding in self._leading()
+
+        def leader() -> Finding | None:
+            return next((group[0] for group in self._findings.grouped() if finding in group), None)
+
+        def gives_way() -> bool:
+            first = leader()
+            return has_led and first is not None and first is not finding and not first.is_short
 
         def is_wanted() -> bool:
-            group = next((group for group in self._findings.grouped() if finding in group), None)
-            if group is None:
+            if leader() is None or gives_way():
                 return False
-            return usual.has_time() or (finding is group[0] and not finding.is_short)
+            return usual.has_time() or (leader() is finding and not finding.is_short)
 
         bench = self._bench(Budget(SHRINKING_OVERTIME * seconds, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))
+        if gives_way():
+            return False
         self._shrunk.add(finding.signature)
         finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size
+        return True
 
     def _announce(self, signature: Signature, attempt: Attempt) -> None:
         self._note(f"found {signature.describe()} again with {plural(attempt.faults, 'fault')}")

@@ -9,6 +9,7 @@ from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.trial.judge.checking import Checks, judge, node_checkers, status_checkers, verdict_of_exits
 from seatrial.harness.trial.judge.earned import Claims
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
@@ -151,6 +152,13 @@ def test_a_node_that_the_machine_ended_is_not_accused(status: int, log: str, val
     verdict = verdict_of_exits([NodeExited("node 2", status, log)])
     assert verdict.validity is validity
     assert says in verdict.reason and (validity is Validity.INVALID or "node 2" in verdict.reason)
+
+
+@pytest.mark.parametrize(("ends_ns", "dated"), [((5, 9), [5, 9]), ((2, 5, 9), [None, None]), ((), [None, None])])
+def test_crashes_are_dated_unless_other_processes_of_the_node_ended_alike(ends_ns, dated) -> None:
+    sites = [CrashSite(1, -6, None, 1), *(CrashSite(2, -6, None, time_ns) for time_ns in ends_ns)]
+    verdict = verdict_of_exits([NodeExited("node 2", -6, ""), NodeExited("node 2", -6, "")], sites)
+    assert [anomaly.time_ns for anomaly in verdict.anomalies] == dated
 
 
 def test_a_crash_beside_a_killed_node_is_still_found() -> None:

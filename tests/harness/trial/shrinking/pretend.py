@@ -43,6 +43,8 @@ def injections_of(trial):
             step = rule if isinstance(rule, Step) else Step(on=rule.on, kind=rule.kind, aim=rule.aim, duration_ms=700)
             struck = msgspec.to_builtins(Struck(step=step, cue_ms=500 * place))
             facts["time_ns"] += 500_000_000
+            if not isinstance(rule, Step) and facts["time_ns"] > (fault.at_us + fault.duration_us) * 1000:
+                break
             yield FaultEvent(id=next(numbers), fault=rule.kind, targets=(2,), struck=struck, **facts)
 
 

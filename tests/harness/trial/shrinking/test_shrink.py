@@ -147,3 +147,15 @@ def test_wrong_data_in_another_form_leads_to_the_part_but_is_never_the_result():
 
     result = shrunk(storming(["pause"] * 15 + ["cut", "kill"] + ["pause"] * 15), rule).attempt
     assert result.signatures == {LOST} and result.faults <= 5
+
+
+@pytest.mark.parametrize("problem", [{"time_ns": 16 * 10**8}, {"time_ns": 10**9, "written_ns": 10**9}])
+def test_a_storm_that_no_script_repeats_is_still_ended_after_the_damage(problem):
+    signature = LOST if "written_ns" in problem else OTHER
+    trial = storming(["pause", "cut", "kill", *["pause"] * 20])
+
+    def rule(trial, kinds):
+        is_same_storm = bool(trial.plan) and "reactions" in trial.plan[0]["settings"] and trial.seed == 0
+        return [Problem(signature=signature, message="", **problem)] * (is_same_storm and "kill" in kinds)
+
+    assert shrink(attempt(trial, rule), signature, bench_of(rule, runs=4)[0]).attempt.faults <= 5

@@ -26,10 +26,13 @@ from seatrial.harness.trial.shrinking.script import Fidelity, Injected, Script, 
 FEW_FAULTS: Final = 5  # A script of this size is tried without each of its faults, and the search for parts then ends.
 PARTS_IN_A_TRIAL: Final = 5
 MISSES_PER_PART: Final = 2  # After this many trials with small parts, the next ones may have one more.
+SHORT_LEAD_CHANCE: Final = 0.6  # It has failed once as it is, and only needs a seed under which it fails alone.
 # Each large part that passes makes the next one rarer and larger.
 LARGE_CHANCE: Final = (0.15, 0.8)
 LARGE_SHARE: Final = (0.45, 0.95)
 DECAY: Final = 0.65
+FURTHER_THAN_SUSPECT: Final = (4, 12, 36)
+JUST_BEFORE_NS: Final = 100_000
 OMISSIONS_MAX: Final = 20
 BRIEF_STORM: Final = (2.0, 4.5)  # in failover times
 PART_FAULTS_MAX: Final = 10
@@ -70,6 +73,14 @@ class Lead:
         episodes = self._episodes()
         return self._only([index for index, episode in enumerate(episodes) if episode == episodes[self.suspect]])
 
+    def ends_to_try(self) -> list[int]:
+        """Return the times just before some faults after the suspect, by which a write may have been lost."""
+        episodes = self._episodes()
+        later = range(self.suspect + 1, len(self.faults))
+        next_episode = [index for index in later if episodes[index] != episodes[self.suspect]][:1]
+        further = [index for index in later if index - self.suspect in FURTHER_THAN_SUSPECT]
+        return [self.faults[index].event.time_ns - JUST_BEFORE_NS for index in sorted({*next_episode, *further})]
+
     def _episodes(self) -> list[int | None]:
         return [self.script.trial.plan[fault.number].get("episode") for fault in self.faults]
 
@@ -101,7 +112,9 @@ def random_parts(whole: Lead, shortest: Lead, rng: Rng) -> Iterator[Trial]:
             large_misses += 1
             continue
         parts = min(PARTS_IN_A_TRIAL, rng.integer(1, 1 + small_misses // MISSES_PER_PART))
-        if parts == 1:
+        if len(shortest.faults) <= FEW_FAULTS and rng.chance(SHORT_LEAD_CHANCE):
+            yield structs.replace(shortest.script.part(shortest.faults, Fidelity()), seed=rng.integer(0, SEEDS))
+        elif parts == 1:
             yield _brief(lead, rng)
         else:
             yield from _combined([_small_part(rng.choice((episode, shortest)), rng) for _ in range(parts)])

@@ -15,13 +15,13 @@ from typing import Final
 
 from msgspec import json, structs
 
-from seatrial.checkers.problems import Harm, Problem, Signature
+from seatrial.checkers.problems import Harm, Signature
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.storm import Step, Storm
+from seatrial.harness.faults.storm import Step
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -43,7 +43,6 @@ LOAD_S: Final = (2.0, 10.0)
 RATES: Final = (20.0, 2000.0)
 REQUESTS_FOR_WRONG_DATA: Final = 100  # Only a crash or a hang is likely to depend on the amount of data.
 TRIES_AS_SCRIPT: Final = 3
-FURTHER_THAN_SUSPECT: Final = (4, 12, 36)  # The faults that lose a write can come long after it.
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,8 +116,8 @@ class _Progress:
             yield _without_unused(best)
         if best.faults and (is_first or len(whole.faults) <= 1):
             yield _without_faults(best, self.signature)
-        if best.size.random_storms:
-            yield from (_cut_at(best, time_ns) for time_ns in _ends_to_try(whole, best.problem(self.signature)))
+        cut = (_cut_at(best, time_ns) for time_ns in self._ends_to_try())
+        yield from (trial for trial in cut if trial.plan != best.trial.plan)
         has_more_than_its_script = len(whole.script.faults) < best.faults or best.size.random_storms or best.size.unused
         untidy = whole if has_more_than_its_script else None
         if lead := self.lead or untidy:
@@ -132,6 +131,13 @@ class _Progress:
             yield from (by_chance(whole.script, whole.faults, rng) for _ in range(TRIES_AS_SCRIPT))
         yield from _plainer(best.trial)
 
+    def _ends_to_try(self) -> list[int]:
+        """Return the times by which the smallest run may have done its harm, in this form or another."""
+        alike = [problem for problem in self.best.summary.problems if problem.signature.resembles(self.signature)]
+        seen_ns = {problem.seen_ns for problem in alike if problem.seen_ns is not None}
+        is_undated = self.best.problem(self.signature).seen_ns is None
+        return sorted({*seen_ns, *(self.of_best.ends_to_try() if is_undated else ())})
+
 
 def _without_unused(run: Attempt) -> Trial:
     """Return the run's trial without the planned faults that never began. It probably has the same execution."""
@@ -139,21 +145,13 @@ def _without_unused(run: Attempt) -> Trial:
     return with_plan(run.trial, FaultPlan(faults[: len(faults) - run.size.unused]))
 
 
-def _ends_to_try(whole: Lead, problem: Problem) -> list[int]:
-    """Return times at which a run's damage may be complete, the earliest first."""
-    if problem.seen_ns is not None:
-        return [problem.seen_ns]
-    indexes = [whole.suspect + further for further in FURTHER_THAN_SUSPECT]
-    return [whole.faults[index].event.time_ns - 1 for index in indexes if index < len(whole.faults)]
-
-
 def _cut_at(run: Attempt, time_ns: int) -> Trial:
-    """Return the run's trial with its storms ended at a time, and nothing after. Until then, it runs exactly alike."""
+    """Return the run's trial without what followed a time. Until then, it has the same execution."""
     faults = FaultPlan.from_data(run.trial.plan).faults
     injections = [event for event in run.events if event.type == "inject" and event.id < len(faults)]
     began_ns = {event.id: event.time_ns for event in injections if event.time_ns <= time_ns}
     kept = list(faults[: max(began_ns, default=-1) + 1])
-    for number in (number for number in began_ns if faults[number].kind == Storm.name):
+    for number in (number for number in began_ns if faults[number].settings.get("reactions")):
         lasted_us = math.ceil((time_ns - began_ns[number]) / 1000)
         kept[number] = replace(faults[number], duration_us=min(faults[number].duration_us, lasted_us))
     return with_plan(run.trial, FaultPlan(tuple(kept)))
