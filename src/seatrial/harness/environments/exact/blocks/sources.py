@@ -41,10 +41,10 @@ class Sources:
         self.path = path
         self.program = Program(path.read_bytes())
 
-    def locate_offsets(self, offsets: Iterable[int]) -> dict[int, Location]:
+    def locate_offsets(self, offsets: Iterable[int], *, as_in_gdb: bool = True) -> dict[int, Location]:
         """Return the function, file and line of each instruction, by its position in the program's file."""
         addresses = {offset: self.program.elf.address_of(offset) for offset in offsets}
-        locations = self.locate(list(addresses.values()))
+        locations = self.locate(list(addresses.values()), as_in_gdb=as_in_gdb)
         return {offset: locations[address] for offset, address in addresses.items()}
 
     def locate(self, addresses: Sequence[int], *, as_in_gdb: bool = True) -> dict[int, Location]:

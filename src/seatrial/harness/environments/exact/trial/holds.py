@@ -312,7 +312,11 @@ def _holds_during(windows: Sequence[Window], holds: Sequence[Hold]) -> list[Hold
 
 
 def describe_blocks(
-    blocks: set[Block], programs: Sequence[ProgramCoverage], find_file: Callable[[str], Path | None]
+    blocks: set[Block],
+    programs: Sequence[ProgramCoverage],
+    find_file: Callable[[str], Path | None],
+    *,
+    as_in_gdb: bool = True,
 ) -> Places:
     """Return the function and line of each block, or as much as its program tells."""
     offsets = defaultdict(list)
@@ -326,7 +330,7 @@ def describe_blocks(
                 described[Block(program.hash, offset)] = _describe(Location(), f"{name} at the offset {offset:#x}")
             continue
         sources = Sources(file)
-        for offset, location in sources.locate_offsets(offsets[program.hash]).items():
+        for offset, location in sources.locate_offsets(offsets[program.hash], as_in_gdb=as_in_gdb).items():
             address = sources.program.elf.address_of(offset)
             described[Block(program.hash, offset)] = _describe(location, f"{name} at {address:#x}")
     return described

@@ -120,7 +120,8 @@ def find_suspects(moment: Moment, replay: Replay, coverage: Coverage, scores: Ma
         return ()
     followed = replay.follow(moment)
     calls = {call for stack in followed.stacks for call in stack.calls if stack.occasion is not Occasion.START}
-    places = logic_of(own_places(describe_blocks({*first_visits, *calls}, coverage.programs, replay.launcher.file)))
+    described = describe_blocks({*first_visits, *calls}, coverage.programs, replay.launcher.file, as_in_gdb=False)
+    places = logic_of(own_places(described))
     on_node = _unusual_on_node(moment, followed, replay.origin_ns, places)
     new = {block: time_ns for block, time_ns in first_visits.items() if 0 < time_ns <= moment.seen_ns}
     forks = _distinct(places[block] for block in forks_of(new, scores, places))
