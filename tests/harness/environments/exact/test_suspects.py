@@ -55,8 +55,8 @@ def test_an_event_is_blamed_on_its_first_block_that_goes_best_with_the_failure()
     assert list(forks_of(first_visits, scores, places)) == [vote, truncate]
 
 
-@pytest.mark.parametrize(("hit", "followed"), [(None, 2), ((2, 5), 2), ((1, 1), 1), ((2, 1), None), ((3, 5), None)])
-def test_a_response_is_examined_only_near_an_outage_of_its_node(hit, followed):
+@pytest.mark.parametrize(("hit", "followed"), [(None, 2), ((2, 5), 2), ((1, 1), 1), ((3, 5), 2), ((2, 3), None)])
+def test_a_response_is_examined_only_near_an_outage(hit, followed):
     write, read = (Step(time_ns=at * SECOND_NS, text="", op=at, node=node) for node, at in ((1, 1), (2, 5)))
     story = Story(signature=Signature("nonlinearizable"), node=2, op=4, harm_ns=read.time_ns, steps=(write, read))
     faults = []

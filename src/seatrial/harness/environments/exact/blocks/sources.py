@@ -18,7 +18,9 @@ from seatrial.harness.environments.exact.blocks.line_table import Line, Lines, L
 
 TIMEOUT_S: Final = 600
 # The directories of the standard libraries and of the packages that a build has downloaded.
-FOREIGN_FILES: Final = re.compile(r"^/(usr/(local/)?(include|lib)|rustc|rust/deps)/|/(\.cargo|\.rustup|pkg/mod)/")
+FOREIGN_FILES: Final = re.compile(
+    r"^/(usr/(local/)?(include|lib)|rustc|rust/deps)/|^library/(std|core|alloc)/src/|/(\.cargo|\.rustup|pkg/mod)/"
+)
 PLACE: Final = re.compile(r"(?P<file>.*):(?P<line>\d+)")
 
 

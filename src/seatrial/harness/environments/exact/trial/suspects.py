@@ -67,21 +67,20 @@ def moment_of(story: Story, faults: Sequence[FaultEvent]) -> Moment:
 
 
 def _decisive_response(story: Story, outages: Sequence[FaultSpan]) -> Step | None:
-    """Return a wrong response, or the acknowledgement of a write that it misses.
+    """Return a wrong response or the acknowledgement of a write that it misses, preferably by a node that was hit.
 
-    A node that no outage had hit near that time has probably only passed on earlier damage.
+    One that is far from all outages has probably only passed on earlier damage.
     """
     responses = [step for step in story.steps if step.op is not None]
     responses.sort(key=lambda step: step.time_ns != story.harm_ns)
-    for response in responses:
-        if not outages or any(_disturbs(outage, response) for outage in outages):
-            return response
-    return None
+    near = [(step, outage) for step in responses for outage in outages if _is_near(step, outage)]
+    by_hit_nodes = [step for step, outage in near if step.node in outage.injected.targets]
+    candidates = [*by_hit_nodes, *(step for step, _ in near)] if outages else responses
+    return next(iter(candidates), None)
 
 
-def _disturbs(outage: FaultSpan, response: Step) -> bool:
-    is_near = outage.begin_ns - NEAR_OUTAGE_NS <= response.time_ns <= outage.end_ns + NEAR_OUTAGE_NS
-    return is_near and response.node in outage.injected.targets
+def _is_near(response: Step, outage: FaultSpan) -> bool:
+    return outage.overlaps(response.time_ns - NEAR_OUTAGE_NS, response.time_ns + NEAR_OUTAGE_NS)
 
 
 class Replay(NamedTuple):
