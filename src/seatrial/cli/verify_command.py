@@ -155,7 +155,7 @@ def _verify(subject: _Subject, benches: Benches, listing: Listing, seconds: floa
     print(printable(f"verifying {subject.title}"), file=sys.stderr, flush=True)
     is_in_time = _for_seconds(seconds)
     before = load_reproductions(subject.run).get(subject.signature, Reproduction())
-    known = _known_beside(subject, listing)
+    known = listing.excused_beside(subject.signature, _signatures_of(subject.run))
     draw = similar_trials(subject.trial, listing.requested_faults or subject.kinds)
     check = partial(verify, subject.trial, counts=lambda signature: signature not in known, draw=draw)
     if before.is_too_vague:
@@ -171,14 +171,6 @@ def _print_progress(so_far: Verification) -> None:
     if (passed + so_far.inconclusive) % RUNS_IN_A_LINE == 0:
         needed = (so_far.before.passes_needed or so_far.variations_needed) + so_far.variations_needed
         print(f"{min(passed, needed)} of {needed} runs have passed", file=sys.stderr, flush=True)
-
-
-def _known_beside(subject: _Subject, listing: Listing) -> set[Signature]:
-    """Return the signatures that a fix need not end: the accepted ones, and the search's unlike findings."""
-    known = {finding.signature for finding in listing.accepted}
-    others = {finding.signature for finding in listing.reported} - set(_signatures_of(subject.run))
-    known |= {other for other in others if not other.resembles(subject.signature)}
-    return known - {subject.signature}
 
 
 def _for_seconds(seconds: float) -> Callable[[], bool]:

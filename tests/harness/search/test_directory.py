@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from seatrial.harness.search.directory import only_run_in
+from seatrial.checkers.problems import Signature
+from seatrial.harness.search.directory import ListedFinding, Listing, only_run_in
 from seatrial.harness.trial.settings.model import BadTrial
 
 
@@ -28,3 +29,23 @@ def test_the_only_finding_is_opened_even_after_a_move(tmp_path):
 def test_several_findings_are_listed(runs, message, tmp_path):
     with pytest.raises(BadTrial, match=message):
         only_run_in(searched(tmp_path, *runs), "debug")
+
+
+LOST, STALE = Signature("lost-write"), Signature("nonlinearizable")
+HANG, OTHER_HANG = (Signature("no-recovery", place=place) for place in ("apply", "send"))
+CRASH, OTHER_CRASH = (Signature("process-crashed", place=place) for place in ("apply", "send"))
+
+
+def listed(signature):
+    return (ListedFinding(signature.anomaly, "seed-1", place=signature.place),)
+
+
+@pytest.mark.parametrize(
+    ("fixed", "other", "is_excused"),
+    [(LOST, STALE, False), (HANG, OTHER_HANG, False), (LOST, HANG, True), (CRASH, OTHER_CRASH, True)],
+)
+def test_a_fix_has_to_end_the_like_findings_and_those_of_its_own_run(fixed, other, is_excused):
+    listing = Listing(findings=listed(fixed) + listed(other))
+    assert listing.excused_beside(fixed, [fixed]) == ({other} if is_excused else set())
+    assert not listing.excused_beside(fixed, [fixed, other])
+    assert Listing(accepted=listed(fixed) + listed(other)).excused_beside(fixed, [fixed, other]) == {other}

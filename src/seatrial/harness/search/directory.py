@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Collection
 from pathlib import Path, PurePath
 from typing import Final
 
@@ -63,6 +64,12 @@ class Listing(msgspec.Struct, frozen=True):
     @property
     def reported(self) -> list[ListedFinding]:
         return [finding for first in self.findings for finding in (first, *first.related)]
+
+    def excused_beside(self, signature: Signature, of_its_run: Collection[Signature]) -> set[Signature]:
+        """Return the signatures that a fix need not end: the accepted ones, and the unlike findings of other runs."""
+        others = {finding.signature for finding in self.reported} - set(of_its_run)
+        unlike = {other for other in others if not other.resembles(signature)}
+        return ({finding.signature for finding in self.accepted} | unlike) - {signature}
 
     def runs_in(self, root: Path) -> dict[Path, ListedFinding]:
         """Return the directory of each run that shows a reported finding, with the most harmful such finding."""
