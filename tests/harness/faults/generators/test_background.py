@@ -24,6 +24,12 @@ def test_maintenance_begins_on_a_node_while_its_crash_waits_for_a_held_thread():
         assert crash.when.site == "file"  # A hold at a clock would often keep the operation from starting.
 
 
+def test_the_operations_take_turns():
+    faults = episode("kill,maintenance", maintenance=("compact", "defragment")).faults
+    operations = [fault.settings["operation"] for fault in faults if fault.kind == "maintenance"]
+    assert sorted(operations) == ["compact", "compact", "defragment", "defragment"]
+
+
 def test_it_has_only_the_requested_faults():
     assert {fault.kind for fault in episode("kill,pause").faults} == {"kill"}
 

@@ -1,12 +1,11 @@
 """Generates series of brief crashes of one node, each while its background work overtakes a held thread.
 
 A system with maintenance operations also flushes and compacts by itself. That work may store a request which the held
-thread has only half applied. Each crash follows a burst of requests, and some also follow such an operation.
+thread has only half applied. Each crash follows a burst of requests, and every second one also such an operation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -30,7 +29,6 @@ from seatrial.harness.faults.triggers import Trigger
 NAME: Final = "interrupted background work"
 CRASHES: Final = 8
 CRASHES_IF_SLOW: Final = 3
-OPERATION_CHANCE: Final = 0.4
 # These times are in failover times.
 WATCHED: Final = 0.2
 HELD_MAX: Final = 0.4
@@ -44,11 +42,11 @@ def draw_background(scope: Scope, rng: Rng) -> Episode | None:
     if not (setting.has_engine and setting.maintenance and crashes):
         return None
     node = rng.integer(1, setting.nodes)  # It soon is a follower, so most crashes need no election.
-    operations = untargeted(scope.choices, lambda choice: choice.is_a(Maintenance))
+    operations = _operations(scope, node, rng)
     faults: list[PlannedFault] = []
-    for _ in range(CRASHES if setting.failover_us <= QUICK_FAILOVER_US else CRASHES_IF_SLOW):
+    for step in range(CRASHES if setting.failover_us <= QUICK_FAILOVER_US else CRASHES_IF_SLOW):
         at_us = end_us(faults) + RECONNECT_US if faults else 0
-        if not (operations and rng.chance(OPERATION_CHANCE)):
+        if step % 2 or not operations:
             # Most work on a request makes no call but to read the clock.
             faults.append(_crash(crashes[0], node, at_us, "clock", setting, rng))
             continue
@@ -56,7 +54,7 @@ def draw_background(scope: Scope, rng: Rng) -> Episode | None:
         crash = _crash(crashes[0], node, at_us, "file", setting, rng)
         # The crash is planned to end after the operation begins, which would otherwise wait for the restart.
         faults.append(replace(crash, duration_us=lag_us + DOWN_US))
-        faults.append(_operation(operations, node, at_us + lag_us, setting, rng))
+        faults.append(replace(operations[step // 2 % len(operations)], at_us=at_us + lag_us))
     return Episode(name=NAME, faults=faults, load=Load.AT_TRIGGERS)
 
 
@@ -72,9 +70,14 @@ def _crash(kind: str, node: int, at_us: int, site: str, setting: Setting, rng: R
     return beyond_budget(crash)
 
 
-def _operation(kinds: Sequence[str], node: int, at_us: int, setting: Setting, rng: Rng) -> PlannedFault:
-    """Plan one maintenance operation, which ends when the system has responded."""
-    kind = rng.choice(kinds)
-    is_built_in = by_name(kind) is Maintenance
-    settings = {"operation": rng.choice(setting.maintenance)} if is_built_in else by_name(kind).draw(rng)
-    return PlannedFault(at_us=at_us, duration_us=1, kind=kind, target=(node,), settings=settings)
+def _operations(scope: Scope, node: int, rng: Rng) -> list[PlannedFault]:
+    """Plan each requested maintenance operation once, in random order. Each ends when the system has responded."""
+    operations = []
+    for kind in untargeted(scope.choices, lambda choice: choice.is_a(Maintenance)):
+        planned = PlannedFault(at_us=0, duration_us=1, kind=kind, target=(node,), settings=by_name(kind).draw(rng))
+        if by_name(kind) is Maintenance:
+            operations += [replace(planned, settings={"operation": name}) for name in scope.setting.maintenance]
+        else:
+            operations.append(planned)
+    rng.shuffle(operations)
+    return operations
