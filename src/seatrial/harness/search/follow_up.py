@@ -36,6 +36,7 @@ RUNS_MIN: Final = 5
 MEASURED_RUNS_MIN: Final = 2  # `verify` continues a vague measurement.
 # A finding gets only this share if the page shows it under another, if it has been shrunk before, or if all findings
 # together have used up their time. That is half of a long search's budget, and a multiple of a short one's.
+# One that is shown under another then gets none.
 MINOR_SHARE: Final = 0.2
 TOTAL_S: Final = 150.0
 TOTAL_PER_BUDGET_MAX: Final = 3
@@ -82,7 +83,9 @@ class FollowUp:
             self._try_without_accepted_faults(*self._unclear.pop())
         elif finding := self._unshrunk():
             share = self._share_of(finding)
-            if self._shrink(finding, share * SHRINKING_S):
+            if not share:
+                finding.reproduction = Reproduction()
+            elif self._shrink(finding, share * SHRINKING_S):
                 self._measure(finding, Budget(share * MEASURING_S, MEASURED_RUNS_MIN))
         if not self.is_due:
             self._attempts.clear()
@@ -138,7 +141,10 @@ class FollowUp:
         total_s = max(TOTAL_S, self._budget_s / 2)
         if self._budget_s:
             total_s = min(total_s, TOTAL_PER_BUDGET_MAX * self._budget_s)
-        if finding not in self._leading() or finding.signature in self._shrunk or self._benches.spent_s > total_s:
+        is_overdrawn = self._benches.spent_s > total_s
+        if finding not in self._leading():
+            return 0 if is_overdrawn else MINOR_SHARE
+        if is_overdrawn or finding.signature in self._shrunk:
             return MINOR_SHARE
         return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
 
