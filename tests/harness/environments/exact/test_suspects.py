@@ -13,7 +13,7 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Block, Coverage
 from seatrial.harness.environments.exact.trial.holds import Place
-from seatrial.harness.environments.exact.trial.suspects import forks_of, logic_of, moment_of, own_places
+from seatrial.harness.environments.exact.trial.suspects import briefly, forks_of, logic_of, moment_of, own_places
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import RunSummary, Step, Story
 from seatrial.harness.output.rundir import RunDirectory
@@ -45,6 +45,19 @@ def test_code_without_lines_is_suspected_only_if_there_is_no_other():
     linked = places_of("linked:1", file="")
     assert functions(own_places(linked | places_of("own:1"))) == {"own"}
     assert functions(own_places(linked)) == {"linked"}
+
+
+@pytest.mark.parametrize(
+    ("function", "brief"),
+    [
+        ("on_append", "on_append"),
+        ("example.com/team/raft.(*Server).persist", "raft.(*Server).persist"),
+        ("store::paxos::Leader<T,Vec<B>>::on_promise::{{closure}}", "Leader::on_promise"),
+        ("<store::Disk as paxos::Storage<store::Command>>::append", "append"),
+    ],
+)
+def test_a_long_name_is_cut_to_its_last_parts(function, brief):
+    assert briefly(Place(function, f"{function} (log:7)", file="log")) == f"{brief} (log:7)"
 
 
 def test_an_event_is_blamed_on_its_first_block_that_goes_best_with_the_failure():

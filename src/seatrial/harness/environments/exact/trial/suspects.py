@@ -31,6 +31,8 @@ FOLLOWED_NS: Final = 2_000_000_000
 NEAR_OUTAGE_NS: Final = 300_000_000
 EVENT_NS: Final = 3_000_000  # The blocks that are first reached within this time belong to one event.
 BLOCKS_PER_LINE_MAX: Final = 8  # A denser function is a macro's.
+TYPE_ARGUMENTS: Final = re.compile(r"<[^<>]*>")
+RUST_CLOSURE: Final = "{{closure}}"
 CODECS: Final = re.compile(r"(?i)pack(?![a-z])|marshal|(en|de)code|seriali[sz]")
 
 
@@ -127,7 +129,18 @@ def find_suspects(moment: Moment, replay: Replay, coverage: Coverage, scores: Ma
     writes = Counter(calls[0] for calls in _stacks(followed, Occasion.UNSYNCED, places) if calls)
     writers = [place for place, _ in writes.most_common(1)]
     suspects = _distinct([*writers, *on_node[:1], *forks[:1], *on_node[1:], *forks[1:]])
-    return tuple(place.text for place in suspects[:SUSPECTS_MAX])
+    return tuple(map(briefly, suspects[:SUSPECTS_MAX]))
+
+
+def briefly(place: Place) -> str:
+    """Return a place without its function's type arguments and outer modules, which can fill several lines."""
+    if not place.file:
+        return place.text
+    name = place.function
+    while TYPE_ARGUMENTS.search(name):
+        name = TYPE_ARGUMENTS.sub("", name)
+    parts = [part for part in name.rpartition("/")[2].split("::") if part and part != RUST_CLOSURE]
+    return place.text.replace(place.function, "::".join(parts[-2:]) or place.function, 1)
 
 
 def _unusual_on_node(moment: Moment, followed: Execution, origin_ns: int, places: Places) -> list[Place]:
