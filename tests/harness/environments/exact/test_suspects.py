@@ -138,3 +138,13 @@ def test_a_branch_that_only_the_failing_run_took_is_suspected(raft):
         others.add({problem.signature for problem in summary.problems}, Coverage.of_run(directory.root))
     assert runs[0][1].validity == "VALID"
     assert "load" in suspects_of(*runs[1], others)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_crash_ends_the_story_and_suspects_its_caller(raft):
+    run = raft("    vote = m->from;\n", "    vote = m->from;\n    if (last() > 5) abort();\n")
+    directory, summary = run("run", 5.0, fault("kill", "leader", 1, 1), fault("pause", "one", 4, 0.1))
+    assert [step.text.split()[0] for step in summary.leading_story.steps if step.fault is not None] == ["kill"]
+    assert summary.leading_problem.signature.place == "on_vote"
+    assert suspects_of(directory, summary)[0] == "on_call"

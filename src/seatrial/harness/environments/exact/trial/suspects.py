@@ -147,11 +147,14 @@ def _unusual_on_node(moment: Moment, followed: Execution, origin_ns: int, places
     trace = Trace([(time_ns - origin_ns, block) for time_ns, block in followed.visits if block in places], places)
     if moment.since_ns is None:
         return trace.deciding()
-    crashing = [place for calls in _stacks(followed, Occasion.SIGNAL, places) for place in calls]
-    # A crash shows its own stack. Earlier code that damaged its data is usually in the same file.
+    seldom = trace.seldom_run(moment.since_ns)
+    crashing = _distinct(place for calls in _stacks(followed, Occasion.SIGNAL, places) for place in calls)
+    if not crashing:
+        return seldom
+    # Either the caller passed bad data, or earlier code damaged it. That is usually in the same file as the crash.
     on_stack = {place.function for place in crashing}
-    others = [place for place in trace.seldom_run(moment.since_ns) if place.function not in on_stack]
-    return sorted(others, key=lambda place: bool(crashing) and place.file != crashing[0].file)
+    earlier = [place for place in seldom if place.function not in on_stack]
+    return [*crashing[1:2], *sorted(earlier, key=lambda place: place.file != crashing[0].file)]
 
 
 def own_places(places: Places) -> Places:
