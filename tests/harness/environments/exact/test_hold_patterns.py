@@ -21,13 +21,13 @@ MS = 10**6
 PLACES = {Block("program", number): Place(f"function{number}", "") for number in range(20)}
 
 
-def pattern_of(violations_ms, holds_ms):
+def pattern_of(violations_ms, holds_ms, places=PLACES):
     violations = [[Window(begin * MS, end * MS, op=0)] for begin, end in violations_ms]
     holds = [
         Hold(node=1, thread=2, block=Block("program", number), time_ns=at * MS, duration_ns=20 * MS)
         for at, number in holds_ms
     ]
-    return find_pattern(violations, holds, PLACES)
+    return find_pattern(violations, holds, places)
 
 
 def test_one_function_at_three_separate_violations_is_a_pattern_among_other_holds():
@@ -39,6 +39,10 @@ def test_one_function_at_three_separate_violations_is_a_pattern_among_other_hold
 
 def test_violations_at_one_time_count_once():
     assert not pattern_of([(101, 102), (105, 106), (110, 111)], [(100, 0)]).is_repeated
+
+
+def test_one_hold_in_a_library_is_no_pattern():
+    assert pattern_of([(101, 102)], [(100, 0)], {Block("program", 0): Place("library", "", is_foreign=True)}) is None
 
 
 def test_a_long_violation_with_many_holds_has_no_pattern():

@@ -207,9 +207,10 @@ def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], 
         return None
 
     occasions = _count_occasions(matching_violations)  # Simultaneous violations count as one occasion.
-    # With few occasions and many functions to choose from, some function matches by chance.
+    # With few occasions and many functions to choose from, some function matches by chance. So do libraries.
     had_many_candidates = len(violation_counts) > FUNCTIONS_NAMED
-    if occasions < OCCASIONS_MIN and had_many_candidates:
+    is_in_library = all(places[hold.block].is_foreign for hold in matching_holds)
+    if occasions < OCCASIONS_MIN and (had_many_candidates or is_in_library):
         return None
     return Pattern(
         violations=matching_violations,
