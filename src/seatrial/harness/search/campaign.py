@@ -17,8 +17,8 @@ import msgspec
 
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.env import Rng
-from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Block, Coverage, ProgramCoverage
+from seatrial.harness.environments.exact.trial.contrast import Contrast
 
 LOST, STALE, HANG = map(Signature, ("lost-write", "nonlinearizable", "no-recovery"))
 runs = st.lists(st.tuples(st.sets(st.sampled_from([LOST, STALE, HANG])), st.sets(st.integers(0, 4))), max_size=9)

@@ -10,8 +10,8 @@ import pytest
 
 from seatrial.checkers.problems import Signature
 from seatrial.fault_traits import Trait
-from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Block, Coverage
+from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.environments.exact.trial.holds import Place
 from seatrial.harness.environments.exact.trial.suspects import briefly, forks_of, logic_of, moment_of, own_places
 from seatrial.harness.output.report.console import Console

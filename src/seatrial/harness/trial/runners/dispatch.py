@@ -9,7 +9,7 @@ import msgspec
 
 from seatrial.checkers.problems import Signature
 from seatrial.exit_status import INTERRUPTED, explain
-from seatrial.harness.environments.exact.contrast import Contrast
+from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import nearly_full, write_with_report

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final, TextIO
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate

@@ -30,7 +30,6 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact import cluster as exact_cluster
 from seatrial.harness.environments.exact import messages
 from seatrial.harness.environments.exact.bundle import Bundle, can_trap_cpuid
-from seatrial.harness.environments.exact.contrast import Contrast
 from seatrial.harness.environments.exact.coverage import Block, Coverage
 from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
@@ -38,6 +37,7 @@ from seatrial.harness.environments.exact.loops import endless, verdict_of_loops
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crashed_frame, waiters_of
 from seatrial.harness.environments.exact.trial import inside as exact_inside
+from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
 from seatrial.harness.environments.exact.trial.stored import (
