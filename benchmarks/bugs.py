@@ -73,7 +73,7 @@ class Bug:
 
 
 BUGS = (
-    Bug("etcd-13766", "3.5.1", "3.5.5", f"{BEHIND} after crashes"),
+    Bug("etcd-13766", "3.5.1", "3.5.5", f"{BEHIND} after crashes$"),
     Bug("etcd-14370", "3.5.1", "3.5.5", LOST, nodes=1),
     Bug("etcd-14730", "3.5.1", "3.5.7", f"{AHEAD} after .*maintenance"),
     Bug("etcd-17780", "3.5.12", "3.5.15", f"{BEHIND} after crashes and maintenance$"),
