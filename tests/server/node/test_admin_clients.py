@@ -94,9 +94,10 @@ def offset_at(admin: AdminClient, name: str, spec: Any) -> int:
             return [admin.list_offsets({partition: spec})[partition].result(PATIENCE_S).offset]
         except KafkaException as error:
             assert error.args[0].code() in LEADER_ELSEWHERE, error
+            admin.list_topics(name, timeout=PATIENCE_S)  # This updates the leader in the client's cache.
             return []
 
-    (offset,) = until(asked, lambda: described(admin, name), PATIENCE_S)
+    (offset,) = until(asked, lambda: leaders(admin, name), PATIENCE_S)
     return int(offset)
 
 
