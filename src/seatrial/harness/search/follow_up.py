@@ -157,18 +157,18 @@ class FollowUp:
         def leader() -> Finding | None:
             return next((group[0] for group in self._findings.grouped() if finding in group), None)
 
-        def gives_way() -> bool:
-            first = leader()
+        def gives_way(first: Finding | None) -> bool:
             return has_led and first is not None and first is not finding and not first.is_short
 
         def is_wanted() -> bool:
-            if leader() is None or gives_way():
+            first = leader()
+            if first is None or gives_way(first):
                 return False
-            return usual.has_time() or (leader() is finding and not finding.is_short)
+            return usual.has_time() or (first is finding and not finding.is_short)
 
         bench = self._bench(Budget(SHRINKING_OVERTIME * seconds, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))
-        if gives_way():
+        if gives_way(leader()):
             return False
         self._shrunk.add(finding.signature)
         finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size

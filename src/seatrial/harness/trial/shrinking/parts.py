@@ -142,7 +142,9 @@ def suspect_alone(lead: Lead) -> Iterator[Trial]:
 
 def without_each(lead: Lead, rng: Rng) -> Iterator[Trial]:
     script, faults = lead.script, lead.faults
-    parts = [[fault for fault in faults if fault is not omitted] for omitted in faults] if len(faults) > 1 else []
+    if len(faults) < 2:
+        return
+    parts = [[*faults[:index], *faults[index + 1 :]] for index in range(len(faults))]
     yield from (script.part(part, Fidelity()) for part in parts)
     yield from (script.part(part, replace(SAME_TIMES, pauses=True)) for part in parts)
     yield from (by_chance(script, part, rng) for part in parts)

@@ -43,6 +43,7 @@ LOAD_S: Final = (2.0, 10.0)
 RATES: Final = (20.0, 2000.0)
 REQUESTS_FOR_WRONG_DATA: Final = 100  # Only a crash or a hang is likely to depend on the amount of data.
 TRIES_AS_SCRIPT: Final = 3
+END_OF_RUN_NS: Final = 2**63  # A cut there omits only the planned faults that never began.
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +114,7 @@ class _Progress:
         """Yield smaller trials, the most promising first. They end only if the smallest run's script is short."""
         best, whole = self.best, self.of_best
         if best.size.unused and best.faults <= PART_FAULTS_MAX:
-            yield _without_unused(best)
+            yield _cut_at(best, END_OF_RUN_NS)
         if best.faults and (is_first or len(whole.faults) <= 1):
             yield _without_faults(best, self.signature)
         cut = (_cut_at(best, time_ns) for time_ns in self._ends_to_try())
@@ -137,12 +138,6 @@ class _Progress:
         seen_ns = {problem.seen_ns for problem in alike if problem.seen_ns is not None}
         is_undated = self.best.problem(self.signature).seen_ns is None
         return sorted({*seen_ns, *(self.of_best.ends_to_try() if is_undated else ())})
-
-
-def _without_unused(run: Attempt) -> Trial:
-    """Return the run's trial without the planned faults that never began. It probably has the same execution."""
-    faults = FaultPlan.from_data(run.trial.plan).faults
-    return with_plan(run.trial, FaultPlan(faults[: len(faults) - run.size.unused]))
 
 
 def _cut_at(run: Attempt, time_ns: int) -> Trial:

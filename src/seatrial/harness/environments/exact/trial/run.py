@@ -24,7 +24,7 @@ import msgspec
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.env import RealClock
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.cluster.errors import CannotRunHere, NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact import cluster as exact_cluster
@@ -209,20 +209,22 @@ class ExactRun:
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
         environment = EnvironmentRecord(verdicts=more, departures=execution.departures)
-        environment = self._with_stacks(environment, execution, outcome.origin_ns)
+        environment = self._with_stacks(environment, execution, collected.crashes, outcome.origin_ns)
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
-    def _with_stacks(self, record: EnvironmentRecord, execution: Execution, origin_ns: int) -> EnvironmentRecord:
+    def _with_stacks(
+        self, record: EnvironmentRecord, execution: Execution, crashes: Iterable[NodeExited], origin_ns: int
+    ) -> EnvironmentRecord:
         """Add the places at which threads waited during an outage, and where and when processes crashed."""
         stacks = execution.stacks
         has_only_idle_threads = all(stack.occasion is Occasion.START for stack in stacks)
         stacks = [] if has_only_idle_threads else stacks
         symbols = Symbols(stacks, execution.coverage.programs, self.launcher.file)
-        crashes = {(crash.who, crash.exit_status) for crash in load_crashes(self.run)}
+        endings = {(crash.node, crash.exit_status) for crash in crashes}
         sites = [
             CrashSite(node, status, crashed_frame(stacks, symbols, node, time_ns), time_ns - origin_ns)
             for node, status, _, time_ns in execution.error_exits
-            if (f"node {node}", status) in crashes
+            if (node, status) in endings
         ]
         return replace(record, waiters=waiters_of(stacks, symbols), crash_sites=sites)
 
@@ -315,7 +317,8 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast
     order = msgspec.json.decode(recorded.launch.order, type=Order)
     launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, order, recorded)
     if "finding" in verdict:
-        verdict = amended(verdict, "the suspects", partial(_with_suspects, run, verdict, launcher, others))
+        replay = Replay(launcher, ARGUMENTS, order.trial.seed)
+        verdict = amended(verdict, "the suspects", partial(_with_suspects, run, verdict, replay, others))
     with writing(run.root):
         msgspec.structs.replace(recorded, inputs=launcher.inputs(execution)).save(run.root / RECORDING)
         verdict = verdict and write_with_report(run, verdict)
@@ -324,12 +327,9 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast
     return verdict
 
 
-def _with_suspects(
-    run: RunDirectory, verdict: dict[str, Json], launcher: Launcher, others: Contrast
-) -> dict[str, Json]:
+def _with_suspects(run: RunDirectory, verdict: dict[str, Json], replay: Replay, others: Contrast) -> dict[str, Json]:
     """Return the field `stories`, with suspects in that of the finding."""
     summary = RunSummary.of(verdict)
-    replay = Replay(launcher, ARGUMENTS, Trial.load(run.trial).seed)
 
     def with_suspects(story: Story) -> Story:
         if story.signature != summary.finding:
