@@ -79,8 +79,10 @@ class Signature(msgspec.Struct, frozen=True, order=True):
 
     def resembles(self, other: Signature) -> bool:
         """Return whether one mistake often gives both. Only the places of crashes tell equal harms apart."""
-        is_elsewhere = self.harm is Harm.CRASH and self.place != other.place
-        return self.harm is other.harm and not is_elsewhere
+        if self.harm is not other.harm:
+            return False
+        known_places = {self.place, other.place} - {""}
+        return self.harm is not Harm.CRASH or len(known_places) <= 1
 
     def describe(self) -> str:
         return f"{self.anomaly} in {self.place}" if self.place else self.anomaly

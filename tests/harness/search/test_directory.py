@@ -42,7 +42,13 @@ def listed(signature):
 
 @pytest.mark.parametrize(
     ("fixed", "other", "is_excused"),
-    [(LOST, STALE, False), (HANG, OTHER_HANG, False), (LOST, HANG, True), (CRASH, OTHER_CRASH, True)],
+    [
+        (LOST, STALE, False),
+        (HANG, OTHER_HANG, False),
+        (LOST, HANG, True),
+        (CRASH, OTHER_CRASH, True),
+        (CRASH, Signature("process-crashed"), False),
+    ],
 )
 def test_a_fix_has_to_end_the_like_findings_and_those_of_its_own_run(fixed, other, is_excused):
     listing = Listing(findings=listed(fixed) + listed(other))
