@@ -53,16 +53,13 @@ class FinalReadClient(ThreadedClient):
 
     def _perform(self, request: Request) -> Completion:
         rack = self._racks[request.node] if request.node is not None else None
-        brokers: set[int] = set()
         topic, partition = split_key(request.key)
-
-        def note_broker(text: str) -> None:
-            known = json.loads(text)["topics"].get(topic, {}).get("partitions", {}).get(str(partition), {})
-            brokers.add(known.get("broker", -1))
-
-        consumer = Consumer(consumer_settings(self._servers, self._name, rack=rack, statistics=note_broker))
+        # librdkafka handles all pending statistics before it looks at a timeout. They are therefore parsed later: on a
+        # busy host, parsing is slower than they arrive, and a read would never end.
+        statistics: list[str] = []
+        consumer = Consumer(consumer_settings(self._servers, self._name, rack=rack, statistics=statistics.append))
         try:
-            records = self._read_proven(consumer, TopicPartition(topic, partition, 0), request.node, brokers)
+            records = self._read_proven(consumer, TopicPartition(topic, partition, 0), request.node, statistics)
         except KafkaException as error:
             return Completion(type=OpType.FAIL, error=f"incomplete: {error.args[0].str()}")
         except Unproven as error:
@@ -72,12 +69,11 @@ class FinalReadClient(ThreadedClient):
         return Completion(type=OpType.OK, value=records, node=request.node)
 
     def _read_proven(
-        self, consumer: Consumer, place: TopicPartition, node: int | None, brokers: set[int]
+        self, consumer: Consumer, place: TopicPartition, node: int | None, statistics: list[str]
     ) -> list[Json]:
         """Read the whole partition, verify that `node` served it, and return the records in the order received.
 
-        `brokers` is filled during the read with the brokers that librdkafka fetched from. Raises Unproven or
-        KafkaException.
+        librdkafka appends to `statistics` during the read. Raises Unproven or KafkaException.
         """
         began = time.monotonic()
         _, high_watermark = consumer.get_watermark_offsets(place, timeout=2.0)
@@ -85,7 +81,7 @@ class FinalReadClient(ThreadedClient):
         if node is not None:
             self._read_until(consumer, lambda server, _: server == node, f"node {node}", began + FIND_NODE_S_MAX)
             consumer.seek(place)
-        brokers.clear()
+        statistics.clear()
         wanted = f"the high watermark {high_watermark}" + ("" if node is None else f" on node {node}")
         records = self._read_until(
             consumer,
@@ -93,8 +89,9 @@ class FinalReadClient(ThreadedClient):
             wanted,
             began + READ_S_MAX,
         )
-        if node is not None and brokers - {node, -1}:
-            raise Unproven(f"node {sorted(brokers - {node, -1})} served records that were requested from node {node}")
+        others = {_broker_of(place, sample) for sample in statistics} - {node, -1}
+        if node is not None and others:
+            raise Unproven(f"node {sorted(others)} served records that were requested from node {node}")
         return records
 
     def _read_until(
@@ -117,3 +114,9 @@ class FinalReadClient(ThreadedClient):
                 else:
                     last = error.str()
         raise Unproven(f"the final read is incomplete: {wanted} was not reached in time; {last}")
+
+
+def _broker_of(place: TopicPartition, statistics: str) -> int:
+    """Return the broker from which librdkafka was fetching a partition, or -1."""
+    partitions = json.loads(statistics)["topics"].get(place.topic, {}).get("partitions", {})
+    return int(partitions.get(str(place.partition), {}).get("broker", -1))
