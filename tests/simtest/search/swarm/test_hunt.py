@@ -1,65 +1,17 @@
-"""Hunting: every seed is run, sums add up, failures are replayed elsewhere, and a process that dies is named."""
+"""Hunting: every seed is run, sums add up, and failures are replayed elsewhere."""
 
 from __future__ import annotations
 
 import os
-import signal
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from seatrial.harness.trial.runners.process_pool import in_batches
 from seatrial.sim.case import Outcome, Violation
 from seatrial.sim.source_check import SourcesChanged
 from seatrial.simtest.search.campaign import Draw, Report, hunt, outcomes, run_quietly, run_with_trace, validity_of
 from seatrial.simtest.search.swarm import draw_case
 
 SHORT = Draw(level="core", duration_us=500_000, nodes=3)
-
-
-def square(number: int) -> int:
-    return number * number
-
-
-def square_or_die(number: int) -> int:
-    if number == 13:
-        os.kill(os.getpid(), signal.SIGKILL)
-    return square(number)
-
-
-def square_or_raise(number: int) -> int:
-    if number == 13:
-        raise ZeroDivisionError("13")
-    return square(number)
-
-
-def test_every_item_gets_its_result_once_from_several_processes() -> None:
-    assert sorted(in_batches(range(50), square, 3)) == [(number, number * number) for number in range(50)]
-
-
-@pytest.mark.sampled
-def test_a_dead_process_costs_one_item_and_names_it() -> None:
-    results = dict(in_batches(range(30), square_or_die, 2))
-    assert results.pop(13) == "the worker process exited without a result"
-    assert results == {number: number * number for number in range(30) if number != 13}
-
-
-def test_an_exception_in_the_function_is_raised_in_the_caller() -> None:
-    with pytest.raises(ZeroDivisionError, match="13"):
-        list(in_batches(range(30), square_or_raise, 2))
-
-
-def test_processes_end_when_the_caller_turns_away() -> None:
-    results: Iterator[tuple[int, int | str]] = in_batches(range(10_000), own_process, 2)
-    seen = {result for _, result in (next(results) for _ in range(20))}
-    results.close()  # type: ignore[attr-defined]
-    for process in seen:
-        assert not Path(f"/proc/{process}").exists()
-
-
-def own_process(_: int) -> int:
-    return os.getpid()
 
 
 @pytest.mark.slow

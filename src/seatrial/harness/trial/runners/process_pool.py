@@ -42,7 +42,7 @@ def in_batches(
             running: dict[Future[list[Result]], list[Item]] = {}
             while True:
                 while not died and len(running) < ahead * jobs and (some := list(islice(waiting, batch))):
-                    running[pool.submit(_all_of, function, some)] = some
+                    running[_submit(pool, function, some)] = some
                 if not running:
                     break
                 done, _ = wait(running, return_when=FIRST_COMPLETED)
@@ -57,6 +57,16 @@ def in_batches(
             return
         yield from _one_by_one(suspects, function)
         suspects.clear()
+
+
+def _submit(pool: ProcessPoolExecutor, function: Callable[[Item], Result], batch: list[Item]) -> Future[list[Result]]:
+    """Send a batch to the pool. If a process has already died, the batch fails like those that were in flight."""
+    try:
+        return pool.submit(_all_of, function, batch)
+    except BrokenProcessPool as error:
+        failed: Future[list[Result]] = Future()
+        failed.set_exception(error)
+        return failed
 
 
 def _one_by_one(items: Iterable[Item], function: Callable[[Item], Result]) -> Iterator[tuple[Item, Result | str]]:
