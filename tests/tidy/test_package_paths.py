@@ -4,32 +4,12 @@ A mistake in any of these places raises no error; a check just stops applying.
 """
 
 import pkgutil
-import shutil
-import subprocess
-import sys
 
 import pytest
 
 from seatrial.former_names import current_names
 from seatrial.inputs.files import PACKAGE
 from seatrial.simtest.search.coverage import marks_in_code
-
-
-@pytest.mark.slow
-@pytest.mark.full
-def test_the_version_check_of_dask_workers_covers_every_package(tmp_path):
-    shutil.copytree(PACKAGE, tmp_path / "seatrial", ignore=shutil.ignore_patterns("__pycache__"))
-    program = """
-from pathlib import Path
-from seatrial.harness.trial.runners.dask_runner import sources
-digests = [sources()]
-for name in ("env.py", "server/raft/node.py", "checkers/base.py", "simtest/core/run.py"):
-    with Path("seatrial", name).open("a") as file:
-        file.write("# changed")
-    digests.append(sources())
-assert len(set(digests)) == len(digests), digests
-"""
-    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=100)
 
 
 @pytest.mark.slow

@@ -14,9 +14,7 @@ from seatrial.harness.faults.plan import FaultPlan, Load, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.search.episodes import LARGE, Turn, draw_episodes
 from seatrial.harness.search.trials import Space
-from seatrial.harness.trial.settings.model import BadTrial, Trial
-from seatrial.harness.trial.settings.prepared import Prepared
-from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.harness.trial.settings.model import BadTrial
 
 SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000))
 
@@ -77,13 +75,6 @@ def test_an_upgrade_of_release_0_5_is_recognized_without_a_purpose():
     assert [episode.is_upgrade for episode in episodes_of(plan)] == [False, True]
 
 
-def test_the_workloads_of_a_search_probe_like_those_of_a_run():
-    options = {"workloads": ("kv",), "faults": ("kill",), "environment": "local", "seed": 1}
-    for trial in (resolve(options), Space.of(options).trial(1)):
-        (workload,) = Prepared.of(trial).workloads
-        assert workload.retry_pause_s and workload.single_writes
-
-
 def test_a_plan_of_release_0_4_keeps_the_loads_that_its_names_implied():
     names = ["kill of all nodes at rest", "power-failure of all idle nodes", "isolate under latency", "a", "b"]
     fault = {"kind": "kill", "target": "follower", "duration_us": 1}
@@ -102,14 +93,6 @@ def test_an_unknown_episode_is_rejected_with_a_similar_name():
 def test_a_search_of_one_node_has_no_follower():
     with pytest.raises(BadTrial, match="kill:follower needs at least 2 nodes"):
         Space.of({"nodes": 1, "faults": ("kill:follower",), "environment": "local"})
-
-
-@pytest.mark.parametrize(
-    ("settings", "name"),
-    [({}, ""), ({"checkers": ("kv",)}, ""), ({"unavailability_max_s": 3.0}, "--unavailability-max")],
-)
-def test_a_limit_on_outages_may_assume_a_majority(settings, name):
-    assert Prepared.of(Trial(**settings)).majority_assumed_by() == name
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.findings import Examination, failure_of
 from seatrial.harness.search.log_lines import LogLine
+from seatrial.harness.search.summary import format_summary
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.verification import Verification
@@ -93,3 +94,7 @@ def accepting(*failures, is_minimal=True):
     for finding in campaign.findings:
         finding.is_minimal = is_minimal
     return [structs.replace(entry, accepted="harmless") for entry in campaign.to_store(BASE)]
+
+
+def summary_of(campaign):
+    return " ".join(format_summary("store", campaign.to_data()).split())

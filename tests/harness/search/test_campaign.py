@@ -1,14 +1,12 @@
 """How a search counts its trials, and when it has earned VALID."""
 
 import pytest
-from tests.harness.search.made_up import BASE, accepting, failure, finished, searched
+from tests.harness.search.made_up import BASE, accepting, failure, finished, searched, summary_of
 
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
-from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.log_lines import LoggedError
-from seatrial.harness.search.summary import format_summary
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 
@@ -16,10 +14,6 @@ from seatrial.harness.trial.settings.model import Trial
 @pytest.fixture(autouse=True)
 def elsewhere(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def summary_of(campaign):
-    return " ".join(format_summary("store", campaign.to_data()).split())
 
 
 def test_a_campaign_adds_up_its_runs():
@@ -131,11 +125,3 @@ def test_the_value_of_a_tunable_that_a_finding_always_had_is_mostly_avoided():
         campaign.add(trial, finished(*[failure("kill")] * fails))
     avoided = [campaign.avoided_tunables(Rng(seed)) for seed in range(100)]
     assert 60 < avoided.count({("trailing", "0")}) == 100 - avoided.count(set()) < 90
-
-
-def test_the_systems_text_stays_text(tmp_path):
-    campaign = searched(finished(failure("kill", place="\x1b[2J<b>"), omitted=["<b>"]))
-    result = campaign.to_data() | {"environment": "exact", "seed": 0, "why_not_exact": ""}
-    page = render_search("store", result, tmp_path)
-    assert "the &lt;b&gt;message" in page and "seatrial debug gone" in page and "<b>" not in page
-    assert "\x1b" not in summary_of(campaign)

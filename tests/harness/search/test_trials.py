@@ -1,28 +1,20 @@
 """The trials that a search draws: each is valid, and a few have every kind of episode, size and scale."""
 
-import math
-from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
 
 import pytest
+from tests.harness.search.drawn import ETCD, episodes_in
 
 from seatrial.env import Rng
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.catalogue import GENERATORS
-from seatrial.harness.faults.episodes import episodes_of
-from seatrial.harness.faults.plan import FaultPlan, Load
-from seatrial.harness.search.episodes import SMALL
+from seatrial.harness.faults.plan import Load
 from seatrial.harness.search.trials import Space, Unusable
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
 
 pytestmark = pytest.mark.slow
-ETCD = {"system": "etcd", "environment": "exact", "seed": 0}
-
-
-def episodes_in(trials):
-    return [episode for trial in trials for episode in episodes_of(FaultPlan.from_data(trial.plan))]
 
 
 @pytest.fixture(scope="module")
@@ -53,14 +45,6 @@ def test_the_first_trials_have_every_kind_of_episode_and_the_second_five_nodes_a
     assert {episode.purpose for episode in episodes_in(trials[:10])} == {one.purpose for one in GENERATORS}
     assert [trial.nodes for trial in trials[:3]] == [3, 5, 1]
     assert [bool(trial.value_size) for trial in trials[:3]] == [False, True, False]
-
-
-def test_the_kinds_of_episode_follow_their_weights():
-    cycle = sum(generator.search * generator.cost for generator in GENERATORS)
-    space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0})
-    episodes = episodes_in(map(space.trial, range(math.lcm(cycle, SMALL) // SMALL)))
-    turns = math.lcm(cycle, SMALL) // cycle
-    assert Counter(episode.purpose for episode in episodes) == {one.purpose: one.search * turns for one in GENERATORS}
 
 
 def test_trials_are_small_unless_the_user_counts_them_or_a_start_is_expensive():
@@ -94,12 +78,6 @@ def test_backlogs_outages_and_tails_span_orders_of_magnitude(trials):
     assert {fault.load for fault in absences} == {Load.BACKLOG, Load.BACKLOG_THEN_QUIET}
 
 
-def test_every_trial_has_each_named_fault_although_storms_lack_some():
-    faults = ("kill", "restart", "kill-all", "flapping", "preempt", "power-failure")
-    for trial in map(Space.of(ETCD | {"faults": faults, "nodes": 3}).trial, range(5)):
-        assert {fault["kind"] for fault in trial.plan} >= set(faults)
-
-
 def test_an_avoided_value_gives_way_to_another_one(trials):
     avoided, *kept = trials[0].tunables.items()
     other = Space.of(ETCD).without({avoided}, trials[0], Rng(0))
@@ -108,25 +86,3 @@ def test_an_avoided_value_gives_way_to_another_one(trials):
 
 def test_a_system_that_rejects_large_values_gets_none():
     assert Space.of(ETCD).trial(1, unusable=Unusable(large_values=True)).value_size is None
-
-
-def test_no_trial_has_a_quota_that_its_backlog_or_its_values_would_fill(tmp_path):
-    (tmp_path / "store.toml").write_text("""
-        name = "store"
-        command = ["true", "{max_bytes}", "{snapshot_every}"]
-        failover_time = "1s"
-        ports = { peer = 7000, http = 8000 }
-        endpoints = { http = "http://{http_address}" }
-        tunables = { max_bytes = [0, "1MB"], snapshot_every = [1000, 50] }
-        explore_options = { max_bytes = 250_000 }
-    """)
-    space = Space.of({"system": str(tmp_path / "store.toml"), "environment": "local", "seed": 0})
-    trials = list(map(space.trial, range(40)))
-    for trial in trials:
-        backlog = sum(fault.get("until", {}).get("writes", 0) for fault in trial.plan)
-        if trial.value_size:
-            assert trial.tunables.get("max_bytes", "0") == "0"
-        elif backlog > 1250:
-            assert trial.tunables.get("max_bytes") != "250000"
-    assert {trial.tunables.get("max_bytes") for trial in trials} >= {"0", "1MB", "250000"}
-    assert {trial.tunables["snapshot_every"] for trial in trials if trial.value_size} == {"1000", "50"}

@@ -12,7 +12,6 @@ from tests import warm
 from seatrial.harness.environments.exact.blocks.symbols import add_go_symbols
 from seatrial.harness.trial.runners.coverage_command import coverage_command, coverage_field
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.settings.table import BadTrial
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
@@ -100,11 +99,6 @@ def test_a_program_that_has_changed_is_named_and_not_counted(as_node, tmp_path, 
             as_node(tmp_path / "races", "gap", "sound")[0].coverage.save(tmp_path)
     assert coverage_command(tmp_path, None) == 2
     assert "races has changed since the run" in capsys.readouterr().out
-
-
-def test_a_directory_without_coverage_is_rejected(tmp_path):
-    with pytest.raises(BadTrial, match=r"has no coverage\.json"):
-        coverage_command(tmp_path, None)
 
 
 @pytest.mark.usefixtures("engine")

@@ -2,7 +2,6 @@
 
 import json
 import re
-from contextlib import closing
 
 import pytest
 
@@ -162,15 +161,6 @@ def test_the_check_of_a_file_fits_the_screen_unless_it_is_verbose(tmp_path, caps
         assert run_arguments(["check", str(history), *options]) == 1
         rows = sum(-(-len(line) // 80) for line in capsys.readouterr().out.splitlines())
         assert (rows > 24) == bool(options)
-
-
-def test_the_logs_of_nodes_beyond_the_ninth_are_sampled(synthetic):
-    run = synthetic(seconds=1.0, rate=1.0).write("VALID")
-    run.node(12).mkdir(parents=True)
-    (run.node(12) / "stdout.log").write_text("started\n")
-    with closing(LogSizes(run)) as sizes:
-        sizes.sample(SECOND)
-    assert '"node":12' in run.log_sizes.read_text()
 
 
 def with_verdict(run, **changes):

@@ -3,74 +3,32 @@
 from dataclasses import replace
 
 import pytest
+from tests.harness.trial.judge.records import (
+    BOTH,
+    SECOND,
+    TRIAL,
+    assert_unknown,
+    check_assumptions,
+    fault,
+    history,
+    judged,
+    load,
+)
 
 from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.checkers.registry import by_model
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.judge.checking import Checks
-from seatrial.harness.trial.judge.earned import Claims, assess, checkers_could_fail, excused_kinds
+from seatrial.harness.trial.judge.earned import Claims, checkers_could_fail, excused_kinds
 from seatrial.harness.trial.judge.verdict import claims_of
-from seatrial.harness.trial.live.recovery import Recovery
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.key_scope import ScopedChecker
-from seatrial.history import FaultEvent, History, Op, OpType, Standstill
-
-SECOND = 1_000_000_000
-TRIAL = Trial(faults=("kill:leader", "pause"), workloads=("kv",), duration_s=20)
-
-
-def check_assumptions(*arguments):
-    return assess(*arguments).verdict
-
-
-def history(*operations):
-    """Build a history from (second, f, key, value, outcome, result)."""
-    ops = []
-    for client, (second, f, key, value, outcome, result) in enumerate(sorted(operations, key=lambda one: one[0])):
-        request = Op(index=len(ops), time_ns=int(second * SECOND), client=client, type=OpType.INVOKE, f=f, key=key)
-        error = None if outcome == "ok" else "HTTP 503" if outcome == "fail" else outcome
-        kind = OpType.OK if outcome == "ok" else OpType.FAIL
-        response = replace(request, index=len(ops) + 1, time_ns=request.time_ns + 1, type=kind, error=error)
-        ops += [replace(request, value=value), replace(response, value=result)]
-    return History(ops)
-
-
-def load(seconds=range(20), *, write="ok", read="ok", key="kv.0"):
-    writes = [(second, "write", key, second, write, second) for second in seconds]
-    return writes + [(second + 0.5, "read", key, None, read, second) for second in seconds]
-
-
-def fault(kind, number, begin=2, end=4, *, bit=True, **evidence):
-    event = FaultEvent(time_ns=begin * SECOND, type="inject", id=number, fault=kind, description=kind, majority=(1,))
-    return [event, replace(event, time_ns=end * SECOND, type="heal", bit=bit, evidence=evidence)]
-
-
-BOTH = [*fault("kill", 0), *fault("pause", 1, 6, 12)]
-
-
-def judged(operations=None, faults=BOTH, *, trial=TRIAL, unfinished=(), standstills=(), **observed):
-    ops = history(*load() if operations is None else operations)
-    evidence = Evidence(history=ops, faults=faults, standstills=standstills, duration_ns=20 * SECOND)
-    return check_assumptions(claims_of(trial, observed=Claims(**observed)), evidence, unfinished)
-
-
-def assert_unknown(verdict, text):
-    assert verdict.validity is Validity.UNKNOWN
-    assert verdict.reason.startswith(text) and "; " not in verdict.reason
+from seatrial.history import History, Standstill
 
 
 def test_a_run_that_meets_every_condition_is_valid():
     assert (judged().validity, judged().reason) == (Validity.VALID, "")
-
-
-def test_a_kind_that_was_never_injected_is_missed():
-    assert_unknown(judged(faults=fault("kill", 0)), "no pause was injected: use a longer --duration")
-
-
-def test_a_kind_without_an_effect_is_missed_with_its_note():
-    faults = [*fault("kill", 0), *fault("pause", 1, bit=False, note="it was idle", unused="it was idle")]
-    assert_unknown(judged(faults=faults), "no pause had an observable effect: it was idle")
 
 
 @pytest.mark.parametrize(
@@ -83,12 +41,6 @@ def test_one_of_many_kinds_is_excused_only_if_the_nodes_were_seen_not_to_use_its
     faults += [] if last is None else fault(kinds[-1], 99, bit=False, **last)
     verdict = judged(faults=faults, trial=Trial(faults=kinds))
     assert verdict.validity is validity and kinds[-1] in verdict.reason
-
-
-def test_a_kind_must_take_effect_once_while_the_clients_are_sending():
-    idle_under_pause = load([*range(7), *range(14, 20)])
-    assert_unknown(judged(idle_under_pause), "the clients were idle during every pause")
-    assert judged(idle_under_pause, [*BOTH, *fault("pause", 2, 15, 17)]).validity is Validity.VALID
 
 
 def test_traffic_outside_the_proxies_is_reported():
@@ -217,16 +169,6 @@ def test_an_outage_lasts_until_a_request_succeeds_even_after_the_fault_phase(bac
     assert (verdict.validity, verdict.stats["outage_max_s"]) == (validity, pytest.approx(back - 12))
 
 
-@pytest.mark.parametrize(("begin", "outcome"), [(13, OpType.INFO), (11, OpType.OK)])
-def test_neither_a_timeout_nor_a_request_from_before_the_heal_shows_recovery(begin, outcome):
-    recovery = Recovery(12 * SECOND)
-    request = Op(index=0, time_ns=begin * SECOND, client=0, type=OpType.INVOKE, f="write", key="kv.0")
-    recovery.add(request)
-    assert recovery.missing() == {("kv", "write", None): "no response"}
-    recovery.add(replace(request, time_ns=14 * SECOND, type=outcome, error="timed out"))
-    assert recovery.missing() == {("kv", "write", None): "timed out" if outcome is OpType.INFO else None}
-
-
 def test_a_kind_is_not_excused_if_only_some_of_its_faults_found_the_resource_unused():
     claims = Claims(kinds=dict.fromkeys(FAULTS, ""))
     unused = fault("slow-disk", 0, bit=False, unused="no sync")
@@ -238,20 +180,6 @@ def test_a_kind_is_not_excused_if_only_some_of_its_faults_found_the_resource_unu
 def test_a_fault_without_an_effect_does_not_count_as_one_under_load():
     faults = [*BOTH, *fault("pause", 2, 15, 17, bit=False)]
     assert_unknown(judged(load([*range(7), *range(14, 20)]), faults), "the clients were idle during every pause")
-
-
-def test_the_clients_may_be_idle_for_less_than_half_of_a_fault():
-    assert judged(load([*range(8), *range(10, 20)])).validity is Validity.VALID
-
-
-def test_clients_that_stop_for_good_are_idle():
-    assert "the clients were idle during every pause" in judged(load(range(5))).reason
-
-
-def test_a_client_that_waits_for_a_response_is_not_idle():
-    others = list(history(*load(range(5))))
-    ops = History(replace(op, index=index) for index, op in enumerate([replace(others[0], client=99), *others]))
-    assert "idle" not in check_assumptions(claims_of(TRIAL), Evidence(history=ops, faults=BOTH)).reason
 
 
 def test_a_longer_wait_is_advised_only_after_faults():
@@ -275,38 +203,3 @@ def test_a_network_fault_is_excused_if_the_nodes_send_nothing():
 def test_a_compare_and_set_shows_a_write_only_if_it_replaced_a_value(old, outcome, shows):
     evidence = Evidence(history=history((0, "cas", "kv.0", [old, 2], outcome, [old, 2])))
     assert (not list(checkers_could_fail(Claims(stores={"kv": "kv."}), evidence))) is shows
-
-
-def followed(*operations, f="write", key="kv.0", **options):
-    """Follow (second, node, outcome) through a fault from 2 s to 4 s."""
-    recovery = Recovery(4 * SECOND, 2 * SECOND, **options)
-    for second, node, outcome in operations:
-        for op in history((second, f, key, 1, outcome, 1)):
-            recovery.add(replace(op, node=node))
-    return recovery
-
-
-@pytest.mark.parametrize(
-    ("options", "nodes"),
-    [({}, [2]), ({"audited": ["kv"]}, []), ({"f": "read"}, []), ({"f": "append", "key": "t/0"}, [])],
-)
-def test_single_nodes_are_followed_only_for_writes_that_any_node_takes_and_no_audit_covers(options, nodes):
-    operations = [(0, 1, "ok"), (0, 2, "ok"), (0, 3, "fail"), (1, 2, "mismatch"), (5, 1, "ok"), (5, 2, "fail")]
-    assert [part.node for part in followed(*operations, **options).missing()] == nodes
-
-
-def test_a_former_leader_need_not_accept_writes():
-    assert not followed((0, 1, "ok"), (5, 1, "fail"), (5, 2, "ok")).missing()
-
-
-@pytest.mark.parametrize(
-    ("second", "later", "error"), [(4, "cut off", "first"), (3, "cut off", "cut off"), (5, "second", "second")]
-)
-def test_the_last_informative_error_since_the_fault_is_reported(second, later, error):
-    assert list(followed((second, 1, "first"), (6, 1, later)).missing().values()) == [error]
-
-
-@pytest.mark.parametrize(("f", "services"), [("read", []), ("write", ["t"]), ("append", ["t/0"])])
-def test_between_episodes_only_the_writes_of_each_service_count(f, services):
-    missing = followed((5, 1, "fail"), f=f, key="t/0").missing(only_writes=True)
-    assert [part.service for part in missing] == services

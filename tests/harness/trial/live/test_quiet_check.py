@@ -1,163 +1,24 @@
-"""The episodes and the quiet check of a live run, against replicas in memory and in virtual time."""
+"""The quiet check of a live run, against replicas in memory and in virtual time."""
 
 import asyncio
-from dataclasses import replace
-from functools import wraps
 from types import SimpleNamespace
 
 import pytest
+from tests.harness.trial.live.in_memory import KILL, NODES, TIMEOUT, Bench, in_virtual_time, seconds_of
 
-from seatrial.api import Client, Failed, Workload
-from seatrial.env import RealClock, Rng
+from seatrial.api import Workload
+from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.errors import DeadlineExceeded
-from seatrial.harness.cluster.node import Node
-from seatrial.harness.cluster.status import UP, NodeStatus
-from seatrial.harness.faults.plan import Load, PlannedFault
-from seatrial.harness.faults.targets import Target
-from seatrial.harness.trial.live import final_phase
-from seatrial.harness.trial.live.collected import Collected
-from seatrial.harness.trial.live.live_run import LiveRun
-from seatrial.harness.trial.live.quiet_check import QuietCheck, _narrowed, convergence_timeout
+from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.trial.live.quiet_check import _narrowed, convergence_timeout
 from seatrial.harness.trial.live.retries import RetryCheck
-from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import GRACE_S
 from seatrial.harness.workloads.user_workload import UserWorkload
-from seatrial.history import FaultEvent, OpType
-from seatrial.sim import simulate
-
-NODES = [Node(id=node) for node in (1, 2, 3)]
-TIMEOUT = 8
-KILL = PlannedFault(at_us=0, duration_us=1, kind="kill", target=Target.ONE)
-
-
-def now():
-    return asyncio.get_running_loop().time()
-
-
-def in_virtual_time(test):
-    @wraps(test)
-    def run(**arguments):
-        simulate(lambda _: test(**arguments), seed=1)
-
-    return run
-
-
-class Bench:
-    """A store of three nodes under load, and its quiet check. A test replaces the store's functions."""
-
-    nodes = (1, 2, 3)
-    answers_at_once = False
-    stacks_recorded = 0
-    silent = ()
-
-    def __init__(self, *, stops_load=True, **workload):
-        self.values, self.requests, self.phases, self.overdue, self.tracked = {}, [], [], {}, []
-        self.accepts = self.answers = lambda node, key: True
-        self.state = lambda node: (1, "same")
-        self.machines, self.digests, self.samples = self, 0, []
-        self.collected = Collected(recorder=Recorder(RealClock(), lambda op: self.live.on_op(op)))
-        self.shape, self.recorder = self.collected.shape, self.collected.recorder
-        self.workload = KvWorkload(kind=self._client(), open_http=LeanHttp, **{"rate": 20, "clients": 2} | workload)
-        self.quiet = QuietCheck(
-            cluster=self,
-            workloads=[self.workload],
-            endpoints=NODES,
-            collected=self.collected,
-            poll=StatusPoll(self, self.samples.append, self.recorder.now_ns),
-            rng=Rng(1),
-            timeout=TIMEOUT,
-            announce=self.phases.append,
-        )
-        self.live = LiveRun(self.quiet, stops_load=stops_load)
-
-    def _client(self):
-        store = self
-
-        class Registers(Client):
-            async def read(self, key):
-                store.requests.append(("read", self.node.id, key))
-                if not store.answers(self.node.id, key):
-                    raise Failed("loading")
-                return store.values.get(key)
-
-            async def write(self, key, value):
-                store.requests.append(("write", self.node.id, key))
-                if not store.accepts(self.node.id, key):
-                    raise Failed("locked")
-                store.values[key] = value
-
-        return Registers
-
-    async def status(self, node, *, digest, timeout):
-        self.digests += digest
-        if node in self.silent:
-            return (NodeStatus(node=node, group="g", role=UP, error="timed out"),)
-        applied, content = self.state(node)
-        return (NodeStatus(node=node, group="g", role=UP, last_applied=applied, digest=content if digest else None),)
-
-    def record_stacks(self):
-        self.stacks_recorded += 1
-
-    def overdue_nodes(self):
-        return self.overdue
-
-    def node_state(self, node):
-        return SimpleNamespace(state="running")
-
-    def running(self):
-        return self.nodes
-
-    async def track_writes(self, nodes, seconds):
-        self.tracked.append(nodes)
-
-    async def __aenter__(self):
-        self.live.start_load()
-        await asyncio.sleep(1)
-        return self
-
-    async def __aexit__(self, *error):
-        await self.stop()
-
-    async def stop(self):
-        self.shape.resume()
-        await self.live.stop_load()
-        self.live.load[0].result()
-
-    def heal(self, **behavior):
-        """Record three faults that have just ended, after which the store has this behavior."""
-        for name in ("first", "second", "last"):
-            event = FaultEvent(time_ns=self.recorder.now_ns(), type="heal", id=0, fault="kill", description=name)
-            self.collected.faults += [event, replace(event, type="skip", description="skipped")]
-        self.collected.recovery.since_ns = self.recorder.now_ns()
-        self.requests.clear()
-        vars(self).update(behavior)
-
-    def write(self, key, outcome=OpType.OK, *, is_interrupted=False):
-        client = self.recorder.new_client()
-        self.recorder.invoke(client, Request("write", key, 1))
-        if is_interrupted:
-            self.collected.activity.on_fault(FaultEvent(time_ns=0, type="inject", id=0, fault="", description=""))
-        if outcome is not None:
-            self.recorder.complete(client, Completion(type=outcome))
-        return client
-
-    def nodes_of(self, f, key):
-        return sorted(node for kind, node, other in self.requests if (kind, other) == (f, key))
-
-    def outage(self):
-        return self.collected.observed.outage if self.collected.observed else ""
-
-
-async def seconds_of(work):
-    began = now()
-    await work
-    return now() - began
+from seatrial.history import OpType
 
 
 @pytest.mark.parametrize(
@@ -240,16 +101,6 @@ async def test_replicas_that_differ_end_the_run_and_are_left_alone(state, is_rec
         assert bench.phases == ["waiting for the replicas to agree and accept writes"] * bool(seconds)
 
 
-@in_virtual_time
-async def test_a_slow_replica_is_awaited_and_the_wait_is_announced():
-    async with Bench() as bench:
-        until = now() + 6
-        bench.heal(state=lambda node: (1 if now() > until else node, "same"))
-        await bench.live.after_episode()
-        assert not bench.collected.unfinished
-        assert bench.phases == ["waiting for the replicas to agree and accept writes", "under faults"]
-
-
 @pytest.mark.parametrize(
     ("behavior", "reason"),
     [
@@ -314,30 +165,6 @@ async def test_after_the_last_fault_only_refused_writes_are_an_outage(refused):
         assert bench.outage().startswith("no write of kv was acknowledged") is (refused == "accepts")
 
 
-@in_virtual_time
-async def test_between_episodes_reads_are_not_awaited_and_a_steady_load_is_not_stopped():
-    async with Bench(stops_load=False) as bench:
-        bench.heal(answers=lambda node, key: False, state=lambda node: (node, ""))
-        assert await seconds_of(bench.live.after_episode()) < 1
-        assert await seconds_of(bench.live.before_episode(replace(KILL, load=Load.IDLE))) < 1
-        assert not bench.collected.unfinished
-
-
-@in_virtual_time
-async def test_clients_that_send_nothing_are_awaited_only_briefly():
-    async with Bench() as bench:
-        await bench.stop()
-        await asyncio.sleep(1)
-        bench.heal()
-        began = now()
-        assert await bench.quiet.await_recovery() == {}
-        assert 3 <= now() - began < 3.2
-        assert 3 <= await seconds_of(bench.live.before_episode(KILL)) < 3.2
-        bench.shape.hold()
-        assert await seconds_of(bench.live.before_episode(KILL)) < 0.1
-        assert await seconds_of(bench.live.after_episode()) < 0.1
-
-
 @pytest.mark.parametrize("obstacle", ["unfinished", "overdue", "in flight"])
 @in_virtual_time
 async def test_nothing_is_checked_while_the_result_would_mean_nothing(obstacle):
@@ -352,58 +179,12 @@ async def test_nothing_is_checked_while_the_result_would_mean_nothing(obstacle):
 
 
 @in_virtual_time
-async def test_an_episode_at_rest_follows_one_acknowledged_write():
-    async with Bench() as bench:
-        bench.heal(accepts=lambda node, key: node != 1)
-        await bench.live.before_episode(replace(KILL, load=Load.AT_REST))
-        assert [(f, node) for f, node, _ in bench.requests[-2:]] == [("write", 1), ("write", 2)]
-        assert bench.shape.is_quiet(now())
-
-
-@in_virtual_time
-async def test_the_other_loads_of_an_episode():
-    async with Bench(single_writes=7) as bench:
-        await bench.live.before_episode(replace(KILL, load=Load.SINGLE_WRITES))
-        assert bench.workload.registers.only_single_writes == 7 and not bench.shape.is_quiet(now())
-        await bench.live.check()
-        assert bench.workload.registers.only_single_writes == 0
-        assert await seconds_of(bench.live.before_episode(replace(KILL, load=Load.IDLE))) > 2
-        assert bench.shape.is_quiet(now())
-
-
-@pytest.mark.parametrize(
-    ("changes", "is_tracked"),
-    [({}, True), ({"kind": "kill"}, False), ({"load": Load.ANY}, False), ({"target": Target.ONE}, False)],
-)
-@in_virtual_time
-async def test_writes_are_tracked_before_a_power_failure_of_all_nodes(changes, is_tracked):
-    async with Bench() as bench:
-        fault = replace(KILL, kind="power-failure", load=Load.STEADY, target=Target.ALL)
-        await bench.live.before_episode(replace(fault, **changes))
-        assert bench.tracked == [bench.nodes] * is_tracked
-
-
-@in_virtual_time
 async def test_replicas_that_differ_are_not_read_or_written():
     async with Bench() as bench:
         await bench.stop()
         bench.heal(state=lambda node: (1, str(node)))
         await bench.live.check()
         assert not bench.requests
-
-
-@in_virtual_time
-async def test_the_nodes_that_accept_writes_are_found_only_before_the_first_fault():
-    async with Bench(reads=1.0) as bench:
-        assert await seconds_of(bench.live.before_episode(KILL)) < 0.1  # No write of the load is awaited.
-        assert {node for f, node, _ in bench.requests if f == "write"} == {1, 2, 3}
-        bench.heal()
-        await bench.live.before_episode(KILL)
-        assert not [node for f, node, _ in bench.requests if f == "write"]
-        bench.heal(accepts=lambda node, key: False)
-        bench.write("kv.x", OpType.FAIL)
-        await bench.quiet.await_final_recovery()
-        assert bench.outage()
 
 
 @in_virtual_time
@@ -456,46 +237,6 @@ async def test_a_follower_that_is_ahead_is_compared_again_after_the_writes(conte
         assert bench.collected.diverged is diverged
 
 
-@pytest.mark.parametrize(
-    ("behavior", "outage"),
-    [
-        ({}, ""),
-        ({"accepts": lambda node, key: node == 3}, ""),
-        ({"accepts": lambda node, key: False}, "after the fault 'last', no node accepted a write"),
-        ({"answers": lambda node, key: False}, "no read of kv was answered after the fault 'last'"),
-    ],
-    ids=["serves", "one node serves", "no writes", "no reads"],
-)
-@in_virtual_time
-async def test_a_cluster_that_never_serves_again_is_an_outage_although_the_clients_were_idle(behavior, outage):
-    async with Bench() as bench:
-        bench.shape.hold()
-        await asyncio.sleep(1)
-        bench.heal(state=lambda node: (node, "same"), **behavior)
-        await bench.live.after_episode()
-        assert bench.collected.diverged and not bench.outage()
-        await bench.live.stop_load()
-        await bench.live.finish()
-        await final_phase.look_for_outage(bench.quiet)
-        assert bench.outage().startswith(outage) and bool(bench.outage()) is bool(outage)
-
-
-@pytest.mark.parametrize(("stops_load", "last_seen"), [(True, 1), (False, 2)], ids=["episodes", "steady load"])
-@in_virtual_time
-async def test_final_reads_do_not_hide_a_replica_that_stayed_behind_after_the_last_episode(stops_load, last_seen):
-    async def no_consensus(timeout):
-        await asyncio.sleep(timeout)
-        raise DeadlineExceeded("consensus of all nodes", timeout, {})
-
-    async with Bench(stops_load=stops_load) as bench:
-        await bench.live.stop_load()
-        bench.heal(state=lambda node: (1 if node == 3 and not bench.requests else 2, "same"))
-        bench.wait_for_consensus = no_consensus
-        await bench.live.finish()
-    assert bench.requests
-    assert [sample.last_applied for sample in bench.samples if sample.node == 3][-1] == last_seen
-
-
 @in_virtual_time
 async def test_a_retry_that_was_applied_twice_counts_without_the_final_audit():
     async with Bench() as bench:
@@ -517,15 +258,3 @@ async def test_a_running_node_that_never_answers_again_is_an_outage(back_after_s
         await bench.quiet.check()
     assert bench.collected.outage.partition(" after ")[0] == outage
     assert bench.stacks_recorded == bool(outage)
-
-
-@pytest.mark.parametrize("accepts", [True, False])
-@in_virtual_time
-async def test_a_run_whose_large_values_are_all_refused_ends_before_its_first_fault(accepts):
-    bench = Bench()
-    bench.accepts = lambda node, key: accepts
-    bench.live.start_load(value_size=5000)
-    await asyncio.sleep(1)
-    await bench.live.before_episode(KILL)
-    await bench.stop()
-    assert (bench.collected.enough.is_set(), bench.collected.outage) == (not accepts, "")

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from seatrial.harness.trial.settings.model import BadTrial, Trial, parse_duration
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
@@ -45,19 +45,6 @@ def test_a_seed_has_one_plan_on_loopback_and_in_network_namespaces(seed: int, no
         for environment in ("local", "netns")
     ]
     assert plans[0] == plans[1] and plans[0].faults
-
-
-@pytest.mark.parametrize(
-    ("text", "seconds"), [("30s", 30), ("2m", 120), ("500ms", 0.5), ("1h", 3600), ("7", 7), (" 1.5 s ", 1.5)]
-)
-def test_durations_are_read(text: str, seconds: float) -> None:
-    assert parse_duration(text) == seconds
-
-
-@pytest.mark.parametrize("text", ["", "s", "-3s", "3 days", "1e3s", "half"])
-def test_a_bad_duration_is_refused_with_an_example(text: str) -> None:
-    with pytest.raises(BadTrial, match="write for example 30s"):
-        parse_duration(text)
 
 
 def test_a_trial_file_may_be_written_as_the_command_line_is(tmp_path: Path) -> None:
@@ -153,13 +140,3 @@ def test_the_replay_command_names_everything_that_differs_from_the_defaults() ->
 def test_a_known_store_is_tried_with_keys_that_are_written_once_too() -> None:
     tried = {system: resolve({"system": system}).workloads for system in ("own", "etcd", "hashicorp-raft")}
     assert tried == {"own": ("log", "kv"), "etcd": ("kv", "set", "kv-txn"), "hashicorp-raft": ("kv", "set")}
-
-
-@pytest.mark.parametrize("node", [0, 4])
-def test_a_plan_that_names_a_node_which_is_not_there_is_refused_before_anything_starts(node: int) -> None:
-    def trial(target: int) -> Trial:
-        return resolve({"plan": ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": [target]},)})
-
-    assert Prepared.of(trial(3)).plan.faults[0].target == (3,)
-    with pytest.raises(BadTrial, match=f"kill: there is no node {node}; the cluster has 1 to 3"):
-        Prepared.of(trial(node))

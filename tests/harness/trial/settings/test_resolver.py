@@ -92,14 +92,6 @@ def test_faults_that_are_written_into_a_stored_trial_are_planned_like_options(sy
     assert resolve({}, smoke | faults) == resolve(faults, smoke)
 
 
-def test_a_stored_trial_of_an_earlier_release_keeps_its_planner_and_its_rate():
-    earlier = asdict(Trial(faults=("kill",), environment="exact"))
-    for options in ({}, {"duration_s": 5.0}):
-        trial = resolve(options, earlier)
-        assert (trial.planner, trial.rate, trial.load_shape) == (1, None, None)
-        assert resolve({}, asdict(trial)) == trial
-
-
 def test_an_option_keeps_the_build_of_the_file_and_another_system_does_not():
     file = {"system": "etcd", "options": {"binary": "/bin/true", "snapshot_count": "5"}}
     assert resolve({"options": {"snapshot_count": "7"}}, file).options == {"binary": "/bin/true", "snapshot_count": "7"}

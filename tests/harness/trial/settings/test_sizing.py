@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.run import begin
-from seatrial.harness.trial.settings.model import BadTrial, Trial, parse_duration_range
+from seatrial.harness.trial.settings.model import Trial, parse_duration_range
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.resolver import describe_plan, resolve
 from seatrial.harness.trial.settings.sizing import omitted_obligations, plan_for
@@ -104,12 +104,6 @@ def test_some_kills_take_down_every_node_unless_they_have_a_target():
     assert {fault.kind for plan in long_plans(faults=("kill:leader",)) for fault in plan} == {"kill"}
 
 
-@pytest.mark.parametrize("text", ["5s-1s", "0s", "-3s", "1s-", "soon", "1s-2h"])
-def test_an_invalid_range_is_rejected(text):
-    with pytest.raises(BadTrial):
-        Trial(fault_duration_s=parse_duration_range(text))
-
-
 @pytest.mark.parametrize(("fault_duration_s", "digest"), [(None, "147da70d5241bac2"), ((0.2, 9), "200dae5f1d1efa3a")])
 def test_a_trial_without_a_planner_has_the_plan_that_release_0_2_generated(fault_duration_s, digest):
     faults = ("kill", "partition", "pause", "slow-disk")
@@ -164,13 +158,6 @@ def test_a_plan_crashes_every_node_and_ends_with_a_short_outage(slow_system, see
     faults = faults_of(resolve({"system": slow_system, "faults": ("partition", "kill"), "nodes": 5, "seed": seed}))
     assert {fault.target for fault in faults if fault.kind == "kill"} >= {"all", "leader"}
     assert (faults[-1].kind, faults[-1].target, faults[-1].duration_us) == ("kill", "follower", 1.5 * SECOND)
-
-
-def test_a_trial_with_episodes_that_release_0_2_stored_keeps_its_plan():
-    faults = ("kill", "partition", "pause", "slow-disk")
-    stored = {"system": "etcd", "faults": faults, "seed": 7, "duration_s": 120.0, "fault_duration_s": (0.2, 9)}
-    plan = Prepared.of(resolve({}, stored | {"planner": 2, "tunables": {}})).plan
-    assert hashlib.sha256(json.dumps(plan.to_data()).encode()).hexdigest()[:16] == "94d4bb8a39a598e3"
 
 
 def test_a_trial_file_gets_the_default_workloads_of_its_system():

@@ -15,7 +15,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.stored_run import check_run
 
 pytestmark = pytest.mark.slow
-STUBBORN = Path(__file__).with_name("stubborn.py")
+STUBBORN = Path(__file__).parents[2] / "extending" / "stubborn.py"
 
 
 @contextmanager

@@ -1,0 +1,27 @@
+"""The episodes of a search's trials."""
+
+import math
+from collections import Counter
+
+import pytest
+from tests.harness.search.drawn import ETCD, episodes_in
+
+from seatrial.harness.faults.catalogue import GENERATORS
+from seatrial.harness.search.episodes import SMALL
+from seatrial.harness.search.trials import Space
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_kinds_of_episode_follow_their_weights():
+    cycle = sum(generator.search * generator.cost for generator in GENERATORS)
+    space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0})
+    episodes = episodes_in(map(space.trial, range(math.lcm(cycle, SMALL) // SMALL)))
+    turns = math.lcm(cycle, SMALL) // cycle
+    assert Counter(episode.purpose for episode in episodes) == {one.purpose: one.search * turns for one in GENERATORS}
+
+
+def test_every_trial_has_each_named_fault_although_storms_lack_some():
+    faults = ("kill", "restart", "kill-all", "flapping", "preempt", "power-failure")
+    for trial in map(Space.of(ETCD | {"faults": faults, "nodes": 3}).trial, range(5)):
+        assert {fault["kind"] for fault in trial.plan} >= set(faults)

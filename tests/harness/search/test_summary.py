@@ -1,0 +1,56 @@
+"""The text and the JUnit XML that a search prints."""
+
+from xml.etree import ElementTree
+
+import pytest
+from tests.harness.search.made_up import failure, finished, searched, summary_of
+
+from seatrial.harness.output.report.html import render_search
+from seatrial.harness.search.summary import format_junit, format_progress, format_summary
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def test_the_systems_text_stays_text(tmp_path):
+    campaign = searched(finished(failure("kill", place="\x1b[2J<b>"), omitted=["<b>"]))
+    result = campaign.to_data() | {"environment": "exact", "seed": 0, "why_not_exact": ""}
+    page = render_search("store", result, tmp_path)
+    assert "the &lt;b&gt;message" in page and "seatrial debug gone" in page and "<b>" not in page
+    assert "\x1b" not in summary_of(campaign)
+
+
+def junit_cases(campaign):
+    suite = ElementTree.fromstring(format_junit(campaign.to_data()))
+    return {case.get("name"): [child.tag for child in case] for case in suite}
+
+
+def test_junit_fails_for_each_problem_and_has_an_error_if_the_search_has_no_verdict():
+    assert junit_cases(searched(finished())) == {"search": []}
+    assert junit_cases(searched(finished(doubt="stuck"))) == {"search": ["error"]}
+    of_one_run = finished(failure("kill"), failure("kill", name="lost-write"))
+    assert junit_cases(searched(of_one_run)) == {
+        "lost-write after kill": ["failure"],
+        "replica-divergence after kill": ["failure"],
+        "search": [],
+    }
+
+
+def test_a_long_message_is_wrapped_but_a_command_stays_on_one_line():
+    directory = "a long path " * 12
+    campaign = searched(finished(failure("kill"), directory=directory, omitted=["a long reason " * 20]))
+    lines = format_summary("store", campaign.to_data()).splitlines()
+    assert [line.split()[0] for line in lines if len(line) > 100] == ["replay", "debug", "verify"]
+    assert f"verify   seatrial verify '{directory}'" in lines
+
+
+def test_a_fault_that_never_took_effect_is_listed_as_untested():
+    assert "faults kill 1 untested pause" in summary_of(searched(finished(), kinds=["kill", "pause"]))
+
+
+def test_the_progress_has_no_negative_time_and_none_without_a_budget():
+    result = searched(finished(situations=["log a"]), finished(failure("kill"), cpu_s=3)).to_data()
+    assert format_progress(result, None) == "2 trials, 1 finding, last new behavior 3 CPU s ago"
+    assert format_progress(result, -5).startswith("0 s left, 2 trials")

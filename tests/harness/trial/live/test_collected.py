@@ -1,0 +1,27 @@
+"""The state that the phases of a run share."""
+
+import asyncio
+
+from tests.harness.trial.live.in_memory import in_virtual_time
+
+from seatrial.env import RealClock
+from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.workloads.recorder import Recorder
+
+
+@in_virtual_time
+async def test_only_the_first_reason_to_end_the_faults_leaves_the_run_incomplete():
+    collected = Collected(recorder=Recorder(RealClock()))
+    await asyncio.sleep(2.5)
+    collected.give_up("a fault was left active")
+    collected.give_up("of its consequence")
+    assert collected.enough.is_set()
+    assert collected.unfinished == ["ended after 2.5 s, because a fault was left active"]
+
+
+@in_virtual_time
+async def test_a_later_observation_keeps_an_outage():
+    collected = Collected(recorder=Recorder(RealClock()))
+    collected.observe(outage="no write")
+    collected.observe(bypasses=["node 1 connects directly"])
+    assert (collected.outage, collected.observed.bypasses) == ("no write", ["node 1 connects directly"])
