@@ -95,6 +95,7 @@ class Beat:
     load: Range
     slowdown: float  # the chance of each requested fault that only slows the links or the disks down
     patterns: Sequence[Pattern]
+    random_rules: Sequence[int] = (0, 0, 1, 1, 2)  # the possible numbers of rules that follow no pattern
 
 
 # A restart costs more than a cut, and can repair a node, so crashes rarely take out the leader.
@@ -226,6 +227,13 @@ _AT_RARE_LINES: Final = (
         share=0.5, cue=CueKind.RARE_LOG, faults=[stops_the_process], aims=[Aim.NODE], delays=[SOON], durations=[BRIEF]
     ),
 )
+_LEADERS_FAIL_EARLY: Final = (
+    _on_the_clock(OFTEN_ONE_DIRECTION, (Aim.LEADER, Aim.LEADER, Aim.ONE), [UNTIL_NEEDED]),
+    _leader_fails(CueKind.ELECTION, 1, (0.8, 1.0, 1.0)),
+    _leader_fails(CueKind.COMMIT, 0.8, (0.3, 0.7)),
+)
+# Nothing else happens. Other faults often cut a succession of failed leaders short, and so hide the bugs that need one.
+SUCCESSION: Final = Beat(weight=1, load=(0.15, 0.7), slowdown=0.2, patterns=_LEADERS_FAIL_EARLY, random_rules=[0])
 BEATS: Final = (
     Beat(  # Each leader lasts until it has acknowledged a write.
         weight=4,
@@ -245,9 +253,7 @@ BEATS: Final = (
         load=(0.25, 0.7),
         slowdown=0.7,
         patterns=[
-            _on_the_clock(OFTEN_ONE_DIRECTION, (Aim.LEADER, Aim.LEADER, Aim.ONE), [UNTIL_NEEDED]),
-            _leader_fails(CueKind.ELECTION, 1, (0.8, 1.0, 1.0)),
-            _leader_fails(CueKind.COMMIT, 0.8, (0.3, 0.7)),
+            *_LEADERS_FAIL_EARLY,
             *_around_the_leader(CueKind.ELECTION),
             _LEADER_LOSES_A_DIRECTION,
             *_AT_RARE_LINES,

@@ -24,6 +24,7 @@ from seatrial.harness.faults.generators.storm_patterns import (
     LONG,
     SHORT,
     SOON,
+    SUCCESSION,
     UNTIL_NEEDED,
     Beat,
     Pattern,
@@ -53,7 +54,6 @@ LOAD_FAILOVER_MS: Final = 1000.0  # A slower system gets a lower load, and so as
 KIND_CHANCE: Final = 0.85
 SPLIT_CHANCE: Final = 0.6
 RANDOM_KIND_COUNTS: Final = (1, 2, 2, 3)
-RANDOM_RULE_COUNTS: Final = (0, 0, 1, 1, 2)
 CUES: Final = {CueKind.LOG: 4, CueKind.ELECTION: 2, CueKind.COMMIT: 1, CueKind.RECOVERY: 1}
 ENGINE_CUES: Final = {**CUES, CueKind.LOG: 6, CueKind.MESSAGE: 4, CueKind.SYNC: 1}
 OPERATION_CUES: Final = {CueKind.OPERATION: 8}
@@ -69,18 +69,18 @@ def _storm_kinds(scope: Scope) -> list[str]:
     return kinds if is_replicated and has_outage else []
 
 
-def draw_storm(scope: Scope, rng: Rng) -> Episode | None:
+def draw_storm(scope: Scope, rng: Rng, beats: Sequence[Beat] = BEATS) -> Episode | None:
     """Return an episode with one random storm, which uses some of the requested faults.
 
     A storm is a set of rules that inject faults in reaction to the cluster's events. Its rules, duration and load are
-    drawn from one of `BEATS`, each of which describes a style of storm.
+    drawn from one of `beats`, each of which describes a style of storm.
     """
     kinds, setting = _storm_kinds(scope), scope.setting
     if not kinds or scope.left_us < max(LEFT_US_MIN, LEFT_FAILOVERS_MIN * setting.failover_us):
         return None
     longest_us = scope.left_us - RECOVERY_FAILOVERS * setting.failover_us
     failover_ms = max(setting.failover_us / 1000, FAILOVER_MS_MIN)
-    beat = _weighted([(candidate, candidate.weight) for candidate in BEATS], rng)
+    beat = _weighted([(candidate, candidate.weight) for candidate in beats], rng)
     duration_ms = min(failover_ms * rng.uniform(*beat.duration), longest_us / 1000)
     draws = _Draws(_subset(kinds, rng), setting.nodes, failover_ms, rng)
     cue_weights = (ENGINE_CUES if setting.has_engine else CUES) | (OPERATION_CUES if setting.has_operations else {})
@@ -103,6 +103,11 @@ def draw_storm(scope: Scope, rng: Rng) -> Episode | None:
         calm_us=setting.failover_us,
         cost_us=duration_us + RECOVERY_FAILOVERS * setting.failover_us,
     )
+
+
+def draw_succession(scope: Scope, rng: Rng) -> Episode | None:
+    """Return a storm in which only the leaders fail."""
+    return draw_storm(scope, rng, [SUCCESSION])
 
 
 def _subset(kinds: Sequence[str], rng: Rng) -> Sequence[str]:
@@ -135,7 +140,7 @@ class _Draws:
         """Return a storm's rules: some from the patterns of `beat`, any slowdowns, and a few entirely random ones."""
         from_patterns = [rule for pattern in beat.patterns if (rule := self.rule(pattern)) is not None]
         slowdowns = self.slowdowns(chance=beat.slowdown, duration_ms=duration_ms)
-        random_rules = [self.random_rule(cue_weights) for _ in range(self._rng.choice(RANDOM_RULE_COUNTS))]
+        random_rules = [self.random_rule(cue_weights) for _ in range(self._rng.choice(beat.random_rules))]
         return [*from_patterns, *slowdowns, *random_rules]
 
     def rule(self, pattern: Pattern) -> Reaction | None:
