@@ -44,6 +44,8 @@ TERM_ENDS: Final = (TermEnds.AT_OWN_CUES, *[TermEnds.AFTER_SAME_TIME, TermEnds.A
 WARM_UPS: Final = (0.1, 0.1, 0.1, 0.3, 1.0)  # in failover times
 LOAD_FACTORS: Final = (0.3, 0.3, 1, 1, 2.5)
 SAME_TIMES: Final = Fidelity(timetable=True, warm_up=1.0)
+PLAIN_TERMS: Final = Fidelity(term_ends=TermEnds.AT_ONCE, gaps=False, load=0.1)
+MISSES_PER_SUCCESSION: Final = 8
 SAME_SEED_CHANCE: Final = 0.5
 FLOOD_CHANCE: Final = 0.2  # Some failures need much data.
 FLOOD_WRITES: Final = (40, 200)
@@ -105,6 +107,9 @@ def random_parts(whole: Lead, shortest: Lead, rng: Rng) -> Iterator[Trial]:
     episode = whole.suspects_episode()
     large_misses = small_misses = 0
     while True:
+        if len(shortest.faults) > FEW_FAULTS and small_misses % MISSES_PER_SUCCESSION == 0:
+            yield from _successions(episode, rng)
+            small_misses += 1
         hope = DECAY**large_misses
         lead = rng.choice((whole, episode, shortest))
         if rng.chance(_between(LARGE_CHANCE, hope)):
@@ -212,6 +217,19 @@ def _some_terms(faults: Sequence[Injected], suspect: int, rng: Rng) -> list[Inje
     return [faults[index] for index in sorted(kept)]
 
 
+def _successions(lead: Lead, rng: Rng) -> Iterator[Trial]:
+    """Yield a trial that keeps only changes of the leader, in their plainest form, with an episode for each length."""
+    ends = [fault for fault in lead.faults if fault.ends_a_term]
+    fidelity = replace(PLAIN_TERMS, term_kinds=not lead.script.cuts_links)
+    parts = []
+    for length in range(2, min(len(ends), FEW_FAULTS) + 1):
+        first = rng.integer(0, len(ends) - length)
+        part = lead.script.part(ends[first : first + length], fidelity)
+        parts.append(structs.replace(part, seed=rng.integer(0, SEEDS)))
+    if parts:
+        yield from _combined(parts)
+
+
 def _start_of_stretch(length: int, total: int, suspect: int, rng: Rng) -> int:
     """Return the first index of a random stretch, which usually has the suspect or is next to it."""
     first = rng.integer(suspect - length, suspect + 1) if rng.chance(0.75) else rng.integer(-1, total - length + 1)
@@ -249,6 +267,7 @@ def by_chance(script: Script, part: Sequence[Injected], rng: Rng) -> Trial:
     fidelity = Fidelity(
         nodes=rng.chance(0.5),
         term_ends=rng.choice(TERM_ENDS),
+        term_kinds=rng.chance(0.5) or not script.cuts_links,
         gaps=rng.chance(0.5),
         ends=rng.chance(0.25),
         pauses=rng.chance(0.15),

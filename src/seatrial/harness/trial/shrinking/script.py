@@ -15,8 +15,10 @@ from typing import Final
 import msgspec
 from msgspec import structs
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.faults.episodes import FAILOVERS, PAUSE_US
+from seatrial.harness.faults.network import Isolate
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.faults.targets import Target
@@ -28,7 +30,7 @@ from seatrial.history import FaultEvent
 RANDOM_TARGETS: Final = (Target.ONE, Target.MINORITY, Target.HALF, Target.MAJORITY, Target.TRIGGER)
 PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
 STEADY_RATE: Final = 50.0
-LOADS: Final = (0.2, 10.0)
+LOADS: Final = (0.1, 10.0)
 # These times are in failover times.
 FEW_MESSAGES: Final = 0.03
 BRIEF_WARM_UP: Final = 0.1
@@ -36,6 +38,7 @@ STEADY_WARM_UP_MIN: Final = 0.3
 SHORT_GAP: Final = 1.0
 LAST_FAULT_MIN: Final = 1.0  # The last fault is cut to this, or to the time for which it lasted.
 GAP_MAX: Final = 3.0
+ISOLATION: Final = 3.0  # It usually ends earlier, when the next one has cost the majority.
 EXTRA_WAIT: Final = 1.5  # A step waits this much longer for its cue than it did in the run.
 
 
@@ -75,6 +78,8 @@ class Fidelity:
         nodes: Whether a random target becomes the node that was hit, and a held call the site that was held.
         timetable: Whether a storm's faults have the same times and seats, and ignore their cues and roles.
         term_ends: The moments of the faults that ended a leader's term.
+        term_kinds: Whether those faults keep their kinds. Otherwise each isolates the leader, which then still takes
+            requests, and loses its messages.
         gaps: Whether a storm's faults keep their distances, instead of taking the first cue that fits.
         ends: Whether each lasts as long as it did, even if the storm ended it early.
         pauses: Whether the omitted faults leave pauses, so that the others come as late as they did.
@@ -87,6 +92,7 @@ class Fidelity:
     nodes: bool = True
     timetable: bool = False
     term_ends: TermEnds = TermEnds.AT_OWN_CUES
+    term_kinds: bool = True
     gaps: bool = True
     ends: bool = False
     pauses: bool = False
@@ -127,6 +133,10 @@ class Script:
     def removable(self) -> list[Injected]:
         """The faults that a part may lack. An upgrade's effect lasts, so every part has the upgrades."""
         return [fault for fault in self.faults if fault.event.fault != Upgrade.name]
+
+    @property
+    def cuts_links(self) -> bool:
+        return any(fault.event.has(Trait.CUTS_LINKS) for fault in self.faults)
 
     def part(self, kept: Sequence[Injected], fidelity: Fidelity) -> Trial:
         """Return a trial with only some of the removable faults."""
@@ -227,6 +237,8 @@ def _steps(injected: Sequence[Injected], failover_ms: float, fidelity: Fidelity)
     previous: tuple[Struck, Injected] | None = None
     for struck, fault in in_order:
         step = struck.step
+        if fault.ends_a_term and not fidelity.term_kinds:
+            step = _as_isolation(step, failover_ms)
         lasted_ms = (fault.end_ns - fault.event.time_ns) / 1e6
         if fidelity.ends:
             step = structs.replace(step, duration_ms=min(step.duration_ms, lasted_ms))
@@ -246,6 +258,11 @@ def _steps(injected: Sequence[Injected], failover_ms: float, fidelity: Fidelity)
             step = structs.replace(step, aim=Aim.PREVIOUS)
         previous = struck, fault
         yield step
+
+
+def _as_isolation(step: Step, failover_ms: float) -> Step:
+    step = structs.replace(step, kind=Isolate.name, settings={"mode": "reset"})
+    return structs.replace(step, aim=Aim.LEADER, seats=(), duration_ms=ISOLATION * failover_ms)
 
 
 def _timetable(injected: Sequence[Injected], warm_up_ms: float) -> Iterator[Step]:
