@@ -14,7 +14,7 @@ from seatrial.harness.cluster.cues import Cue, CueKind, Cues
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.episodes import Scope, Setting
-from seatrial.harness.faults.generators.storms import draw_storm, planned_storm
+from seatrial.harness.faults.generators.storms import draw_storm, draw_succession, planned_storm
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
@@ -34,6 +34,15 @@ def test_a_storm_has_only_requested_faults_that_may_overlap():
     drawn = storms("kill,partition,latency,disk-full,pause:leader")
     assert {kind for storm in drawn for kind in storm.kinds} == {"kill", "partition", "latency"}
     assert len({frozenset(storm.kinds) for storm in drawn}) == 6, "each subset with an outage occurs"
+
+
+def test_a_succession_takes_out_each_new_leader_and_nothing_else_but_on_its_clock():
+    scope = Scope(parse_kinds("kill,isolate,pause,clock-jump,latency"), THREE)
+    for seed in range(30):
+        rules = draw_succession(scope, Rng(seed)).faults[0].build().reactions
+        cued = [rule for rule in rules if rule.on not in (CueKind.CLOCK, CueKind.START)]
+        assert {rule.aim for rule in cued} == {Aim.LEADER}
+        assert CueKind.ELECTION in {rule.on for rule in cued}
 
 
 def test_a_storm_depends_only_on_its_seed_and_survives_storage():

@@ -9,7 +9,6 @@ from tests.harness.search.drawn import ETCD, episodes_in
 from seatrial.env import Rng
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.catalogue import GENERATORS
-from seatrial.harness.faults.plan import Load
 from seatrial.harness.search.trials import Space, Unusable
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -64,18 +63,6 @@ def test_most_trials_of_a_system_with_a_slow_failover_are_brief_and_so_is_the_fi
     ]
     assert space.trial(0).duration_s < 120
     assert 2 <= sum(max(of_trial, default=0) > 40 for of_trial in storms_s) <= 8
-
-
-def test_backlogs_outages_and_tails_span_orders_of_magnitude(trials):
-    faults = [fault for episode in episodes_in(trials) for fault in episode.faults]
-    absences = [fault for fault in faults if fault.purpose == "absence" and fault.until and fault.until.writes]
-    backlogs = [fault.until.writes for fault in absences]
-    outages_s = [fault.until.delay_us / 1e6 for fault in absences]
-    tails = [fault.flood for fault in faults if fault.flood]
-    assert min(backlogs) < 20 and max(backlogs) > 1000
-    assert min(outages_s) < 1 and max(outages_s) > 40
-    assert min(tails) < 20 and max(tails) > 100
-    assert {fault.load for fault in absences} == {Load.BACKLOG, Load.BACKLOG_THEN_QUIET}
 
 
 def test_an_avoided_value_gives_way_to_another_one(trials):

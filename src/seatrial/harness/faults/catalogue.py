@@ -56,8 +56,8 @@ MIXED: Final = Generator("mixed", draw_mixed, run=1, search=4, cost=1)
 # A new weight for `run` changes the plan of every seed.
 GENERATORS: Final = (
     Generator("contention", draw_contention, run=0, search=2, cost=6),
-    Generator("storm", draw_storm, run=3, search=15, cost=3),
-    Generator("succession", draw_succession, run=0, search=9, cost=2),
+    Generator("storm", draw_storm, run=3, search=12, cost=3),
+    Generator("succession", draw_succession, run=0, search=8, cost=2),
     Generator("chain", draw_chain, run=0, search=10, cost=1),
     Generator("interruption", draw_interruptions, run=0, search=8, cost=3),
     Generator("background", draw_background, run=0, search=10, cost=3),

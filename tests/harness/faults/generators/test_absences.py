@@ -1,0 +1,26 @@
+"""The lengths of absences and of uncommitted tails."""
+
+from seatrial.env import Rng
+from seatrial.harness.faults.episodes import Scope, Setting
+from seatrial.harness.faults.generators.absences import draw_absence
+from seatrial.harness.faults.generators.tails import draw_tail
+from seatrial.harness.faults.plan import Load, parse_kinds
+
+SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), has_engine=True, tells_leader=True)
+SCOPE = Scope(parse_kinds("kill,isolate"), SETTING)
+
+
+def faults_of(draw):
+    return [fault for seed in range(200) for fault in draw(SCOPE, Rng(seed)).faults]
+
+
+def test_backlogs_outages_and_tails_span_orders_of_magnitude():
+    absences = [fault for fault in faults_of(draw_absence) if fault.until and fault.until.writes]
+    backlogs = [fault.until.writes for fault in absences]
+    outages_s = [fault.until.delay_us / 1e6 for fault in absences]
+    tails = [fault.flood for fault in faults_of(draw_tail) if fault.flood]
+    assert min(backlogs) < 20 and max(backlogs) > 1000
+    assert min(outages_s) < 1 and max(outages_s) > 40
+    assert min(tails) < 20 and max(tails) > 100
+    loads = {draw_absence(SCOPE, Rng(seed)).load for seed in range(20)}
+    assert loads == {Load.BACKLOG, Load.BACKLOG_THEN_QUIET}
