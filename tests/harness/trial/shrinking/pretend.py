@@ -7,7 +7,8 @@ import msgspec
 
 from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.faults.storm import Step, Storm, Struck
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.output.report.summary import FaultCounts, RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
@@ -24,9 +25,9 @@ def planned(kinds, **fields):
     return Trial(environment="exact", duration_s=3 * len(plan) + 2, plan=tuple(plan))
 
 
-def storming(kinds):
+def storming(kinds, **fields):
     """Return a trial with a storm that injects these faults, one after each election."""
-    rules = [{"on": "election", "kind": kind, "duration_ms": [700, 700]} for kind in kinds]
+    rules = [{"on": "election", "kind": kind, "duration_ms": [700, 700], **fields} for kind in kinds]
     storm = {"kind": "storm", "target": "all", "at_us": 10_000, "duration_us": 60 * SECOND_US}
     place = {"ordered": True, "episode": 0, "settings": {"reactions": rules}}
     return Trial(environment="exact", workloads=("kv",), plan=(storm | place,))
@@ -41,11 +42,13 @@ def injections_of(trial):
         yield FaultEvent(id=number, fault=storm.name, targets=() if isinstance(storm, Storm) else (2,), **facts)
         for place, rule in enumerate(storm.rules if isinstance(storm, Storm) else ()):
             step = rule if isinstance(rule, Step) else Step(on=rule.on, kind=rule.kind, aim=rule.aim, duration_ms=700)
-            struck = msgspec.to_builtins(Struck(step=step, cue_ms=500 * place))
+            ended_term_ms = 500 * place if step.aim is Aim.LEADER else None
+            struck = msgspec.to_builtins(Struck(step=step, cue_ms=500 * place, ended_term_ms=ended_term_ms))
+            traits = tuple(by_name(rule.kind).traits)
             facts["time_ns"] += 500_000_000
             if not isinstance(rule, Step) and facts["time_ns"] > (fault.at_us + fault.duration_us) * 1000:
                 break
-            yield FaultEvent(id=next(numbers), fault=rule.kind, targets=(2,), struck=struck, **facts)
+            yield FaultEvent(id=next(numbers), fault=rule.kind, targets=(2,), struck=struck, traits=traits, **facts)
 
 
 def attempt(trial, rule, validity="VALID"):

@@ -159,3 +159,12 @@ def test_a_storm_that_no_script_repeats_is_still_ended_after_the_damage(problem)
         return [Problem(signature=signature, message="", **problem)] * (is_same_storm and "kill" in kinds)
 
     assert shrink(attempt(trial, rule), signature, bench_of(rule, runs=4)[0]).attempt.faults <= 5
+
+
+@pytest.mark.parametrize(("kinds", "smallest"), [(["cut", *["pause"] * 19], ["isolate"] * 3), (["pause"] * 20, None)])
+def test_changes_of_the_leader_become_isolations_only_if_the_run_had_network_faults(kinds, smallest):
+    def rule(trial, kinds):
+        return [LOST] * (len(kinds) == 20 or kinds.count("isolate") >= 3)
+
+    result = shrunk(storming(kinds, aim="leader"), rule, runs=60).attempt
+    assert kinds_of(result) == (smallest or kinds)
