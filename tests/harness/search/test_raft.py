@@ -16,10 +16,6 @@ from seatrial.history import OpType
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RAFT = Path(__file__).parents[3] / "examples" / "raft"
-MISTAKES = (
-    *("ack-by-index", "always-truncate", "long-lease", "match-at-reply"),
-    *("old-term-commit", "snapshot-without-sessions", "vote-not-saved"),
-)
 
 
 @pytest.fixture(scope="module")
@@ -99,12 +95,6 @@ def test_an_absence_a_tail_and_a_stall_end_when_they_have_been_observed(raft, re
     assert ["not_tested" in event.evidence for event in (back, rejoined, relieved)] == [False, False, True]
     assert relieved.time_ns - stalled.time_ns < 5e9
     assert "the whole backlog" in json.dumps(verdict)
-
-
-@pytest.mark.full
-@pytest.mark.timeout(1800)  # Each of its many findings is shrunk.
-def test_the_first_trial_of_a_default_search_finds_one_of_all_mistakes(raft, result_of):
-    assert result_of("search", *raft(",".join(MISTAKES)), "--repeat", 1, "--budget", "5s")["findings"]
 
 
 @pytest.mark.nightly

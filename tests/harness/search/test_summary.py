@@ -54,3 +54,13 @@ def test_the_progress_has_no_negative_time_and_none_without_a_budget():
     result = searched(finished(situations=["log a"]), finished(failure("kill"), cpu_s=3)).to_data()
     assert format_progress(result, None) == "2 trials, 1 finding, last new behavior 3 CPU s ago"
     assert format_progress(result, -5).startswith("0 s left, 2 trials")
+
+
+def test_only_a_long_script_that_may_be_reducible_comes_with_the_command_that_shrinks_it():
+    command = "shrink seatrial run gone/trial.toml --shrink"
+    long = searched(finished(failure("kill " * 6)))
+    assert command in summary_of(long)
+    assert command not in summary_of(searched(finished(failure("kill " * 5))))
+    for finding in long.findings:
+        finding.is_minimal = True
+    assert command not in summary_of(long)

@@ -21,6 +21,7 @@ from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings import Examination, Failure, doubt_of
 from seatrial.harness.search.log_lines import template_of
@@ -290,6 +291,8 @@ class Campaign:
         group = self._group(signature.anomaly, failure.problem.message, example)
         group.seeds, group.first_cpu_s = finding.seeds, finding.first_cpu_s
         can_debug = example.trial.runs_in.has_engine
+        can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
+        trial_file = str(RunDirectory(example.directory).trial)
         return group.to_data() | {
             "title": finding.title,
             "harm": str(signature.harm),
@@ -303,6 +306,7 @@ class Campaign:
             "related": [self._described(other) for other in related],
             "story": story_of(failure, self.routine),
             "debug": shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
+            "shrink": shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
             "reproduction": msgspec.to_builtins(finding.reproduction),
             "verify": shlex.join(["seatrial", "verify", str(example.directory)]),
         }

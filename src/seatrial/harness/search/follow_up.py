@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -36,10 +37,11 @@ RUNS_MIN: Final = 5
 MEASURED_RUNS_MIN: Final = 2  # `verify` continues a vague measurement.
 # A finding gets only this share if the page shows it under another, if it has been shrunk before, or if all findings
 # together have used up their time. That is half of a long search's budget, and a multiple of a short one's.
-# One that is shown under another then gets none.
+# One that is shown under another then gets none, and `GRACE_S` after `TOTAL_S` or that half, no finding gets any.
 MINOR_SHARE: Final = 0.2
 TOTAL_S: Final = 150.0
 TOTAL_PER_BUDGET_MAX: Final = 3
+GRACE_S: Final = 60.0
 UNMEASURED_RUNS: Final = 5  # of an entry that cannot be shown to be fixed
 RUNS_WITHOUT_ACCEPTED_FAULTS: Final = 2
 
@@ -85,8 +87,8 @@ class FollowUp:
             share = self._share_of(finding)
             if not share:
                 finding.reproduction = Reproduction()
-            elif self._shrink(finding, share * SHRINKING_S):
-                self._measure(finding, Budget(share * MEASURING_S, MEASURED_RUNS_MIN))
+            elif self._shrink(finding, share):
+                self._measure(finding, _budget(share, MEASURING_S, MEASURED_RUNS_MIN))
         if not self.is_due:
             self._attempts.clear()
         self._benches.remove_empty_directories()
@@ -139,6 +141,8 @@ class FollowUp:
     def _share_of(self, finding: Finding) -> float:
         """Return the multiple of the usual times that a finding gets."""
         total_s = max(TOTAL_S, self._budget_s / 2)
+        if self._benches.spent_s > total_s + GRACE_S:
+            return 0
         if self._budget_s:
             total_s = min(total_s, TOTAL_PER_BUDGET_MAX * self._budget_s)
         is_overdrawn = self._benches.spent_s > total_s
@@ -148,10 +152,10 @@ class FollowUp:
             return MINOR_SHARE
         return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
 
-    def _shrink(self, finding: Finding, seconds: float) -> bool:
+    def _shrink(self, finding: Finding, share: float) -> bool:
         """Return whether it has had its turn. It gives way if another long script comes to lead its group."""
         self._note(f"shrinking {finding.signature.describe()} from {plural(finding.example.faults, 'fault')}")
-        usual = self._benches.bench(Budget(seconds, RUNS_MIN))
+        usual = self._benches.bench(_budget(share, SHRINKING_S, RUNS_MIN))
         has_led = finding in self._leading()
 
         def leader() -> Finding | None:
@@ -166,7 +170,7 @@ class FollowUp:
                 return False
             return usual.has_time() or (first is finding and not finding.is_short)
 
-        bench = self._bench(Budget(SHRINKING_OVERTIME * seconds, RUNS_MIN), is_wanted)
+        bench = self._bench(_budget(share, SHRINKING_OVERTIME * SHRINKING_S, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))
         if gives_way(leader()):
             return False
@@ -188,3 +192,8 @@ class FollowUp:
         if finding.example is example:
             finding.reproduction = reproduction
             store_reproductions(RunDirectory(example.directory), {finding.signature: reproduction})
+
+
+def _budget(share: float, seconds: float, runs_min: int) -> Budget:
+    """Return a share of a time and of its fewest runs. On a costly system, those runs take longer than the time."""
+    return Budget(share * seconds, math.ceil(min(1, share) * runs_min))

@@ -86,9 +86,9 @@ def _finding(finding: Mapping[str, Any]) -> Iterator[str]:
     yield format_row("finding", finding["title"] + known)
     yield from (" " * LABEL_WIDTH + printable(line) for line in story_lines(finding["story"]))
     yield from _example(finding)
-    if finding["debug"]:
-        yield "debug".ljust(LABEL_WIDTH) + printable(finding["debug"])
-    yield "verify".ljust(LABEL_WIDTH) + printable(finding["verify"])
+    for command in ("shrink", "debug", "verify"):
+        if finding[command]:
+            yield command.ljust(LABEL_WIDTH) + printable(finding[command])
     for other in finding["related"]:
         yield format_row("also", f"{other['title']}: {other['message']}")
         if other["replay"] != finding["replay"]:
