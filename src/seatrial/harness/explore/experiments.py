@@ -53,6 +53,8 @@ async def open_bench(subject: Subject) -> AsyncIterator[Bench]:
         async with spawn_cluster(spec, boot=False, driver=subject.new_driver()) as cluster:
             bench = ProgramBench(subject, cluster) if subject.program else kind(subject, cluster)
             afterwards.callback(bench.fork_server.close)
+            if subject.program:
+                afterwards.enter_context(bench.fork_server.in_use())
             yield bench
 
 

@@ -1,7 +1,7 @@
 """Starts the nodes of a bench through `fork_server`, which costs a fraction of an ordinary start.
 
 Forks share one hash seed and one address layout, which could hide a bug or cause one. The recording and the
-confirmation of a finding therefore use ordinary starts.
+confirmation of a finding therefore use ordinary starts, except for a shell command, which replaces its fork.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, Final, cast
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux import disk_faults, seccomp_exec
-from seatrial.harness.environments.local.node_tree import NodeTree, read_main_pid, spawn_tree
+from seatrial.harness.environments.local.node_tree import NodeTree, read_main_pid
 from seatrial.harness.environments.local.nodes import clean_environment
 from seatrial.harness.environments.local.process import Processes
 from seatrial.harness.explore import fork_server
@@ -41,11 +41,11 @@ class ForkServer:
     @contextmanager
     def in_use(self) -> Iterator[None]:
         """Fork the nodes that start during the block."""
-        self._cluster.spawn_tree = self._spawn_tree
+        previous, self._cluster.spawn_tree = self._cluster.spawn_tree, self._spawn_tree
         try:
             yield
         finally:
-            self._cluster.spawn_tree = spawn_tree
+            self._cluster.spawn_tree = previous
 
     def close(self) -> None:
         if self._socket is not None:
