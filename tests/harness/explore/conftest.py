@@ -21,14 +21,14 @@ def home(tmp_path, monkeypatch):
 
 @pytest.fixture
 def explore(tmp_path, capsys):
-    """Return a function that runs the command and returns its JSON verdict."""
+    """Return a function that runs the command and returns its JSON verdict. Arguments override its small defaults."""
     if reason := unavailable():
         pytest.skip(reason)
 
     def run(*arguments):
         is_new = "--replay" not in arguments and "--resume" not in arguments
-        settings = ["--out", str(tmp_path / "run"), "--jobs", "2"] * is_new
-        settings += ["--operations", "9"] * (is_new and "--check" not in arguments)
+        settings = ["--out", str(tmp_path / "run"), "--jobs", "1"] * is_new
+        settings += ["--operations", "3"] * (is_new and "--check" not in arguments)
         status = run_arguments(["explore", "--json", *settings, *map(str, arguments)])
         verdict = json.loads(capsys.readouterr().out)
         assert status == {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}[verdict["validity"]]

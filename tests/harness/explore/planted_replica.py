@@ -5,16 +5,16 @@ replica that starts with less data than a peer installs that peer's data as a sn
 """
 
 import json
+import os
 import socket
 import sys
 import time
-from pathlib import Path
 
 from planted_store import Store
 
 directory, bug, address, *peers = sys.argv[1:]
 # With "abstains", a replica that was interrupted during a snapshot serves only after every peer has responded.
-abstains = bug == "abstains" and Path(directory, "snapshot.new").exists()
+abstains = bug == "abstains" and os.access(f"{directory}/snapshot.new", os.F_OK)
 store = Store(directory, bug)
 
 

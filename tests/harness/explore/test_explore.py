@@ -20,6 +20,7 @@ from seatrial.lifetimes import cancellation
 PLANTED = Path(__file__).with_name("planted_store.py")
 SQLITE = f"{Path(__file__).parents[3] / 'examples' / 'sqlite_store.py'}:Sqlite"
 QUORUM = f"{Path(__file__).with_name('planted_cluster.py')}:Quorum"
+WITH_DELETE = ("--operations", 9)  # A shorter workload deletes no key.
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 # Each entry has the fault mode that reveals the bug, the symptom, and a part of the site.
@@ -53,7 +54,8 @@ def statuses(verdict):
 def test_a_planted_bug_is_reported_once_at_its_site(explore, bug):
     mode, symptom, site = BUGS[bug]
     store = {"directory-not-synced": "FilePerKey", "mapping-not-synced": "Mapped"}.get(bug, "Store")
-    verdict = explore("--system", f"{PLANTED}:{store}", "--option", f"bug={bug}", "--faults", mode)
+    workload = WITH_DELETE if symptom == "resurrected" else ()
+    verdict = explore("--system", f"{PLANTED}:{store}", "--option", f"bug={bug}", "--faults", mode, *workload)
     (finding,) = verdict["findings"]
     assert (finding["mode"], finding["symptom"]) == (mode, symptom)
     assert site in finding["site"]["label"]
@@ -74,14 +76,14 @@ def test_an_unsynced_file_is_blamed_even_if_a_snapshot_replaces_it_or_a_sync_fai
 @pytest.mark.full
 @pytest.mark.parametrize(("bug", "validity"), [("", "VALID"), ("joins-a-running-sync", "INVALID")])
 def test_concurrent_writers_show_an_acknowledgement_that_overtakes_its_sync(explore, bug, validity):
-    options = ("--option", f"bug={bug}", "--workload", "concurrent", "--operations", 3, "--faults", "power")
+    options = ("--option", f"bug={bug}", "--workload", "concurrent", "--faults", "power")
     assert explore("--system", f"{PLANTED}:GroupCommit", *options)["validity"] == validity
 
 
 @pytest.mark.full
 @pytest.mark.parametrize(("bug", "symptom"), [("repairs", "does-not-start"), ("", "does-not-serve")])
 def test_an_outage_is_reported_with_the_result_of_a_second_start(explore, bug, symptom):
-    options = ("--option", f"bug={bug}", "--operations", 3, "--faults", "kill")
+    options = ("--option", f"bug={bug}", "--faults", "kill")
     (finding,) = explore("--system", f"{PLANTED}:Preallocates", *options)["findings"]
     assert (finding["symptom"], finding["second_start"]) == (symptom, bug == "repairs")
     assert ("strace" in finding["script"]) == bool(shutil.which("strace"))
@@ -104,7 +106,7 @@ def test_a_header_must_not_overtake_its_table(explore, bug):
 
 @pytest.mark.full
 def test_the_correct_store_passes_in_every_mode(explore):
-    verdict = explore("--system", f"{PLANTED}:Store")
+    verdict = explore("--system", f"{PLANTED}:Store", *WITH_DELETE, "--jobs", 2)
     assert (verdict["validity"], statuses(verdict)) == ("VALID", {"passed"})
     tested = {mode for row in verdict["coverage"]["map"] for mode in row["cells"]}
     assert tested == set(verdict["coverage"]["modes"])
@@ -122,7 +124,7 @@ def test_operations_on_files_with_random_names_are_one_site_and_can_be_failed(ex
 
 @pytest.mark.full
 def test_a_store_that_syncs_its_mapping_passes_and_no_error_is_planned_for_a_store_to_memory(explore):
-    verdict = explore("--system", f"{PLANTED}:Mapped", "--faults", "power,ENOSPC", "--operations", 3)
+    verdict = explore("--system", f"{PLANTED}:Mapped", "--faults", "power,ENOSPC")
     assert (verdict["validity"], statuses(verdict)) == ("VALID", {"passed"})
     assert {"power": "passed"} in [row["cells"] for row in verdict["coverage"]["map"] if "mmap" in row["label"]]
 
@@ -130,8 +132,8 @@ def test_a_store_that_syncs_its_mapping_passes_and_no_error_is_planned_for_a_sto
 @pytest.mark.full
 def test_two_bugs_do_not_hide_each_other_and_a_fixed_one_does_not_replay(explore, tmp_path):
     store = Path(shutil.copy(PLANTED, tmp_path / "<b>store.py"))
-    bugs = "bug=delete-not-logged+unlink-before-rename"
-    verdict = explore("--system", f"{store}:Store", "--option", bugs, "--faults", "kill", "--junit", tmp_path / "j.xml")
+    options = ("--option", "bug=delete-not-logged+unlink-before-rename", "--faults", "kill", *WITH_DELETE, "--jobs", 2)
+    verdict = explore("--system", f"{store}:Store", *options, "--junit", tmp_path / "j.xml")
     findings = {finding["symptom"]: finding for finding in verdict["findings"]}
     assert sorted(one["symptom"] for one in verdict["findings"]) == ["lost-write", "resurrected"]
     assert len(ElementTree.parse(tmp_path / "j.xml").findall("testcase/failure")) == 2
@@ -158,7 +160,7 @@ def test_sqlite_is_as_durable_as_its_documentation_states(explore, synchronous, 
 @pytest.mark.full
 @pytest.mark.parametrize("bug", ["", "short-write-ignored"])
 def test_a_replica_that_acknowledges_a_short_write_spreads_its_loss(explore, bug):
-    verdict = explore("--system", QUORUM, "--nodes", 3, "--option", f"bug={bug}", "--faults", "short")
+    verdict = explore("--system", QUORUM, "--nodes", 3, "--option", f"bug={bug}", "--faults", "short", "--jobs", 2)
     assert verdict["validity"] == ("INVALID" if bug else "VALID"), verdict["summary"]
     rows = {(row["phase"], row["label"]) for row in verdict["coverage"]["map"]}
     assert rows >= {("catch-up, lagging follower", "write snapshot.new"), ("leader change, follower", "write log")}
@@ -191,9 +193,8 @@ def test_a_crash_of_one_role_is_checked_in_a_live_cluster(bug, mode, phase, labe
 
 @pytest.mark.full
 def test_a_resumed_exploration_keeps_its_findings_and_finishes_the_plan(explore):
-    first = explore(
-        "--system", f"{PLANTED}:Store", "--option", "bug=delete-not-logged", "--faults", "ENOSPC", "--budget", "1ms"
-    )
+    options = ("--option", "bug=delete-not-logged", "--faults", "ENOSPC", *WITH_DELETE)
+    first = explore("--system", f"{PLANTED}:Store", *options, "--budget", "1ms")
     assert first["validity"] == "INVALID" and first["coverage"]["left"]
     verdict = explore("--resume", first["run_directory"])
     assert [one["symptom"] for one in verdict["findings"]] == ["resurrected"] and not verdict["coverage"]["left"]
@@ -201,7 +202,7 @@ def test_a_resumed_exploration_keeps_its_findings_and_finishes_the_plan(explore)
 
 @pytest.mark.full
 def test_a_store_that_depends_on_something_unrecorded_is_unknown(explore):
-    verdict = explore("--system", f"{PLANTED}:KnowsItsFile", "--faults", "power", "--operations", 3)
+    verdict = explore("--system", f"{PLANTED}:KnowsItsFile", "--faults", "power", "--jobs", 2)
     assert verdict["validity"] == "UNKNOWN" and "not recorded" in verdict["reason"]
 
 
@@ -240,7 +241,7 @@ def test_a_server_from_a_toml_file_is_explored_with_its_maintenance(explore, tmp
     server = Path(__file__).with_name("planted_server.py")
     (tmp_path / "store.toml").write_text(f"""
         name = "store"
-        command = ["{sys.executable}", "{server}", "{{data_dir}}", "{{peer_host}}", "{{peer_port}}",
+        command = ["{sys.executable}", "-S", "{server}", "{{data_dir}}", "{{peer_host}}", "{{peer_port}}",
                    "log-trimmed-first"]
         ports = {{ peer = 7000 }}
         endpoints = {{ http = "http://{{peer_address}}" }}
@@ -257,7 +258,7 @@ def test_dask_workers_run_the_experiments(explore):
     settings = {"n_workers": 1, "threads_per_worker": 1, "host": "127.0.0.1", "dashboard_address": None}
     with distributed.LocalCluster(**settings) as cluster:
         options = ("--option", "bug=recovery-rewrites-log", "--faults", "kill", "--on", cluster.scheduler_address)
-        verdict = explore("--system", f"{PLANTED}:Store", *options)
+        verdict = explore("--system", f"{PLANTED}:Store", *options, *WITH_DELETE, "--jobs", 2)
     assert verdict["validity"] == "INVALID", verdict["reason"]
     assert [finding["site"]["phase"] for finding in verdict["findings"]] == ["recovery"]
     assert not verdict["coverage"]["left"]

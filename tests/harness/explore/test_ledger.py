@@ -121,7 +121,7 @@ def test_a_temporary_file_needs_a_sync_before_it_is_moved_in(shell, tmp_path, pl
     shared.chmod(0o1777)
     option = f"-p {shared}" if place == "shared" else ""
     script = f'new=$(mktemp {option}) && echo new > "$new" && {sync} "$new" && mv "$new" conf && sync .'
-    assert shell("kill,ENOSPC,power", script)["validity"] == validity
+    assert shell("kill,ENOSPC,power", script, "--jobs", 2)["validity"] == validity
     assert not any(shared.iterdir())
 
 
@@ -144,7 +144,7 @@ def test_a_hang_after_an_error_prevents_valid_and_a_pause_does_not(shell, monkey
 
 def test_a_file_can_have_its_size_without_its_data(explore):
     options = ("--setup", "echo 1 > log", "--check", "test -s log && ! grep -qav '^[0-9]$' log")
-    verdict = explore(*options, "--faults", "power-failure", "--", "sh", "-c", "echo 2 >> log && sync log")
+    verdict = explore(*options, "--faults", "power-failure", "--jobs", 2, "--", "sh", "-c", "echo 2 >> log && sync log")
     assert [(one["mode"], one["certainty"]) for one in verdict["findings"]] == [("zeros", "possible")]
     assert not verdict["notes"]
 

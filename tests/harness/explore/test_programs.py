@@ -104,9 +104,7 @@ def test_a_script_is_found_after_the_options_of_its_interpreter(command, is_scri
 @pytest.mark.full
 @pytest.mark.parametrize(("way", "validity"), [("atomic", "VALID"), ("in-place", "INVALID"), ("garbage", "UNKNOWN")])
 def test_a_store_that_speaks_json_lines_is_explored(explore, project, way, validity):
-    verdict = explore(
-        "--system", f"exec:{sys.executable} -S store.py {{data_dir}} {way}", "--faults", "kill", "--operations", 3
-    )
+    verdict = explore("--system", f"exec:{sys.executable} -S store.py {{data_dir}} {way}", "--faults", "kill")
     assert verdict["validity"] == validity
     if way == "garbage":
         assert "'hello'" in verdict["reason"]
