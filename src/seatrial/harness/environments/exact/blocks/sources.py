@@ -21,7 +21,7 @@ TIMEOUT_S: Final = 600
 FOREIGN_FILES: Final = re.compile(
     r"^/(usr/(local/)?(include|lib)|rustc|rust/deps)/|^library/(std|core|alloc)/src/|/(\.cargo|\.rustup|pkg/mod)/"
 )
-PLACE: Final = re.compile(r"(?P<file>.*):(?P<line>\d+)")
+PLACE: Final = re.compile(r"(?P<file>.*):(?P<line>\d+|\?)")
 
 
 class Location(NamedTuple):
@@ -133,11 +133,12 @@ class Sources:
 
 def _users_location(frames: Sequence[Location], lines: Lines | None, *, as_in_gdb: bool) -> Location:
     """Return the innermost frame in the user's code, or else the outermost. `lines` corrects the innermost of all."""
-    innermost, *callers = frames
+    innermost, *callers = (frame if frame.line else Location(frame.function) for frame in frames)
     origin = statement = innermost
     if lines is not None:
-        # addr2line knows the directory that a relative path starts from.
-        directory = innermost.file.removesuffix(lines.origin.file) if innermost.file.endswith(lines.origin.file) else ""
+        # addr2line knows the directory that a relative path starts from, even where it knows no line.
+        path = frames[0].file
+        directory = path.removesuffix(lines.origin.file) if path.endswith(lines.origin.file) else ""
 
         def at(line: Line) -> Location:
             return Location(innermost.function, posixpath.join(directory, line.file), line.number)
@@ -163,6 +164,6 @@ def _frame(function: str, place: str) -> Location:
     # Rust appends a hash such as ::h0123456789abcdef to a function's name.
     name = "" if function == "??" else re.sub(r"::h[0-9a-f]{16}$", "", function)
     known = PLACE.match(place)
-    if known is None or known["file"] == "??" or known["line"] == "0":
+    if known is None or known["file"] == "??":
         return Location(name)
-    return Location(name, known["file"], int(known["line"]))
+    return Location(name, known["file"], 0 if known["line"] == "?" else int(known["line"]))
