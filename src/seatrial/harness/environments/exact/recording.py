@@ -10,6 +10,7 @@ import os
 import platform
 import re
 import sys
+import time
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, Literal
@@ -23,6 +24,9 @@ from seatrial.harness.environments.exact.sharing import KEYED, keyed_digest
 CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.
 HIDDEN: Final = ("__pycache__", ".pytest_cache", ".hypothesis")  # The engine omits these from listings.
 INPUTS_SHOWN: Final = 5
+SETTLED_S: Final = 2  # Timestamps are coarse, so a file that changed more recently can change again and keep them.
+
+_digests: dict[tuple[int, ...], bytes] = {}
 
 
 class Launch(msgspec.Struct, frozen=True):
@@ -138,8 +142,19 @@ def _digest_of(path: Path, is_secret: bool) -> str:
             return short_digest(os.fsencode("/".join(names)))
         if not path.is_file():
             return "missing"
-        with path.open("rb") as file:
-            digest = hashlib.file_digest(file, "sha256")
-        return keyed_digest(digest.digest()) if is_secret else digest.hexdigest()[:16]
+        digest = _sha256_of(path)
+        return keyed_digest(digest) if is_secret else digest.hex()[:16]
     except OSError:
         return "unreadable"
+
+
+def _sha256_of(path: Path) -> bytes:
+    """Return the digest of a file. Every run opens the same large libraries, so an unchanged file is read only once."""
+    with path.open("rb") as file:
+        status = os.fstat(file.fileno())
+        version = (status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        is_settled = status.st_ctime < time.time() - SETTLED_S
+        digest = _digests.get(version) or hashlib.file_digest(file, "sha256").digest()
+    if is_settled:
+        _digests[version] = digest
+    return digest
