@@ -27,6 +27,12 @@ MODULES: Final = (
     *("pytest", "seatrial.harness.environments.exact.cluster", "seatrial.scenario.local"),
     *(f"seatrial.pytest_plugin.{name}" for name in ("items", "runner", "exact_runner")),
 )
+# pytest compiles its plugins itself, to rewrite their assertions. If a plugin fails here, it does so in the test too.
+LOAD_PLUGINS: Final = (
+    "import contextlib, os\n"
+    "with contextlib.suppress(Exception):\n"
+    "    pytest.main(['--markers', '-c', os.devnull, '--noconftest'])"
+)
 START: Final = (
     "import json, os, pathlib, pytest\n"
     f"order = pathlib.Path({ORDER!r})\n"
@@ -68,6 +74,7 @@ def run_outside(
             registry.by_name(wanted.system, wanted.version, wanted.options),
             json.dumps(arguments),
             modules=MODULES,
+            warm_up=LOAD_PLUGINS,
             texts=[str(config.rootpath), *(path.read_text(errors="replace") for path in files)],
             own_paths=[config.rootpath, *files],
             recorded=Recording.load(stored) if stored.exists() else None,

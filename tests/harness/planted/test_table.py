@@ -131,7 +131,8 @@ def failures_in_pytest(bugs, directory):
     arguments += ["-c", os.devnull, f"--rootdir={HERE}", "--noconftest", "-p", "no:cacheprovider", "--tb=short"]
     arguments += ["-p", "seatrial.pytest_plugin", f"--cluster-directory={WORK_DIRECTORY}"]
     driver = registry.by_name(f"{HERE}/driver.py:Store", None, {})
-    launcher = Launcher(driver, json.dumps(arguments), modules=exact_runner.MODULES, texts=[str(HERE)], recorded=None)
+    compiled = {"modules": exact_runner.MODULES, "warm_up": exact_runner.LOAD_PLUGINS}
+    launcher = Launcher(driver, json.dumps(arguments), **compiled, texts=[str(HERE)], recorded=None)
     variables = {exact_runner.INSIDE: "1", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     settings = Settings(seed=1, environment=variables, files_out=directory, until_ns=3600 * 10**9)
     output = []

@@ -27,6 +27,7 @@ class Launcher:
     Args:
         order: What the harness inside finds in the file `ORDER`.
         modules: The modules that it imports. Python compiles any others during each run.
+        warm_up: Python code that loads further modules, so that they too are compiled in advance.
         texts: The paths and contents of the user's files, which may name variables and entries of /tmp.
         own_paths: The user's files and directory. A bundle may contain the files of their checkouts.
         recorded: The execution to compare with. Its launch is repeated if possible.
@@ -39,6 +40,7 @@ class Launcher:
         order: str,
         *,
         modules: Sequence[str],
+        warm_up: str = "",
         texts: Sequence[str],
         own_paths: Sequence[Path] = (),
         recorded: Recording | None,
@@ -62,7 +64,7 @@ class Launcher:
             environment = surroundings.environment(modules)
             shares = surroundings.shares([order, prepared, *texts, *(environment | self._variables).values()])
             self._launch = Launch(sys.executable, environment, shares, order, prepared)
-        self._compile = partial(surroundings.compile_modules, modules, self._launch.environment)
+        self._compile = partial(surroundings.compile_modules, modules, self._launch.environment, warm_up)
         if not has_template:
             self._compile()
 

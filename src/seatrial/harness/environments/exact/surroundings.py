@@ -63,11 +63,11 @@ def shares(texts: Iterable[str]) -> list[str]:
     return sorted(path for path in found | whole if os.path.isdir(path) or os.path.isfile(path))  # noqa: PTH112, PTH113
 
 
-def compile_modules(modules: Sequence[str], variables: Mapping[str, str]) -> None:
+def compile_modules(modules: Sequence[str], variables: Mapping[str, str], warm_up: str = "") -> None:
     """Bring the run's own bytecode cache up to date. Raises CannotRunHere.
 
     Whether Python finds a module compiled changes the execution. The usual caches fill up as other programs run, so a
-    run reads only this one, which holds exactly `modules` and what they import.
+    run reads only this one, which holds exactly `modules`, what they import, and what the code `warm_up` imports.
     """
     # The client library of a named system may have been fetched into the cache.
     fetched = [place for place in sys.path if Path(place).is_relative_to(installer.cache_directory())]
@@ -77,7 +77,8 @@ def compile_modules(modules: Sequence[str], variables: Mapping[str, str]) -> Non
     if stamp.exists() and stamp.read_text() == installed:
         return
     writing = {name: value for name, value in variables.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    command = [sys.executable, "-P", "-c", f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}"]
+    code = f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}\n{warm_up}"
+    command = [sys.executable, "-P", "-c", code]
     done = subprocess.run(command, env=writing, capture_output=True, text=True, timeout=COMPILE_TIMEOUT_S)
     if done.returncode != 0:
         raise CannotRunHere(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
