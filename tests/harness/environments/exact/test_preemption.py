@@ -54,11 +54,12 @@ def build_text(directory, text, *flags):
 
 
 def assert_only_the_bug_is_found(as_node, program, bug):
+    """An endless race goes on until its bug shows, which takes a few of the 1,000 virtual seconds that it may have."""
     assert as_node(program, bug, "buggy", preempt=False)[1] == "passed\n"
     assert as_node(program, bug, "sound")[1] == "passed\n"
-    runs = ((*as_node(program, bug, "buggy", seed=seed), seed) for seed in range(1, 20))
-    execution, output, seed = next(run for run in runs if run[1] == "broken\n")
-    assert as_node(program, bug, "buggy", seed=seed) == (execution, output)
+    execution, output = as_node(program, bug, "endless", until_ns=1000 * 10**9)
+    assert output == "broken\n"
+    assert as_node(program, bug, "endless", until_ns=1000 * 10**9) == (execution, output)
     return execution.coverage
 
 

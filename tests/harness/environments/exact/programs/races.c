@@ -1,4 +1,5 @@
-/* Thread bugs that need a switch between two system calls: races BUG buggy|sound. It prints "broken" or "passed". */
+/* Thread bugs that need a switch between two system calls: races BUG buggy|endless|sound.
+ * It prints "broken" or "passed". An endless race is buggy, and goes on until the bug shows. */
 #define _GNU_SOURCE
 #include <pthread.h>
 #include <stdio.h>
@@ -93,22 +94,25 @@ static void work_in_two_processes(void) {
 }
 
 int race(char **argv) {
-    pthread_t other;
     s = mmap(NULL, sizeof *s, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    is_buggy = !strcmp(argv[2], "buggy");
+    is_buggy = strcmp(argv[2], "sound");
     act = gap;
     if (!strcmp(argv[1], "order")) act = order;
     if (!strcmp(argv[1], "wake")) act = wake;
     if (!strcmp(argv[1], "spin")) act = spin;
     if (!strcmp(argv[1], "back-off")) act = back_off;
-    if (!strcmp(argv[1], "fork")) {
-        work_in_two_processes();
-    } else {
-        pthread_create(&other, NULL, work, (void *)1);
-        work(NULL);
-        pthread_join(other, NULL);
-    }
-    if (s->count != 2 * ROUNDS) broken();
+    do {
+        s->count = 0;
+        if (!strcmp(argv[1], "fork")) {
+            work_in_two_processes();
+        } else {
+            pthread_t other;
+            pthread_create(&other, NULL, work, (void *)1);
+            work(NULL);
+            pthread_join(other, NULL);
+        }
+        if (s->count != 2 * ROUNDS) broken();
+    } while (!strcmp(argv[2], "endless"));
     return puts("passed") < 0;
 }
 

@@ -1,4 +1,5 @@
-// A lock that is released too early: races gap buggy|sound. It prints "broken" or "passed".
+// A lock that is released too early: races gap buggy|endless|sound.
+// It prints "broken" or "passed". An endless race is buggy, and goes on until the bug shows.
 package main
 
 import (
@@ -23,7 +24,8 @@ func add(isBuggy bool) {
 	lock.Unlock()
 }
 
-func main() {
+func race() bool {
+	count = 0
 	var workers sync.WaitGroup
 	for worker := 0; worker < 2; worker++ {
 		workers.Add(1)
@@ -31,10 +33,18 @@ func main() {
 			defer workers.Done()
 			for round := 0; round < 400; round++ {
 				time.Sleep(time.Duration(rand.Intn(20000)) * time.Microsecond)
-				add(os.Args[2] == "buggy")
+				add(os.Args[2] != "sound")
 			}
 		}()
 	}
 	workers.Wait()
-	fmt.Println(map[bool]string{true: "passed", false: "broken"}[count == 800])
+	return count == 800
+}
+
+func main() {
+	passed := true
+	for again := true; again; again = passed && os.Args[2] == "endless" {
+		passed = race()
+	}
+	fmt.Println(map[bool]string{true: "passed", false: "broken"}[passed])
 }

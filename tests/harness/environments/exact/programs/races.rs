@@ -1,4 +1,5 @@
-// A lock that is released too early: races gap buggy|sound. It prints "broken" or "passed".
+// A lock that is released too early: races gap buggy|endless|sound.
+// It prints "broken" or "passed". An endless race is buggy, and goes on until the bug shows.
 use std::{env, sync::Mutex, thread, time::Duration};
 
 static COUNT: Mutex<u64> = Mutex::new(0);
@@ -12,8 +13,8 @@ fn add(is_buggy: bool) {
     }
 }
 
-fn main() {
-    let is_buggy = env::args().any(|each| each == "buggy");
+fn race(is_buggy: bool) -> bool {
+    *COUNT.lock().unwrap() = 0;
     thread::scope(|scope| {
         for step in [7919, 6007] {
             scope.spawn(move || {
@@ -24,5 +25,14 @@ fn main() {
             });
         }
     });
-    println!("{}", if *COUNT.lock().unwrap() == 800 { "passed" } else { "broken" });
+    *COUNT.lock().unwrap() == 800
+}
+
+fn main() {
+    let mode = env::args().nth(2).unwrap();
+    let mut passed = race(mode != "sound");
+    while passed && mode == "endless" {
+        passed = race(true);
+    }
+    println!("{}", if passed { "passed" } else { "broken" });
 }
