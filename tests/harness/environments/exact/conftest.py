@@ -10,6 +10,7 @@ from seatrial.harness.environments.exact.build import built
 from seatrial.harness.environments.exact.control import Request
 from seatrial.harness.environments.exact.execution import Settings, execute
 from seatrial.harness.environments.exact.surroundings import shares
+from seatrial.harness.environments.exact.template import templates
 
 PROGRAMS = Path(__file__).with_name("programs")
 
@@ -27,6 +28,13 @@ def engine():
     if "user namespaces" in failure:
         pytest.skip(failure)
     return path
+
+
+@pytest.fixture(scope="module")
+def one_template(engine):
+    """Keep the template from one run in this process to the next."""
+    with templates.kept():
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests import warm
+from tests.harness import in_process
 
 from seatrial.env import Rng
 from seatrial.harness.faults.episodes import Scope, Setting, plan_of
@@ -22,7 +22,7 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.full,
     pytest.mark.timeout(900),
-    pytest.mark.usefixtures("engine"),
+    pytest.mark.usefixtures("one_template"),
     pytest.mark.skipif(not shutil.which("g++"), reason="g++ is not installed"),
 ]
 
@@ -51,8 +51,7 @@ def run(tmp_path_factory):
         plan = plan_of([draw_contention(Scope(parse_kinds("preempt,kill"), setting), rng) for _ in range(4)])
         (directory / "plan.toml").write_bytes(msgspec.toml.encode({"plan": plan.to_data()}))
         options = [f"--option=mode={mode}", "--seed=1", f"--duration={plan.faults[-1].at_us // 10**6 + 1}s"]
-        command = [*warm.SEATRIAL, *TRIAL.split(), *options]
-        return json.loads(warm.run(command, cwd=directory, timeout=300).stdout)
+        return json.loads(in_process.run(directory, *TRIAL.split(), *options).stdout)
 
     return verdict_of
 

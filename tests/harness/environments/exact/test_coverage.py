@@ -102,8 +102,7 @@ def test_a_program_that_has_changed_is_named_and_not_counted(as_node, tmp_path, 
 
 
 @pytest.mark.usefixtures("engine")
-@pytest.mark.parametrize("command", ["search --repeat 1 --faults kill", "run --duration 1s"])
-def test_the_page_lists_the_functions_that_never_ran(command, tmp_path):
+def test_the_page_of_a_search_lists_the_functions_that_never_ran(tmp_path):
     subprocess.run(["cc", "-w", "-g", "-pthread", "-o", tmp_path / "shelf", PROGRAMS / "shelf.c"], check=True)
     (tmp_path / "shelf.toml").write_text("""
         name = "shelf"
@@ -112,8 +111,8 @@ def test_the_page_lists_the_functions_that_never_ran(command, tmp_path):
         ports = { peer = 7320 }
         endpoints = { http = "http://{peer_address}" }
     """)
-    options = "--system shelf.toml --env exact --workload set --seed 1 --out out"
-    warm.run([*warm.SEATRIAL, *command.split(), *options.split()], cwd=tmp_path, timeout=300)
+    options = "--system shelf.toml --env exact --workload set --seed 1 --out out --repeat 1 --faults kill --nodes 1"
+    warm.run([*warm.SEATRIAL, "search", *options.split()], cwd=tmp_path, timeout=300)
     assert "<li><code>refuse_to_start (shelf.c:" in (tmp_path / "out" / "report.html").read_text()
 
 

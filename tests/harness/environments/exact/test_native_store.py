@@ -10,10 +10,11 @@ from pathlib import Path
 import psutil
 import pytest
 from tests import warm
+from tests.harness import in_process
 
 from seatrial.harness.environments.exact.coverage import Coverage
 
-pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("engine")]
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("one_template")]
 
 SYSTEM = """
 name = "shelf"
@@ -30,8 +31,7 @@ needs_gdb = pytest.mark.skipif(not shutil.which("gdb"), reason="gdb is not insta
 
 
 def seatrial(directory, command, *more):
-    arguments = [*warm.SEATRIAL, *command.split(), *more]
-    return warm.run(arguments, cwd=directory, timeout=580)
+    return in_process.run(directory, *command.split(), *more)
 
 
 @pytest.fixture(scope="module")
@@ -63,6 +63,7 @@ def test_the_sound_twin_passes_although_its_threads_are_held(checkout):
     done = seatrial(checkout, f"{TRIAL} --seed 1 --out sound --lcov sound.info")
     assert done.returncode == 0, done
     assert "never ran refuse_to_start" in done.stderr
+    assert "<li><code>refuse_to_start (shelf.c:" in (checkout / "sound/report.html").read_text()
     assert "FNDA:1,store\n" in (checkout / "sound.info").read_text()
     coverage = Coverage.of_run(checkout / "sound")
     assert (bool(coverage.holds), coverage.interpreters) == (True, [])
@@ -91,7 +92,8 @@ def test_lcov_is_refused_before_a_run_without_the_engine(checkout):
 @pytest.mark.external
 @needs_gdb
 def test_gdb_stops_at_the_abort_that_ended_a_run_early(aborted):
-    done = seatrial(aborted, "debug . -- -nx -batch -ex=continue -ex=backtrace")
+    gdb = ["-nx", "-batch", "-ex=continue", "-ex=backtrace"]
+    done = warm.run([*warm.SEATRIAL, "debug", ".", "--", *gdb], cwd=aborted, timeout=580)
     assert re.search(r"SIGABRT.* in refuse_to_start .*replayed exactly", done.stdout, re.DOTALL), done
 
 

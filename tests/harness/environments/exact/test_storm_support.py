@@ -46,9 +46,10 @@ async def test_messages(cluster):
     assert len(set(udp)) == 200 - fault.evidence["packets_dropped"] < 200
     assert len(udp) - len(set(udp)) == fault.evidence["packets_duplicated"] > 0
 
-@pytest.mark.cluster(system="{system}", nodes=2)
-@pytest.mark.parametrize("resume_ms", [0, 500])
-async def test_held_messages(cluster, resume_ms):
+    for resume_ms in (0, 500):  # A test of its own would start another pytest under the engine.
+        await check_held_messages(cluster, resume_ms)
+
+async def check_held_messages(cluster, resume_ms):
     _, cut = OneWayCut(resume_ms=resume_ms).begin(cluster, Rng(1), (1,))
     async with cut:
         await ask(cluster, 1, b"send")

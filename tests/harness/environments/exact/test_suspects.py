@@ -81,7 +81,7 @@ def test_a_response_is_examined_only_near_an_outage(hit, followed):
 
 
 @pytest.fixture
-def raft(engine, tmp_path):
+def raft(one_template, tmp_path):
     """A function that builds the example with one edit, and returns a function that runs a plan on it."""
 
     def build(before="", after="", mistake="none"):

@@ -3,10 +3,10 @@
 import json
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.dispatch import complete_run
@@ -58,8 +58,7 @@ def test_a_failure_gets_its_report_and_bundle_on_request_and_then_replays_by_its
     assert (run.report.exists(), (run.root / "bundle").exists()) == (False, False)
     assert complete_run(run)["validity"] == "INVALID"
     assert "always" in run.report.read_text()
-    command = [sys.executable, "-m", "seatrial", "run", run.trial, "--out", tmp_path / "again"]
-    replay = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    replay = warm.run([*warm.SEATRIAL, "run", run.trial, "--out", tmp_path / "again"], timeout=100)
     digest = json.loads((run.root / "exact.json").read_text())["digest"]
     assert "replaying the programs in the bundle" in replay.stderr
     assert f"digest {digest}" in replay.stderr

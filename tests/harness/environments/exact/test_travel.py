@@ -14,6 +14,8 @@ from tests import warm
 from seatrial.harness.environments.exact.bundle import ENGINE, Bundle
 from seatrial.harness.environments.exact.execution import ORDER, PREPARED
 from seatrial.harness.environments.exact.recording import Recording
+from seatrial.harness.output.report.html import render
+from seatrial.harness.output.rundir import RunDirectory
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(900), pytest.mark.usefixtures("engine")]
 
@@ -31,6 +33,10 @@ def seatrial(directory, *arguments, **variables):
     done = warm.run(command, cwd=directory, env=environment, merged=True, timeout=880)
     assert "\nTraceback" not in done.stdout, done.stdout
     return done
+
+
+def verdict_in(run):
+    return json.loads((run / "verdict.json").read_text())
 
 
 @pytest.fixture(scope="module")
@@ -57,13 +63,39 @@ def test_a_foreign_bundle_replays_without_a_compiler_but_only_if_allowed(laptop,
     assert not list(tmp_path.iterdir())
     done = seatrial(laptop, "run", "found/trial.toml", "--allow-code", "--out", "again", **other_host)
     assert (done.returncode, "replayed exactly" in done.stdout) == (1, True), done.stdout
-    assert (laptop / "again/history.jsonl").read_bytes() == (laptop / "found/history.jsonl").read_bytes()
+    assert verdict_in(laptop / "found")["replay"] == "seatrial run found/trial.toml"
+    checkers = {one["checker"]: one["validity"] for one in verdict_in(laptop / "again")["checkers"]}
+    assert checkers["replay"] == "VALID"
+    for name in ("history.jsonl", "faults.jsonl", "nodes/1/data/journal"):
+        assert (laptop / "again" / name).read_bytes() == (laptop / "found" / name).read_bytes()
     assert "unrelated-value" not in "".join(path.read_text() for path in (laptop / "found").rglob("*.json"))
 
 
 def test_without_the_bundle_the_missing_file_is_noticed(laptop):
     done = seatrial(laptop, "run", "found/trial.toml", "--no-bundle", "--out", "without")
     assert (done.returncode, "not a replay" in done.stdout) == (2, True), done.stdout
+
+
+def test_until_keeps_the_files_and_calls_of_that_moment(laptop):
+    done = seatrial(laptop, "run", "found/trial.toml", "--until", "0.55s", "--out", "early")
+    assert done.returncode == 0, done.stdout
+    assert (laptop / "early/nodes/1/data/journal").stat().st_size > 0
+    calls = (laptop / "early/calls.log").read_text().splitlines()
+    assert 0.35 < float(calls[-1].split()[0]) <= 0.551
+    assert any(" node 1 " in call and " write(" in call for call in calls)
+
+
+def test_until_is_refused_if_the_settings_differ(laptop):
+    done = seatrial(laptop, "run", "found/trial.toml", "--until", "1s", "--seed", "2", "--out", "other")
+    assert (done.returncode, "the settings differ" in done.stdout) == (64, True), done.stdout
+
+
+def test_the_timeline_shows_when_the_failure_became_inevitable(laptop, tmp_path):
+    run = RunDirectory(laptop / "found")
+    verdict = verdict_in(run.root) | {"inevitable_ns": [500_000_000, 580_000_000]}
+    page = render(run, verdict, to=tmp_path / "page.html").read_text()
+    assert "the failure became inevitable between 0.500 s and 0.580 s" in page
+    assert "the failure became inevitable" not in run.report.read_text()
 
 
 def test_the_report_and_the_logs_show_messages_paths_and_peers(laptop):

@@ -8,28 +8,27 @@ from pathlib import Path
 
 import pytest
 from tests import warm
+from tests.harness import in_process
 
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial.run import identity_of
-from seatrial.harness.output.report.html import render
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.model import Trial
 
-pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("engine")]
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("one_template")]
 
 PLANTED = Path(__file__).parents[2] / "planted"
 JOURNAL = Path(__file__).with_name("programs") / "journal.py"
 
 
-def seatrial(directory, *arguments, **environment):
-    command = [*warm.SEATRIAL, "run", *map(str, arguments)]
-    done = warm.run(command, cwd=directory, timeout=580, env=environment or None)
+def seatrial(directory, *arguments):
+    done = in_process.run(directory, "run", *arguments)
     assert "Traceback" not in done.stderr, done.stderr
     return done
 
 
-def verdict_of(directory, *arguments, **environment):
-    return json.loads(seatrial(directory, *arguments, "--json", **environment).stdout)
+def verdict_of(directory, *arguments):
+    return json.loads(seatrial(directory, *arguments, "--json").stdout)
 
 
 def new_run(directory, system, *arguments):
@@ -56,26 +55,6 @@ def plan(directory, *kinds, target="one"):
     return "--plan", "plan.json", "--duration", f"{2 + 0.7 * len(kinds):.1f}s"
 
 
-@pytest.fixture(scope="module")
-def failed(tmp_path_factory):
-    """A run in which a store that never syncs has lost writes."""
-    directory = tmp_path_factory.mktemp("failed")
-    shutil.copy(JOURNAL, directory)
-    options = ("--nodes", 1, "--workload", "set", "--option", "sync=no")
-    return directory, new_run(directory, "journal.py:Journal", *options, *plan(directory, "power-failure"))
-
-
-def test_a_failure_replays_from_another_directory_and_environment(failed, tmp_path):
-    directory, first = failed
-    assert first["validity"] == "INVALID", first
-    assert first["replay"] == "seatrial run first/trial.toml"
-    shutil.copytree(directory / "first", tmp_path / "moved")
-    again = verdict_of(tmp_path, "moved/trial.toml", "--out", "again", PATH="/usr/bin:/bin", OTHER="variable")
-    assert (again["validity"], checker(again, "replay")["validity"]) == ("INVALID", "VALID")
-    for name in ("history.jsonl", "faults.jsonl", "nodes/1/data/journal"):
-        assert (tmp_path / "again" / name).read_bytes() == (directory / "first" / name).read_bytes()
-
-
 def test_a_changed_input_is_named_and_the_run_is_not_called_a_replay(tmp_path):
     shutil.copy(JOURNAL, tmp_path)
     (tmp_path / "greeting").write_text("hello")
@@ -94,35 +73,17 @@ def test_a_changed_input_is_named_and_the_run_is_not_called_a_replay(tmp_path):
     )
 
 
-def test_until_keeps_the_files_and_calls_of_that_moment(failed):
-    directory, _ = failed
-    done = seatrial(directory, "first/trial.toml", "--until", "0.9s", "--out", "early")
-    assert done.returncode == 0, done.stderr
-    assert (directory / "early/nodes/1/data/journal").stat().st_size > 0
-    calls = (directory / "early/calls.log").read_text().splitlines()
-    assert 0.7 < float(calls[-1].split()[0]) <= 0.901
-    assert any(" node 1 " in call and " write(" in call for call in calls)
-
-
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (("first/trial.toml", "--until", "1s", "--seed", 2, "--out", "other"), "the settings differ"),
         (("--until", "1s"), "--until needs the trial.toml of a finished run"),
         (("--env", "exact", "--faults", "memory"), "cannot inject a limit on memory"),
     ],
 )
-def test_what_cannot_be_done_is_refused_with_the_reason(failed, arguments, message):
-    done = seatrial(failed[0], *arguments)
+def test_what_cannot_be_done_is_refused_with_the_reason(arguments, message, tmp_path):
+    done = seatrial(tmp_path, *arguments)
     assert done.returncode == 64
     assert message in done.stderr
-
-
-def test_the_timeline_shows_when_the_failure_became_inevitable(failed, tmp_path):
-    run, verdict = RunDirectory(failed[0] / "first"), failed[1] | {"inevitable_ns": [500_000_000, 580_000_000]}
-    page = render(run, verdict, to=tmp_path / "page.html").read_text()
-    assert "the failure became inevitable between 0.500 s and 0.580 s" in page
-    assert "the failure became inevitable" not in run.report.read_text()
 
 
 def test_an_image_is_refused_before_it_is_fetched(tmp_path):
