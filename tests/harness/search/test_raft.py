@@ -97,6 +97,22 @@ def test_an_absence_a_tail_and_a_stall_end_when_they_have_been_observed(raft, re
     assert "the whole backlog" in json.dumps(verdict)
 
 
+@pytest.mark.full
+def test_an_episode_keeps_its_execution_when_the_later_ones_are_cut_off(raft, result_of, tmp_path):
+    """The shrinker depends on this to end a run where its damage was done."""
+    planned = {"kind": "isolate", "target": "leader", "duration_us": 1_500_000, "ordered": True}
+    plan = [planned | {"episode": n, "at_us": 10_000 + n * 2_000_000} for n in range(2)]
+
+    def first_episode(episodes, duration):
+        (tmp_path / "plan.toml").write_text(tomli_w.dumps({"plan": plan[:episodes]}))
+        options = ("--env", "exact", "--no-bundle", "--plan", "plan.toml", "--load-shape", "bursts", "--rate", 10)
+        result_of("run", *raft("none"), *options, "--duration", duration, "--out", f"out-{episodes}")
+        run = RunDirectory(tmp_path / f"out-{episodes}")
+        return [op for op in run.load_history() if op.time_ns < 1.5e9], run.load_faults()[0].time_ns
+
+    assert first_episode(2, "2011ms") == first_episode(1, "11ms")
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("variant", ["none", "late-noop"])
 def test_a_default_search_passes_a_sound_raft(raft, result_of, variant):

@@ -289,20 +289,25 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     The trial is extended, up to a limit, in three cases. A requested kind of fault has not taken effect yet. A fault of
     a handwritten plan has not started yet. Or a plan whose faults must run in order is still running.
     """
-    await asyncio.sleep(trial.duration_s)
     kinds = {by_name(choice.kind).name for choice in parse_kinds(",".join(trial.faults))}
-    written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
-    is_ordered = any(fault.get("ordered") and fault["at_us"] < trial.duration_s * 1e6 for fault in trial.plan)
-    is_ordered |= trial.planner == 2 and not trial.plan
-    late_s = 0.0
-    while not (faults.done() or collected.lost_nodes() or _is_blocked(collected)):
+    in_time = [fault for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6]
+    written = {by_name(fault["kind"]).name for fault in in_time}
+    has_episodes = any(fault.get("ordered") for fault in in_time)
+    is_ordered = has_episodes or (trial.planner == 2 and not trial.plan)
+    # Under the engine, each wake-up changes the execution. Episodes must keep theirs when the shrinker cuts off later
+    # ones, so their wake-ups do not depend on the duration.
+    late_s = -trial.duration_s if has_episodes else 0.0
+    await asyncio.sleep(trial.duration_s + late_s)
+    while not faults.done() and late_s < max(LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX):
         effective = {event.fault for event in collected.faults if _bit_or_had_no_traffic(event)}
-        if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
-            break
-        if late_s >= max(LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX):
+        is_complete = kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered
+        is_hopeless = collected.lost_nodes() or _is_blocked(collected)
+        if late_s >= 0 and (is_complete or is_hopeless):
             break
         await asyncio.sleep(PROGRESS_INTERVAL_S)
         late_s += PROGRESS_INTERVAL_S
+    if late_s < 0:
+        await asyncio.sleep(-late_s)
     enough.set()
 
 
