@@ -1,7 +1,7 @@
 """Runs `seatrial` and `pytest` commands as forks of a process that has already imported the harness.
 
 The imports take over a second, which is more than most commands of the tests need for their work. A fork is a real
-process with the command's own directory, variables and output. Tests of start-up and of signals use `subprocess`.
+process with the command's own directory, variables, output and signal handlers. Tests of start-up use `subprocess`.
 """
 
 import atexit
@@ -20,12 +20,14 @@ from multiprocessing.connection import Connection, Pipe
 
 SEATRIAL = [sys.executable, "-m", "seatrial"]
 PYTEST = [sys.executable, "-m", "pytest"]
+# None of these may import a pytest plugin, such as anyio: pytest would warn that it cannot rewrite its assertions.
 IMPORTED = (
     "pytest",
     "seatrial.cli.parser",
     "seatrial.cli.run_command",
     "seatrial.cli.search_command",
     "seatrial.cli.explore_command",
+    "seatrial.cli.request_command",
     "seatrial.harness.environments.exact.trial.run",
     "seatrial.harness.environments.spawn",
     "seatrial.scenario.local",
@@ -37,35 +39,68 @@ def run(command, *, cwd=None, env=None, timeout=None, check=False, merged=False)
 
     The command starts with SEATRIAL or PYTEST. With `merged`, standard error is part of `stdout`.
     """
-    command = [str(word) for word in command]
-    assert command[:3] in (SEATRIAL, PYTEST), command
-    variables = {name: str(value) for name, value in (os.environ if env is None else env).items()}
-    template = _template(_read_at_start(variables))
     with tempfile.TemporaryFile("a+") as out, tempfile.TemporaryFile("a+") as err:
-        template.send((command, os.path.abspath(cwd or "."), variables))  # noqa: PTH100
-        with socket.socket(fileno=os.dup(template.fileno())) as channel:
-            socket.send_fds(channel, [b"x"], [out.fileno(), (out if merged else err).fileno()])
-        status = _status(template, timeout)
+        with Process(command, cwd=cwd, env=env, stdout=out, stderr=out if merged else err) as process:
+            status = process.poll(timeout)
         out.seek(0)
         err.seek(0)
-        done = subprocess.CompletedProcess(command, status, out.read(), err.read())
+        done = subprocess.CompletedProcess(process.args, status, out.read(), err.read())
     if status is None:
         raise AssertionError(f"the command did not end within {timeout} s: {done}")
     assert not (check and status), done
     return done
 
 
-def _status(template, timeout):
-    """Wait for the command, and return its exit status. Kill it and return None after the timeout."""
-    pid, has_ended = template.recv(), False
-    try:
-        has_ended = template.poll(timeout)
-    finally:
-        if not has_ended:
+class Process:
+    """A running command, with the basic methods of `subprocess.Popen`. The end of a `with` block kills it.
+
+    Without a file as `stdout`, that attribute is a pipe of text. `stderr` is a file, STDOUT or this process's.
+    """
+
+    def __init__(self, command, *, cwd=None, env=None, stdout=None, stderr=None):
+        self.args = [str(word) for word in command]
+        assert self.args[:3] in (SEATRIAL, PYTEST), command
+        variables = {name: str(value) for name, value in (os.environ if env is None else env).items()}
+        template = _template(_read_at_start(variables))
+        self.returncode = self.stdout = None
+        self._keeper, theirs = Pipe()
+        with theirs, contextlib.ExitStack() as stack:
+            if stdout is None:
+                reading, writing = os.pipe()
+                self.stdout, stdout = os.fdopen(reading), stack.enter_context(os.fdopen(writing, "w"))
+            errors = stdout if stderr == subprocess.STDOUT else stderr
+            socket.send_fds(template, [b"x"], [theirs.fileno(), stdout.fileno(), errors.fileno() if errors else 2])
+        self._keeper.send((self.args, os.path.abspath(cwd or "."), variables))  # noqa: PTH100
+        self.pid = self._keeper.recv()
+
+    def poll(self, timeout=0):
+        """Return the exit status, or None if the command has not ended within the timeout."""
+        if self.returncode is None and self._keeper.poll(timeout):
+            self.returncode = self._keeper.recv()
+        return self.returncode
+
+    def wait(self, timeout):
+        assert self.poll(timeout) is not None, f"{self.args} did not end within {timeout} s"
+        return self.returncode
+
+    def send_signal(self, number):
+        if self.poll() is None:
             with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        status = template.recv()
-    return status if has_ended else None
+                os.kill(self.pid, number)
+
+    def stop(self, number=signal.SIGTERM):
+        """Send the signal, and return the exit status."""
+        self.send_signal(number)
+        return self.wait(60)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.stop(signal.SIGKILL)
+        self._keeper.close()
+        if self.stdout:
+            self.stdout.close()
 
 
 def _read_at_start(variables):
@@ -75,7 +110,7 @@ def _read_at_start(variables):
 
 @functools.cache
 def _template(variables):
-    ours, theirs = Pipe()
+    ours, theirs = socket.socketpair()
     with theirs:
         command = [sys.executable, __file__, str(theirs.fileno())]
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
@@ -85,25 +120,35 @@ def _template(variables):
     return ours
 
 
-def _serve(connection):
-    """Fork for each request until the connection closes. Only a fork returns, with its request."""
-    while True:
-        try:
-            request = connection.recv()
-        except EOFError:
-            os._exit(0)
-        with socket.socket(fileno=os.dup(connection.fileno())) as channel:
-            outputs = socket.recv_fds(channel, 1, 2)[1]
+def _serve(channel):
+    """Fork a keeper for each request until the channel closes. Only a command's process returns, with its request."""
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel reaps the keepers.
+    while descriptors := socket.recv_fds(channel, 1, 3)[1]:
+        if os.fork() == 0:
+            channel.close()
+            return _keep(*descriptors)
+        for descriptor in descriptors:
+            os.close(descriptor)
+    os._exit(0)
+
+
+def _keep(descriptor, *outputs):
+    """Fork the command's process, which returns its request. Send its id, and later its exit status."""
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    with Connection(descriptor) as connection:
+        request = connection.recv()
         pid = os.fork()
         for number, output in enumerate(outputs, start=1):
             if pid == 0:
                 os.dup2(output, number)
             os.close(output)
         if pid == 0:
-            connection.close()
             return request
-        connection.send(pid)
-        connection.send(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+        try:
+            connection.send(pid)
+            connection.send(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+        finally:
+            os._exit(0)
 
 
 def _become(command, directory, variables):
@@ -130,4 +175,4 @@ def _warm_up():
 if __name__ == "__main__":
     del sys.path[0]
     _warm_up()
-    _become(*_serve(Connection(int(sys.argv[1]))))
+    _become(*_serve(socket.socket(fileno=int(sys.argv[1]))))

@@ -2,11 +2,10 @@
 
 import json
 import stat
-import subprocess
-import sys
 
 import httpx
 import pytest
+from tests import warm
 
 pytestmark = pytest.mark.slow
 
@@ -24,13 +23,11 @@ def cluster(tmp_path_factory):
     root = tmp_path_factory.mktemp("guards")
     for name in ("allowed", "other"):
         (root / f"{name}.py").write_text(FAULT)
-    command = [sys.executable, "-m", "seatrial", "up", "--json", "--nodes", "1", "--directory", "data"]
-    with subprocess.Popen([*command, "--allow-fault", "allowed.py:Mine"], cwd=root, stdout=subprocess.PIPE) as process:
-        try:
-            addresses = json.loads(process.stdout.readline())
-            yield root, addresses["control"], addresses["nodes"][0]["http"]
-        finally:
-            process.terminate()
+    command = [*warm.SEATRIAL, "up", "--json", "--nodes", "1", "--directory", "data"]
+    with warm.Process([*command, "--allow-fault", "allowed.py:Mine"], cwd=root) as process:
+        addresses = json.loads(process.stdout.readline())
+        yield root, addresses["control"], addresses["nodes"][0]["http"]
+        process.stop()
 
 
 @pytest.mark.parametrize("name", ["other.py:Mine", "other:Mine"])

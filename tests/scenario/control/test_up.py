@@ -27,17 +27,11 @@ pytestmark = pytest.mark.slow
 @contextmanager
 def up(*words: str) -> Iterator[tuple[dict[str, Any], httpx.Client]]:
     """What it says with --json, and a client of its control API; ended politely, with status 0."""
-    process = subprocess.Popen([*warm.SEATRIAL, "up", "--json", *words], stdout=subprocess.PIPE, text=True)
-    try:
-        assert process.stdout is not None
+    with warm.Process([*warm.SEATRIAL, "up", "--json", *words]) as process:
         told = json.loads(process.stdout.readline())
         with httpx.Client(base_url=told["control"], timeout=60) as control:
             yield told, control
-        process.terminate()
-        assert process.wait(timeout=30) == 0
-    finally:
-        process.kill()
-        process.wait()
+        assert process.stop() == 0
 
 
 def somebody_has(servers: str) -> bool:
@@ -74,7 +68,7 @@ def test_faults_are_begun_ended_and_told_and_clients_can_be_cut_off() -> None:
 @pytest.mark.full
 @pytest.mark.skipif(without_namespaces() is not None, reason=str(without_namespaces()))
 def test_an_application_outside_reaches_a_cluster_that_loses_packets() -> None:
-    with up("--env", "netns", "--topic", "orders:1") as (told, control):
+    with up("--env", "netns", "--nodes", "2", "--topic", "orders:1") as (told, control):
         producer = Producer({"bootstrap.servers": told["bootstrap_servers"]})
         lossy = control.post("/faults", json={"fault": "packet-loss", "target": "all", "settings": {"percent": 20}})
         assert lossy.status_code == 201, lossy.text
@@ -118,8 +112,8 @@ def alone() -> Iterator[httpx.Client]:
 @pytest.mark.full
 def test_an_application_is_judged_by_what_it_made_of_the_records(tmp_path: Path) -> None:
     """One that forgets a record, and one that does not; the cluster has the same addresses again."""
-    words = ("--topic", "orders:1", "--topic", "shipped:1", "--directory", str(tmp_path))
-    with up(*words) as (told, control):
+    words = ("--nodes", "1", "--directory", str(tmp_path))
+    with up(*words, "--topic", "orders:1", "--topic", "shipped:1") as (told, control):
         assert control.post("/records", json={"topic": "orders", "count": 40, "rate": 200}).status_code == 202
         servers = told["bootstrap_servers"]
         orders = Consumer({"bootstrap.servers": servers, "group.id": "shop", "auto.offset.reset": "earliest"})
@@ -140,7 +134,7 @@ def test_an_application_is_judged_by_what_it_made_of_the_records(tmp_path: Path)
         shipped.flush()
         del asked["group"]  # which had committed beyond it
         assert control.post("/verdict", json=asked).json()["validity"] == "VALID"
-    with up("--directory", str(tmp_path)) as (again, control):
+    with up(*words) as (again, control):
         assert again["bootstrap_servers"] == servers or somebody_has(servers)
         verdict = control.post("/verdict", json=asked).json()
         assert verdict.get("validity") == "VALID", verdict
@@ -218,7 +212,7 @@ def test_a_topic_s_name_that_kafka_does_not_take_is_refused() -> None:
 
 @pytest.mark.full
 def test_with_tls_clients_trust_the_authority_that_is_told_and_records_are_sent_and_judged() -> None:
-    with up("--tls", "--topic", "orders", "--topic", "shipped") as (told, control):
+    with up("--tls", "--nodes", "1", "--topic", "orders", "--topic", "shipped") as (told, control):
         settings = {"bootstrap.servers": told["bootstrap_servers"], "security.protocol": "SSL", "log_level": 0}
         with pytest.raises(KafkaException):
             AdminClient(settings).list_topics(timeout=2)
