@@ -181,7 +181,7 @@ def test_what_processes_cannot_be_made_to_suffer_is_refused_with_the_reason(
             cluster.inject("power-failure", 1)
         assert not cluster.records.faults
 
-    on_processes(scenario)
+    on_processes(scenario, nodes=1)
 
 
 @pytest.mark.external
@@ -205,16 +205,17 @@ def test_what_another_system_cannot_do_is_refused_with_the_reason(etcd: Run) -> 
 def test_a_promise_that_is_broken_inside_fails_a_scenario_that_saw_nothing(simulate: Run) -> None:
     async def scenario(cluster: ScenarioCluster) -> None:
         await cluster.kv.put("x", 1)
-        await cluster.power_failure()
-        await cluster.start_all()
-        with pytest.raises(Unavailable):
-            await cluster.kv.get("x", timeout=0.01)
-        await asyncio.sleep(3)
+        # The bug gives all nodes the same election timeout. On slow links, each campaigns before it hears of another.
+        async with cluster.latency(cluster.all_links(), 60):
+            await cluster.power_failure()
+            await cluster.start_all()
+            with pytest.raises(Unavailable):
+                await cluster.kv.get("x", timeout=0.01)
+            await asyncio.sleep(3)
 
     simulate(scenario)
     with pytest.raises(InvariantViolation, match=r"election-safety|promise-not-durable"):
-        for seed in range(1, 20):  # not each of them comes to a vote that is forgotten in time
-            simulate(scenario, seed=seed, options={"unsafe": "forget-vote"})
+        simulate(scenario, options={"unsafe": "forget-vote"})
 
 
 def test_links_that_are_reset_carry_nothing_meanwhile(simulate: Run) -> None:
