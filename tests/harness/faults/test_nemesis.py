@@ -1,17 +1,21 @@
-"""Faults on real processes of a dummy system, one by one and as a plan: they bite, say so, and are undone."""
+"""Faults take effect, report it, and are undone.
+
+Their mechanisms are tested on real processes of a dummy system, and the nemesis's decisions in virtual time.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import signal
-import time
+import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.harness.trial.conftest import run_simulated
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
@@ -31,6 +35,12 @@ pytestmark = pytest.mark.slow
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
 
 
+@pytest.fixture(autouse=True)
+def _direct_interpreter(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `python3` be this interpreter. A version manager's wrapper would double the cost of a node."""
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")
+
+
 def with_cluster(scenario: Callable[[Cluster], Awaitable[None]], **settings: Any) -> None:
     async def run() -> None:
         async with spawn_cluster(ClusterSpec(**{"system": DUMMY, **settings})) as cluster:
@@ -46,11 +56,16 @@ def planned(
     return PlannedFault(at_us=at_ms * 1000, duration_us=duration_ms * 1000, kind=kind, target=target, **rest)
 
 
+def stopwatch() -> Callable[[], int]:
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    return lambda: round((loop.time() - began) * 1e9)
+
+
 async def run(cluster: Cluster, *faults: PlannedFault, **settings: Any) -> list[FaultEvent]:
     """Run a plan of these faults; its events, each of which can be written to a run directory."""
     events: list[FaultEvent] = []
-    started_ns = time.monotonic_ns()
-    settings = {"rng": Rng(7), "now_ns": lambda: time.monotonic_ns() - started_ns, **settings}
+    settings = {"rng": Rng(7), "now_ns": stopwatch(), **settings}
     await run_plan(FaultPlan(faults), cluster, events.append, **settings)
     assert all(json.loads(to_json(event)) for event in events)
     return events
@@ -163,7 +178,6 @@ def test_a_partition_of_nodes_that_say_nothing_did_not_bite() -> None:
     with_cluster(scenario)
 
 
-@pytest.mark.full
 def test_killing_all_is_only_done_by_name_and_leaves_no_majority() -> None:
     async def scenario(cluster: Cluster) -> None:
         refused, *rest = await run(cluster, planned("kill", target=Target.ALL))
@@ -178,7 +192,7 @@ def test_killing_all_is_only_done_by_name_and_leaves_no_majority() -> None:
         assert inject.majority is None
         assert heal.bit and heal.majority == (1, 2, 3)
 
-    with_cluster(scenario, links=False)
+    run_simulated(scenario)
 
 
 @pytest.mark.full
@@ -215,7 +229,6 @@ def test_killing_all_waits_for_nodes_that_another_fault_is_starting_again() -> N
     with_cluster(scenario, links=False)
 
 
-@pytest.mark.full
 def test_overlapping_faults_wait_for_room_in_the_budget() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [
@@ -225,16 +238,16 @@ def test_overlapping_faults_wait_for_room_in_the_budget() -> None:
         assert [event.type for event in events] == ["inject", "heal"] * 3
         assert all(event.majority is not None for event in events)
 
-    with_cluster(scenario)
+    run_simulated(scenario)
 
 
 def test_two_faults_can_restart_one_node_at_the_same_moment() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill(1)
         await asyncio.gather(start_again(cluster, [1]), start_again(cluster, [1]))
-        assert_whole(cluster)
+        assert cluster.running() == cluster.nodes
 
-    with_cluster(scenario)
+    with_cluster(scenario, nodes=1, links=False)
 
 
 @pytest.mark.full
@@ -264,7 +277,7 @@ def test_a_power_failure_that_fails_halfway_leaves_no_node_down() -> None:
         assert cluster.running() == (2, 3)
         assert cluster.node_state(2).incarnation == 2
 
-    with_cluster(scenario, needs=["power"])
+    with_cluster(scenario, needs=["power"], links=False)
 
 
 def test_a_fault_that_takes_several_nodes_waits_until_so_many_may_be_out() -> None:
@@ -275,10 +288,9 @@ def test_a_fault_that_takes_several_nodes_waits_until_so_many_may_be_out() -> No
             ("inject", "pause", 1), ("heal", "pause", 1), ("inject", "isolate", 2), ("heal", "isolate", 2),
         ]  # fmt: skip
 
-    with_cluster(scenario, nodes=5)
+    run_simulated(scenario, nodes=5)
 
 
-@pytest.mark.full
 def test_a_node_that_one_fault_has_taken_out_is_not_hit_by_another_before_it_is_back() -> None:
     """A node that had given up on its full disk was started again while the next sync was to fail: it was accused."""
 
@@ -289,10 +301,9 @@ def test_a_node_that_one_fault_has_taken_out_is_not_hit_by_another_before_it_is_
             ("inject", "pause"), ("heal", "pause"), ("inject", "kill"), ("heal", "kill"),
         ]  # fmt: skip
 
-    with_cluster(scenario, nodes=5)
+    run_simulated(scenario, nodes=5)
 
 
-@pytest.mark.full
 def test_a_fault_keeps_its_distance_to_a_late_one_on_the_same_node(tmp_path: Path) -> None:
     """A kill came 40 ms after a full disk and not a second, so that there was nothing to lose."""
     source = tmp_path / "tardy.py"
@@ -317,10 +328,9 @@ class Tardy(Fault):
         assert at_ms["inject", "tardy"] + 199 <= at_ms["inject", "pause"] < at_ms["heal", "tardy"]
         assert at_ms["inject", "latency"] < at_ms["inject", "pause"]
 
-    with_cluster(scenario)
+    run_simulated(scenario)
 
 
-@pytest.mark.full
 def test_what_only_slows_a_node_down_is_done_to_one_that_is_there() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [
@@ -333,22 +343,18 @@ def test_what_only_slows_a_node_down_is_done_to_one_that_is_there() -> None:
         # The faults start concurrently, so the first event can belong to any of them.
         assert not any({1, 2}.issuperset(event.targets) for event in events[:healed] if event.fault == "latency")
 
-    with_cluster(scenario, nodes=5)
+    run_simulated(scenario, nodes=5)
 
 
-@pytest.mark.full
 def test_a_fault_that_finds_no_room_in_time_is_skipped_with_the_reason() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill(2)
         (skip,) = await run(cluster, planned("pause"), patience=0.5)
         assert skip.type == "skip"
         assert skip.reason == "nodes [2] were still down when the fault's wait for them timed out"
-        assert_whole_processes(cluster)
+        assert_whole(cluster)
 
-    def assert_whole_processes(cluster: Cluster) -> None:
-        assert cluster.running() == cluster.nodes
-
-    with_cluster(scenario, links=False)
+    run_simulated(scenario)
 
 
 @pytest.mark.full
@@ -374,7 +380,7 @@ def test_a_fault_that_is_rejected_when_it_begins_is_not_retried(monkeypatch: pyt
         (skip,) = await run(cluster, planned("pause", target=(1,)), patience=30)
         assert (skip.reason, attempts) == ("it uses io_uring", [1])
 
-    with_cluster(scenario, links=False)
+    run_simulated(scenario)
 
 
 @pytest.mark.full
@@ -387,7 +393,6 @@ def test_a_ring_of_majorities_bites_and_leaves_no_connected_majority() -> None:
     with_cluster(scenario, nodes=5)
 
 
-@pytest.mark.full
 def test_a_leader_that_nobody_knows_is_not_hit() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill(2)
@@ -395,24 +400,21 @@ def test_a_leader_that_nobody_knows_is_not_hit() -> None:
         with pytest.raises(NoTarget, match="there was no leader for 2 s"):
             await choose_nodes(Target.LEADER, cluster, Rng(1))
 
-    with_cluster(scenario, links=False)
+    run_simulated(scenario)
 
 
-@pytest.mark.full
 def test_a_fault_that_is_still_tried_when_the_run_ends_tells_why() -> None:
     async def scenario(cluster: Cluster) -> None:
         stop = asyncio.Event()
         running = asyncio.ensure_future(run(cluster, planned("latency", target=(7,)), stop=stop))
-        for _ in range(10):  # turns of the loop, of which the first try takes a few
-            await asyncio.sleep(0.01)
+        await asyncio.sleep(0.1)
         stop.set()
         (skip,) = await running
         assert (skip.type, skip.reason) == ("skip", "there is no node 7; the cluster has [1, 2, 3]")
 
-    with_cluster(scenario)
+    run_simulated(scenario)
 
 
-@pytest.mark.full
 def test_stopping_early_heals_at_once_and_starts_nothing_more() -> None:
     async def scenario(cluster: Cluster) -> None:
         stop = asyncio.Event()
@@ -423,7 +425,7 @@ def test_stopping_early_heals_at_once_and_starts_nothing_more() -> None:
         assert (inject.type, heal.type, heal.fault) == ("inject", "heal", "isolate")
         assert_whole(cluster)
 
-    with_cluster(scenario)
+    run_simulated(scenario)
 
 
 @pytest.mark.full
@@ -437,7 +439,7 @@ def test_cancelling_heals_before_it_goes_on() -> None:
             injected.set()
 
         plan = FaultPlan((planned(kind, duration_ms=60_000),))
-        running = asyncio.ensure_future(run_plan(plan, cluster, emit, now_ns=time.monotonic_ns, rng=Rng(1)))
+        running = asyncio.ensure_future(run_plan(plan, cluster, emit, now_ns=stopwatch(), rng=Rng(1)))
         await asyncio.wait_for(injected.wait(), 10)
         running.cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -466,14 +468,14 @@ def test_what_others_broke_is_whole_at_the_end_too() -> None:
 
 def test_a_plan_with_a_wrong_setting_is_refused_before_anything_is_done() -> None:
     async def scenario(cluster: Cluster) -> None:
+        before = [cluster.node_state(node) for node in cluster.nodes]
         with pytest.raises(ValueError, match="pause: there is no setting 'hard'; there are: none"):
             await run(cluster, planned("kill"), planned("pause", settings={"hard": True}))
-        assert cluster.node_state(1).incarnation == 1
+        assert [cluster.node_state(node) for node in cluster.nodes] == before
 
-    with_cluster(scenario, links=False)
+    run_simulated(scenario)
 
 
-@pytest.mark.full
 def test_the_same_seed_hits_the_same_nodes() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [planned("latency", at_ms=at_ms, duration_ms=10) for at_ms in (0, 50, 100, 150)]
@@ -487,10 +489,9 @@ def test_the_same_seed_hits_the_same_nodes() -> None:
         assert await targets(4) == first
         assert await targets(2) == first[:2]
 
-    with_cluster(scenario)
+    run_simulated(scenario)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("needed", "tries"), [(1, 1), (3, 3), (9, 4)])
 def test_a_kind_that_never_bit_gets_more_chances(needed: int, tries: int, tmp_path: Path) -> None:
     source = tmp_path / "shy.py"
@@ -516,7 +517,7 @@ class Shy(Fault):
         numbers = [event.id for event in events if event.type == "inject"]
         assert len(set(numbers)) == len(numbers)
 
-    with_cluster(scenario)
+    run_simulated(scenario)
 
 
 @pytest.mark.full
