@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 
 import pytest
-from tests.pytest_plugin.conftest import RunTests, properties_in
+from tests.pytest_plugin.conftest import SCOPED, RunTests, Suite, SuiteResult
 
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
@@ -67,6 +67,31 @@ def test_ordinary(shared):
     assert shared == []
 """
 
+TEARDOWN = """
+import pytest
+
+@pytest.fixture(scope="module")
+def broken():
+    yield
+    raise RuntimeError("the module's own")
+
+def test_ordinary(broken):
+    pass
+
+def test_simulated(cluster):
+    pass
+"""
+
+SPLIT = """
+import pytest
+
+@pytest.mark.cluster(nodes=4)
+async def test_half_is_no_majority(cluster):
+    async with cluster.partition([1, 2], [3, 4]):
+        with pytest.raises(Exception):
+            await cluster.wait_for_leader(timeout=3)
+"""
+
 COLLEAGUES = """
 import asyncio, pytest
 
@@ -106,32 +131,52 @@ def test_the_example_passes_on_etcd(run_tests: RunTests) -> None:
     run_tests(EXAMPLE, "--cluster-env=local", "--cluster-system=etcd").assert_outcomes(passed=1)
 
 
-@pytest.mark.full
-def test_fixtures_and_ordinary_tests_work_beside_it(run_tests: RunTests) -> None:
-    result = run_tests(FIXTURES, "--cluster-env=sim")
-    result.assert_outcomes(passed=4, warnings=1)
-    result.stdout.fnmatch_lines(["*test_it.py:*UserWarning: said by a test"])
+@pytest.fixture(scope="module")
+def suite(tmp_path_factory: pytest.TempPathFactory) -> Suite:
+    two = EXAMPLE + EXAMPLE.replace("test_majority", "test_again_majority")
+    sources = {"test_fixtures": FIXTURES, "test_scoped": SCOPED, "test_split": SPLIT, "test_teardown": TEARDOWN}
+    return Suite(tmp_path_factory, test_example=two, **sources)
+
+
+@pytest.fixture(scope="module")
+def simulated(suite: Suite) -> SuiteResult:
+    return suite.run("--cluster-env=sim", "--cluster-seed=7")
 
 
 @pytest.mark.full
-def test_a_failing_teardown_before_a_simulated_test_is_an_error_of_its_own(run_tests: RunTests) -> None:
-    source = """
-    import pytest
+def test_fixtures_and_ordinary_tests_work_beside_it(simulated: SuiteResult) -> None:
+    assert simulated.outcomes("test_fixtures") == {"PASSED": 4}
+    simulated.stdout.fnmatch_lines(["*test_fixtures.py:*UserWarning: said by a test", "* 1 warning,*"])
 
-    @pytest.fixture(scope="module")
-    def broken():
-        yield
-        raise RuntimeError("the module's own")
 
-    def test_ordinary(broken):
-        pass
+@pytest.mark.full
+def test_a_failing_teardown_before_a_simulated_test_is_an_error_of_its_own(simulated: SuiteResult) -> None:
+    assert simulated.outcomes("test_teardown") == {"PASSED": 2, "ERROR": 1}
+    simulated.stdout.fnmatch_lines(["*RuntimeError: the module's own"])
 
-    def test_simulated(cluster):
-        pass
-    """
-    result = run_tests(source, "--cluster-env=sim")
-    result.assert_outcomes(passed=2, errors=1)
-    result.stdout.fnmatch_lines(["*RuntimeError: the module's own"])
+
+@pytest.mark.full
+def test_in_the_simulator_each_test_has_its_own_cluster_whatever_its_scope(simulated: SuiteResult) -> None:
+    assert simulated.outcomes("test_scoped") == {"PASSED": 2}
+
+
+@pytest.mark.full
+def test_the_example_passes_in_the_simulator_and_a_run_is_decided_by_file_test_and_seed(
+    suite: Suite, simulated: SuiteResult
+) -> None:
+    assert simulated.outcomes("test_example") == {"PASSED": 2}
+    alone = suite.run("--cluster-env=sim", "--cluster-seed=7", "-k", "test_again", "-vv", "-n", "1")
+    assert alone.outcomes("test_example") == {"PASSED": 1}
+    first, second = (run.properties["test_again_majority_keeps_serving"]["trace"] for run in (simulated, alone))
+    assert first == second
+
+
+@pytest.mark.full
+def test_a_planted_bug_is_in_the_nodes_and_in_the_replay_command(suite: Suite, simulated: SuiteResult) -> None:
+    assert simulated.outcomes("test_split") == {"PASSED": 1}
+    planted = suite.run("--cluster-mutant=half-is-a-majority", "test_split.py")
+    assert planted.outcomes("test_split") == {"FAILED": 1}
+    planted.stdout.fnmatch_lines(["replay with: pytest --cluster-env=sim*--cluster-mutant=half-is-a-majority*"])
 
 
 @pytest.mark.full
@@ -155,36 +200,6 @@ def test_a_plugin_that_takes_every_coroutine_loses_ours(run_tests: RunTests) -> 
     run_tests(of_anyio, "--cluster-env=sim", "--anyio-mode=auto", "-p", "no:asyncio", plain=False).assert_outcomes(
         passed=3
     )
-
-
-@pytest.mark.full
-def test_the_example_passes_in_the_simulator_and_a_run_is_decided_by_file_test_and_seed(
-    run_tests: RunTests, pytester: pytest.Pytester
-) -> None:
-    two = EXAMPLE + EXAMPLE.replace("test_majority", "test_again_majority")
-    traces = set()
-    for passed, *arguments in ((1, "-k", "test_again", "-vv"), (2, "-n", "1")):
-        result = run_tests(two, "--cluster-env=sim", "--cluster-seed=7", "--junitxml=report.xml", *arguments)
-        result.assert_outcomes(passed=passed, deselected=2 - passed)
-        traces.add(properties_in(pytester.path / "report.xml")["test_again_majority_keeps_serving"]["trace"])
-    assert len(traces) == 1
-
-
-@pytest.mark.full
-def test_a_planted_bug_is_in_the_nodes_and_in_the_replay_command(run_tests: RunTests) -> None:
-    split = """
-    import pytest
-
-    @pytest.mark.cluster(nodes=4)
-    async def test_half_is_no_majority(cluster):
-        async with cluster.partition([1, 2], [3, 4]):
-            with pytest.raises(Exception):
-                await cluster.wait_for_leader(timeout=3)
-    """
-    run_tests(split, "--cluster-env=sim").assert_outcomes(passed=1)
-    planted = run_tests("", "--cluster-mutant=half-is-a-majority")
-    planted.assert_outcomes(failed=1)
-    planted.stdout.fnmatch_lines(["replay with: pytest --cluster-env=sim*--cluster-mutant=half-is-a-majority*"])
 
 
 GIVEN = """

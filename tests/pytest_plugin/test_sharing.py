@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.pytest_plugin.conftest import RunTests, line_after
+from tests.pytest_plugin.conftest import SCOPED, RunTests, line_after
 
 pytest_plugins = ["pytester"]
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]  # of a busy machine
@@ -85,19 +85,9 @@ def test_one_cluster_serves_a_module_healed_and_judged_between_its_tests(
 
 
 @pytest.mark.full
-def test_in_the_simulator_each_has_its_own(run_tests: RunTests) -> None:
-    source = """
-    import pytest
-
-    @pytest.mark.cluster(scope="session")
-    @pytest.mark.parametrize("n", [1, 2])
-    async def test_finds_nothing(cluster, n):
-        assert await cluster.kv.get("x") is None
-        await cluster.kv.put("x", n)
-    """
-    run_tests(source, "--cluster-env=sim").assert_outcomes(passed=2)
-    run_tests("", "--cluster-env=local").assert_outcomes(passed=1, failed=1)
-    wrong = run_tests(source.replace("session", "folder"))
+def test_real_processes_are_shared_within_a_known_scope(run_tests: RunTests) -> None:
+    run_tests(SCOPED, "--cluster-env=local").assert_outcomes(passed=1, failed=1)
+    wrong = run_tests(SCOPED.replace("session", "folder"))
     wrong.stderr.fnmatch_lines(["*a cluster's scope must be one of function, class, module, package, session"])
 
 

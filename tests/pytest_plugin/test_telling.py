@@ -8,7 +8,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from tests.pytest_plugin.conftest import RunTests, line_after, properties_in
+from tests.pytest_plugin.conftest import RunTests, Suite, SuiteResult, line_after, properties_in
 
 from seatrial.pytest_plugin.flakes import Hunted, hunted_in, table, wilson
 from seatrial.pytest_plugin.runner import file_name
@@ -43,7 +43,8 @@ async def test_hangs(cluster):
 async def test_dies(cluster):
     os._exit(9)
 
-async def test_passes(cluster):
+@pytest.mark.timeout(120)
+async def test_is_unaffected(cluster):
     await cluster.wait_for_leader()
 """
 
@@ -151,38 +152,51 @@ async def test_passes(cluster, seeds):
     assert json.loads((kept / "verdict.json").read_text())["validity"] == "VALID"
 
 
+@pytest.fixture(scope="module")
+def simulated(tmp_path_factory: pytest.TempPathFactory) -> SuiteResult:
+    # The first test has less time than the simulator needs to start: pytest-timeout's limit applies only to the run.
+    overdue = f"{OVERDUE}\npytestmark = pytest.mark.timeout(3)"
+    suite = Suite(tmp_path_factory, test_overdue=overdue, test_seeds=SEEDS, test_speechless=SPEECHLESS)
+    return suite.run("--cluster-env=sim", "--cluster-seed=10", "--cluster-repeat=4")
+
+
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize(
-    ("environment", "told"),
-    [
-        ("sim", "*sampling the nodes' final status failed as well: "),
-        ("local", "could not get the nodes' final status: "),
-    ],
-)
-def test_that_the_nodes_could_not_be_asked_is_told_beside_the_failure(
-    run_tests: RunTests, environment: str, told: str
-) -> None:
-    result = run_tests(SPEECHLESS, f"--cluster-env={environment}")
+def test_that_simulated_nodes_could_not_be_asked_is_told_beside_the_failure(simulated: SuiteResult) -> None:
+    assert simulated.outcomes("test_speechless") == {"FAILED": 1}
+    note = "*sampling the nodes' final status failed as well: RuntimeError: nobody can be asked"
+    simulated.failure("test_fails").fnmatch_lines_random(["*assert 1 == 2*", note, "report: *"])
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_what_is_overdue_hangs_or_dies_is_a_failure_with_its_place(simulated: SuiteResult) -> None:
+    assert simulated.outcomes("test_overdue") == {"PASSED": 1, "FAILED": 3}
+    for test, lines in {
+        "test_waits": ["timed out after 2 s while waiting at", "*in never", "node 1: running *leader*"],
+        "test_hangs": ["the test took longer than 3 s of real time; it was at", "*in test_hangs"],
+        "test_dies": ["the simulation ended without a result: the process exited with status 9"],
+    }.items():
+        simulated.failure(test).fnmatch_lines(lines)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_repeated_test_stops_at_the_first_seed_that_fails(simulated: SuiteResult) -> None:
+    assert simulated.outcomes("test_seeds") == {"FAILED": 1, "PASSED": 1, "SKIPPED": 1}
+    told = simulated.properties
+    assert (told["test_every_third_fails"]["runs"], told["test_every_third_fails"]["failing_seeds"]) == ("3", "12")
+    assert (told["test_passes"]["runs"], told["test_passes"]["failing_seeds"]) == ("4", "")
+    simulated.stdout.fnmatch_lines(["run 3 of 4 failed; the earlier runs passed", "*it needs a process"])
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_that_processes_could_not_be_asked_is_told_beside_the_failure(run_tests: RunTests) -> None:
+    result = run_tests(SPEECHLESS, "--cluster-env=local")
     result.assert_outcomes(failed=1)
-    result.stdout.fnmatch_lines_random(["*assert 1 == 2*", f"{told}RuntimeError: nobody can be asked", "report: *"])
-
-
-@pytest.mark.slow
-@pytest.mark.full
-def test_what_is_overdue_hangs_or_dies_is_a_failure_with_its_place(run_tests: RunTests) -> None:
-    result = run_tests(OVERDUE, "--cluster-env=sim", "--timeout=3")  # pytest-timeout's: it has only the run
-    result.assert_outcomes(passed=1, failed=3)
-    result.stdout.fnmatch_lines(
-        [
-            "timed out after 2 s while waiting at",
-            "*in never",
-            "node 1: running *leader*",
-            "the test took longer than 3 s of real time; it was at",
-            "*in test_hangs",
-            "the simulation ended without a result: the process exited with status 9",
-        ]
-    )
+    note = "could not get the nodes' final status: RuntimeError: nobody can be asked"
+    result.stdout.fnmatch_lines_random(["*assert 1 == 2*", note, "report: *"])
 
 
 @pytest.mark.slow
@@ -207,24 +221,6 @@ def test_a_cluster_that_does_not_start_leaves_its_logs(run_tests: RunTests) -> N
     result.assert_outcomes(errors=1)
     logs = list((Path(line_after(result, "run directory:")) / "nodes" / "1").glob("*.log"))
     assert any("none at all" in log.read_text() for log in logs)
-
-
-@pytest.mark.slow
-@pytest.mark.full
-def test_a_repeated_test_stops_at_the_first_seed_that_fails(run_tests: RunTests, pytester: pytest.Pytester) -> None:
-    result = run_tests(
-        SEEDS,
-        "--cluster-env=sim",
-        "--cluster-seed=10",
-        "--cluster-repeat=4",
-        "--junitxml=report.xml",
-        "-rs",
-    )
-    result.assert_outcomes(failed=1, passed=1, skipped=1)
-    told = properties_in(pytester.path / "report.xml")
-    assert (told["test_every_third_fails"]["runs"], told["test_every_third_fails"]["failing_seeds"]) == ("3", "12")
-    assert (told["test_passes"]["runs"], told["test_passes"]["failing_seeds"]) == ("4", "")
-    result.stdout.fnmatch_lines(["run 3 of 4 failed; the earlier runs passed", "*it needs a process"])
 
 
 @pytest.mark.slow
