@@ -23,7 +23,7 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_every_node_is_upgraded_once_in_an_episode_of_its_own(faults, nodes):
     request = {"system": "etcd", "environment": "exact", "nodes": nodes, "seed": nodes, "faults": faults}
-    for trial in resolve(request, upgrade_from="3.5.0"), Space.of(request, upgrade_from="3.5.0").trial(1):
+    for trial in resolve(request, upgrade_from="3.5.0"), Space.of(request, upgrade_from="3.5.0").trial(nodes + 1):
         plan = FaultPlan.from_data(Prepared.of(trial).plan.to_data())
         episodes = [[plan.faults[number] for number in numbers] for numbers in plan.episodes()]
         upgrades = [episode for episode in episodes if episode[0].kind == "upgrade"]
@@ -82,7 +82,8 @@ def test_after_a_downgrade_the_older_build_must_read_the_newer_ones_data(header,
     for name, program in ("older", older), ("newer", newer):
         (tmp_path / f"{name}.js").write_text(program)
         (tmp_path / f"{name}.toml").write_text(system.replace("registers.js", f"{name}.js"))
-    verdict = result_of("run", "--system", "newer.toml", "--upgrade-from", "older.toml", "--rate", 20, "--seed", 1)
+    options = "--upgrade-from", "older.toml", "--workload", "kv", "--duration", "2s", "--rate", 10, "--seed", 1
+    verdict = result_of("run", "--system", "newer.toml", *options)
     assert verdict["validity"] == validity, verdict
     if validity == "VALID":
         assert verdict["faults"]["bit"] == {"upgrade": 5}

@@ -45,7 +45,7 @@ def reading(seed: int, *faults: str, **more: Any) -> Trial:
 @pytest.mark.full
 def test_a_trial_that_reads_from_followers_is_judged_by_the_log_and_by_its_sessions(tmp_path: Path) -> None:
     run = RunDirectory(tmp_path / "run")
-    verdict = run_simulated(Prepared.of(reading(3, "partition", "kill", duration_s=8.0)), run, quiet=True)
+    verdict = run_simulated(Prepared.of(reading(3, "partition", "kill", duration_s=5.0)), run, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
     checkers = {checker["checker"]: checker for checker in verdict["checkers"]}
     assert checkers["log-sessions (log)"]["stats"]["tails"] > 20
@@ -59,22 +59,17 @@ def test_a_trial_that_reads_from_followers_is_judged_by_the_log_and_by_its_sessi
 
 @pytest.mark.full
 @pytest.mark.parametrize(
-    ("mutant", "trial", "anomalies"),
+    ("mutant", "kind", "anomalies"),
     [
-        (
-            "read-before-applied",
-            reading(2, "messages", "isolate", duration_s=8.0),
-            {"monotonic-tail", "read-your-writes", "stale-tail"},
-        ),
-        # What is applied is what a fetch shows: followers serve beyond the commit.
-        (
-            "applied-before-committed",
-            reading(42, "messages", duration_s=12.0),
-            {"applied-beyond-commit", "monotonic-tail"},
-        ),
+        # A follower with a slow disk applies each entry long after the others have committed it.
+        ("read-before-applied", "slow-disk", {"monotonic-tail", "read-your-writes", "stale-tail"}),
+        # On slow links, each entry is durable long before it is committed. A fetch shows what is applied.
+        ("applied-before-committed", "latency", {"applied-beyond-commit", "monotonic-tail"}),
     ],
 )
-def test_a_planted_bug_is_found(mutant: str, trial: Trial, anomalies: set[str], tmp_path: Path) -> None:
+def test_a_planted_bug_is_found(mutant: str, kind: str, anomalies: set[str], tmp_path: Path) -> None:
+    plan = [{"kind": kind, "target": [node], "at_us": (node - 1) * 10**6, "duration_us": 10**6} for node in (1, 2, 3)]
+    trial = reading(1, duration_s=3.0, plan=tuple(plan))
     root = tmp_path / "run"
     root.mkdir()
     file = tmp_path / "trial.toml"

@@ -37,8 +37,8 @@ class Forgetful(Sound):
 @pytest.mark.parametrize(("client", "status"), [("Sound", 0), ("Forgetful", 1)])
 def test_lost_appends_are_counted(client: str, status: int, tmp_path: Path) -> None:
     (tmp_path / "clients.py").write_text(CLIENTS)
-    options = f"--env sim --workload txn --client clients.py:{client} --faults none --duration 3s --seed 1 --out run"
-    command = [*warm.SEATRIAL, "run", *options.split(), "--json"]
+    options = f"--env sim --workload txn --client clients.py:{client} --nodes 1 --faults none --duration 2s --seed 1"
+    command = [*warm.SEATRIAL, "run", *options.split(), "--out", "run", "--json"]
     result = warm.run(command, cwd=tmp_path, timeout=200)
     assert result.returncode == status, result.stderr
     events = [json.loads(line) for line in (tmp_path / "run" / "history.jsonl").read_text().splitlines()]

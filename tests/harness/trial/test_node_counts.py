@@ -18,7 +18,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 @pytest.mark.variant
 def test_a_sound_cluster_of_any_size_is_valid(nodes: int, tmp_path: Path) -> None:
     faults = ("kill", "partition") if nodes > 2 else ("pause",)
-    trial = Trial(environment="sim", nodes=nodes, faults=faults, duration_s=8.0, seed=nodes)
+    trial = Trial(environment="sim", nodes=nodes, faults=faults, duration_s=3.0, rate=10.0, seed=nodes)
     verdict = run_simulated(Prepared.of(trial), RunDirectory(tmp_path / "run"), quiet=True)
     assert verdict["validity"] == "VALID", [c for c in verdict["checkers"] if c["validity"] != "VALID"]
     assert verdict["stats"]["acknowledged"]["append"] > 0

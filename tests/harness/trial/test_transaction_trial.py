@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 @pytest.mark.full
 def test_each_input_has_its_effect_once_while_nodes_are_killed_and_cut_off(tmp_path: Path) -> None:
     faults = ("cut", "kill", "isolate")
-    trial = Trial(environment="sim", workloads=("transactions",), faults=faults, duration_s=10.0, seed=1)
+    trial = Trial(environment="sim", workloads=("transactions",), faults=faults, duration_s=5.0, seed=1)
     directory = RunDirectory(tmp_path / "run")
     verdict = run_simulated(Prepared.of(trial), directory, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]

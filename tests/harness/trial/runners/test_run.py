@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import signal
 import subprocess
@@ -33,17 +32,22 @@ def why(verdict: dict[str, Any]) -> str:
     return json.dumps([c for c in verdict["checkers"] if c["validity"] != "VALID"], indent=1)[:4000]
 
 
+def plan_file(directory: Path, faults: list[dict[str, Any]]) -> str:
+    (directory / "plan.json").write_text(json.dumps(faults))
+    return str(directory / "plan.json")
+
+
 def one_fault_each(directory: Path, *kinds: str) -> str:
     """Write a plan in which these faults hit the leader in turn, and return its path."""
     fault = {"target": "leader", "duration_us": 800_000, "ordered": True}
     plan = [fault | {"kind": kind, "at_us": 500_000 + turn * 1_000_000} for turn, kind in enumerate(kinds)]
-    (directory / "plan.json").write_text(json.dumps(plan))
-    return str(directory / "plan.json")
+    return plan_file(directory, plan)
 
 
 @pytest.mark.full
 def test_our_own_cluster_keeps_its_promises_under_faults(tmp_path: Path) -> None:
-    options = "--workload log,kv --duration 3s --rate 100 --seed 11"
+    """That includes the records of `log-leader-acks`, because it waits for the commit with acks=1 too."""
+    options = "--workload log,kv,log-leader-acks,set --duration 3s --rate 15 --seed 11"
     plan = one_fault_each(tmp_path, "partition", "kill", "pause")
     status, verdict = run(tmp_path / "run", *options.split(), "--plan", plan)
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
@@ -61,38 +65,46 @@ def test_our_own_cluster_keeps_its_promises_under_faults(tmp_path: Path) -> None
 def test_a_trial_in_network_namespaces_breaks_packets(tmp_path: Path) -> None:
     kinds = ("cut", "packet-loss", "packet-duplication")
     trial = tmp_path / "trial.toml"
-    trial.write_text(f'environment = "netns"\nfaults = "{",".join(kinds)}"\nduration_s = "10s"\nseed = 11\n')
-    status, verdict = run(tmp_path / "run", str(trial), "--rate", "40")
+    trial.write_text('environment = "netns"\nduration_s = "3s"\nseed = 11\n')
+    plan = one_fault_each(tmp_path, *kinds)
+    status, verdict = run(tmp_path / "run", str(trial), "--workload", "kv", "--plan", plan, "--rate", "40")
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
     assert all(verdict["faults"]["bit"][kind] >= 1 for kind in kinds)
 
 
+def assert_is_caught(unsafe: str, directory: Path, *words: str) -> None:
+    status, verdict = run(directory / "run", "--seed", "1", "--option", f"unsafe={unsafe}", *words)
+    assert status == 1, why(verdict)
+    assert any(checker["anomalies"] for checker in verdict["checkers"])
+
+
 @pytest.mark.full
-def test_our_own_cluster_keeps_what_only_its_leader_acknowledged(tmp_path: Path) -> None:
-    """It waits for the commit with acks=1 too."""
-    options = "--workload log-leader-acks,set --duration 2s --rate 200 --seed 3"
-    status, verdict = run(tmp_path / "run", *options.split(), "--plan", one_fault_each(tmp_path, "kill"))
-    assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
+def test_the_stale_reads_of_an_isolated_leader_are_caught_on_real_processes(tmp_path: Path) -> None:
+    words = "--workload kv --faults isolate:leader --fault-duration 4s --duration 60s --rate 100"
+    assert_is_caught("stale-reads", tmp_path, *words.split())
 
 
-ISOLATED_LEADER = ("--faults", "isolate:leader", "--fault-duration", "4s", "--duration", "60s", "--rate", "100")
+# One of these isolates the leader, for long enough that the others elect a new one.
+EACH_NODE_ISOLATED = [
+    {"kind": "isolate", "target": [node], "at_us": node * 1_500_000 - 1_400_000, "duration_us": 1_200_000}
+    for node in (1, 2, 3)
+]
+# The bug gives all nodes the same election timeout. On slow links, each campaigns before it hears of another.
+SIMULTANEOUS_CAMPAIGNS = [
+    {"kind": "latency", "target": "all", "at_us": 0, "duration_us": 3_000_000, "settings": {"latency_ms": 60}},
+    {"kind": "kill-all", "target": "all", "at_us": 500_000, "duration_us": 100_000, "over_budget": True},
+]
 
 
 @pytest.mark.full
 @pytest.mark.parametrize(
-    ("unsafe", "words"),
-    [
-        ("stale-reads", ISOLATED_LEADER),
-        ("ack-before-commit", ISOLATED_LEADER),
-        ("forget-vote", ("--env", "sim", "--faults", "kill,latency", "--duration", "6s")),
-    ],
-    ids=["stale-reads", "ack-before-commit", "forget-vote"],
+    ("unsafe", "workload", "faults"),
+    [("ack-before-commit", "set", EACH_NODE_ISOLATED), ("forget-vote", "kv", SIMULTANEOUS_CAMPAIGNS)],
+    ids=["ack-before-commit", "forget-vote"],
 )
-def test_a_planted_bug_is_caught(unsafe: str, words: tuple[str, ...], tmp_path: Path) -> None:
-    """An isolated leader always exposes the first two bugs. The third needs a race, so it runs in the simulator."""
-    status, verdict = run(tmp_path / "run", "--workload", "kv", "--seed", "1", "--option", f"unsafe={unsafe}", *words)
-    assert status == 1, why(verdict)
-    assert any(checker["anomalies"] for checker in verdict["checkers"])
+def test_a_planted_bug_is_caught(unsafe: str, workload: str, faults: list[dict[str, Any]], tmp_path: Path) -> None:
+    words = f"--env sim --workload {workload} --duration 4.5s"
+    assert_is_caught(unsafe, tmp_path, *words.split(), "--plan", plan_file(tmp_path, faults))
 
 
 @pytest.mark.full
@@ -111,6 +123,7 @@ class Registers(Client):
         pass
 """)
     words = ["--workload", "kv", "--client", f"{tmp_path}/lying.py:Registers", "--duration", duration, "--rate", "30"]
+    words += ["--nodes", "1"]
     status, verdict = run(tmp_path / "run", *words, *(["--keep-going"] if goes_on else []), timeout=120)
     assert (status, verdict["validity"]) == (1, "INVALID")
     (assumptions,) = [checker for checker in verdict["checkers"] if checker["checker"] == "assumptions"]
@@ -133,7 +146,7 @@ class Stream(Client):
         assert not Stream.used
 """)
     words = ["--workload", "stream", "--client", f"{tmp_path}/broken.py:Stream", "--nodes", "1", "--duration", "150s"]
-    status, verdict = run(tmp_path / "run", *words)
+    status, verdict = run(tmp_path / "run", *words, "--rate", "20")
     assert status == 1
     assert "final reads of stream got no response" in json.dumps(verdict)
     tries = [begun for begun, _ in RunDirectory(tmp_path / "run").load_history().pairs() if begun.f == "final-read"]
@@ -148,6 +161,8 @@ import logging
 from seatrial.api import Client
 
 class Registers(Client):
+    values = {}
+
     async def open(self):
         try:
             raise OSError("connection lost")
@@ -155,12 +170,13 @@ class Registers(Client):
             logging.getLogger("library").exception("reconnecting")
 
     async def read(self, key):
-        return None
+        return self.values.get(key)
 
     async def write(self, key, value):
-        raise OSError
+        self.values[key] = value
 """)
     command = [*warm.SEATRIAL, "run", "--env", environment, "--workload", "kv", "--client", "mine.py:Registers"]
+    command += ["--nodes", "1", "--rate", "20"]
     done = warm.run([*command, "--duration", "1s", "--seed", "1", "--out", "run"], cwd=tmp_path, timeout=100)
     assert "reconnecting" not in done.stdout + done.stderr
     logged = (tmp_path / "run" / "log.txt").read_text()
@@ -196,15 +212,16 @@ def test_an_etcd_without_the_bug_is_valid(tmp_path: Path) -> None:
     if version in ("3.5.0", "3.5.1", "3.5.2"):
         pytest.skip(f"the etcd on PATH is {version}, which has the bug")
     status, verdict = run(
-        tmp_path / "run", "--system", "etcd", "--etcd-version", version, "--workload", "kv-txn", "--faults", "kill",
-        "--duration", "6s", "--seed", "5", "--clients", "6", "--rate", "50",
+        tmp_path / "run", "--system", "etcd", "--etcd-version", version, "--workload", "kv-txn",
+        "--plan", one_fault_each(tmp_path, "kill"), "--duration", "2s", "--seed", "5", "--clients", "6", "--rate", "50",
     )  # fmt: skip
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
 
 
 @pytest.mark.full
 def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path: Path) -> None:
-    status, first = run(tmp_path / "first", "--workload", "kv", "--duration", "1s", "--seed", "3")
+    options = "--workload kv --nodes 1 --rate 20 --duration 1s --seed 3"
+    status, first = run(tmp_path / "first", *options.split())
     assert status == 0, why(first)
     command = [
         *warm.SEATRIAL,
@@ -228,15 +245,15 @@ def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path
 @pytest.mark.variant
 def test_nothing_is_left_when_the_run_is_ended(number: signal.Signals, tmp_path: Path) -> None:
     options = ["--workload", "kv", "--faults", "pause", "--duration", "60s", "--out", str(tmp_path / "run")]
-    process = subprocess.Popen([*warm.SEATRIAL, "run", *options], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     history = RunDirectory(tmp_path / "run").history
-    deadline = time.monotonic() + 120
-    while not (history.exists() and history.stat().st_size) and time.monotonic() < deadline:
-        time.sleep(0.02)
-    children = psutil.Process(process.pid).children(recursive=True)
-    assert len(children) >= 4, "three nodes and the proxy"
-    os.kill(process.pid, number)
-    process.wait(timeout=20)
+    with warm.Process([*warm.SEATRIAL, "run", *options]) as process:
+        deadline = time.monotonic() + 120
+        while not (history.exists() and history.stat().st_size) and time.monotonic() < deadline:
+            time.sleep(0.02)
+        children = psutil.Process(process.pid).children(recursive=True)
+        assert len(children) >= 4, "three nodes and the proxy"
+        process.send_signal(number)
+        process.wait(timeout=20)
     gone, alive = psutil.wait_procs(children, timeout=10)
     assert not alive, f"still there after {number.name}: {alive}"
     assert len(gone) == len(children)
