@@ -8,11 +8,13 @@ import pytest
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.checkers.kafka.partition_log import BATCH_EVENTS, PartitionLog
+from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.harness.output.record_file import FileHistory, RecordFile, stream_pairs
 from seatrial.harness.output.report.html import longest_gap
 from seatrial.harness.output.report.loading import Operation
 from seatrial.history import History, MalformedRecord, Op, OpType, to_json
+
+BATCH_EVENTS = 200
 
 
 def random_ops(count):
@@ -63,13 +65,14 @@ def test_every_value_that_can_be_recorded_is_read_back(tmp_path, value):
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_checking_a_file_history_does_not_load_it(tmp_path):
-    path = write(tmp_path / "history", random_ops(30_000))
+def test_checking_a_file_history_does_not_load_it(tmp_path, monkeypatch):
+    monkeypatch.setattr("seatrial.harness.output.record_file.BLOCK_BYTES", 8 << 10)
+    path = write(tmp_path / "history", random_ops(6_000))
     tracemalloc.start()
     try:
         history = FileHistory(RecordFile(path, Op)).select(lambda op: True)
         assert Availability().check(Evidence(history=history)).validity is Validity.VALID
-        assert sum(1 for _ in history.pairs()) > 14_000
+        assert sum(1 for _ in history.pairs()) > 2_800
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -89,10 +92,9 @@ def test_the_report_does_not_count_a_quiet_period_as_a_gap():
     assert gap((0, 1), (9, 10), (10, 12)) == (2e9, 10e9)
 
 
-@pytest.mark.slow
-@pytest.mark.full
 @pytest.mark.parametrize("lost", [0, 2])
-def test_a_long_log_gets_the_same_verdict_in_batches(tmp_path, lost):
+def test_a_long_log_gets_the_same_verdict_in_batches(tmp_path, monkeypatch, lost):
+    monkeypatch.setattr("seatrial.checkers.kafka.partition_log.BATCH_EVENTS", BATCH_EVENTS)
     ops, logs = [], {"t/0": [], "t/1": [], "t/2": []}
 
     def record(f, key, sent, received):

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
-import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.harness.output.view.conftest import open_page
 
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.summary import MalformedVerdict
@@ -20,6 +19,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import FaultEvent, MalformedRecord, Op, OpType, to_json
 
 Synthetic = Callable[..., Any]
+InBrowser = Callable[[Path], str]
 VOID = frozenset({"meta", "line", "rect", "path", "circle", "br"})
 
 
@@ -217,21 +217,29 @@ def test_a_run_of_100_000_operations_renders_to_under_3_mb(synthetic: Synthetic)
     assert path.stat().st_size < 3_000_000
 
 
-def in_browser(page: Path, profile: Path) -> tuple[str, str]:
-    """The document after its scripts have run, and what the browser logged."""
-    browser = shutil.which("chromium") or shutil.which("chromium-browser")
-    if browser is None:
-        pytest.skip("no chromium on this machine: apt-get install chromium")
-    flags = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-background-networking", "--no-first-run"]
-    flags += [f"--user-data-dir={profile}", "--enable-logging=stderr", "--v=0", "--dump-dom"]
-    done = subprocess.run([browser, *flags, page.as_uri()], capture_output=True, text=True, timeout=90, check=True)
-    return done.stdout, done.stderr
+@pytest.fixture(scope="module")
+def in_browser() -> Iterator[InBrowser]:
+    """Yield a function that returns a page's document after its scripts have run. They must log nothing."""
+    with open_page("about:blank") as browser:
+        browser.set_viewport_size({"width": 780, "height": 580})
+        logged: list[object] = []
+        browser.on("console", lambda message: logged.append(message))
+        browser.on("pageerror", lambda error: logged.append(error))
+
+        def load(page: Path) -> str:
+            logged.clear()
+            browser.goto(page.as_uri())
+            document = browser.content()
+            assert not logged
+            return document
+
+        yield load
 
 
 @pytest.mark.slow
 @pytest.mark.external
 def test_the_first_screen_of_a_failure_has_the_debug_command_and_the_timeline_around_it(
-    synthetic: Synthetic, tmp_path: Path
+    synthetic: Synthetic, in_browser: InBrowser
 ) -> None:
     run = synthetic(seconds=20.0, rate=30.0).write("INVALID")
     changes = {"environment": "exact", "run_directory": "my run", "duration_s": 900}
@@ -240,8 +248,7 @@ def test_the_first_screen_of_a_failure_has_the_debug_command_and_the_timeline_ar
     assert "seatrial debug 'my run'" in Page(page).text and "900.00 s" not in Page(page).text
     measure = "<script>document.title = `top ${timeline.getBoundingClientRect().top}`</script></body>"
     page.write_text(page.read_text().replace("</body>", measure))
-    document, log = in_browser(page, tmp_path / "profile")
-    assert "CONSOLE" not in log, log
+    document = in_browser(page)
     assert float(re.findall(r"<title>top ([\d.]+)", document)[0]) < 500
     assert float(ticks_of(document)[-1].split()[0]) < 10
 
@@ -253,21 +260,21 @@ def ticks_of(document: str) -> list[str]:
 @pytest.mark.slow
 @pytest.mark.external
 def test_a_browser_loads_the_page_without_an_error_and_its_script_draws_the_axis(
-    synthetic: Synthetic, tmp_path: Path
+    synthetic: Synthetic, in_browser: InBrowser
 ) -> None:
-    document, log = in_browser(render(synthetic(seconds=10.0, rate=100.0).write("VALID")), tmp_path / "profile")
-    assert "CONSOLE" not in log, log
+    document = in_browser(render(synthetic(seconds=10.0, rate=100.0).write("VALID")))
     assert ticks_of(document)[:3] == ["0 s", "2 s", "4 s"]
 
 
 @pytest.mark.slow
 @pytest.mark.external
-def test_showing_an_anomaly_in_the_timeline_zooms_every_chart_to_it(synthetic: Synthetic, tmp_path: Path) -> None:
+def test_showing_an_anomaly_in_the_timeline_zooms_every_chart_to_it(
+    synthetic: Synthetic, in_browser: InBrowser
+) -> None:
     page = render(synthetic(seconds=10.0, rate=100.0).write("INVALID"))
     click = "<script>document.querySelectorAll('[data-zoom]')[0].click()</script></body>"
     page.write_text(page.read_text().replace("</body>", click))
-    document, log = in_browser(page, tmp_path / "profile")
-    assert "CONSOLE" not in log, log
+    document = in_browser(page)
     # The earliest anomaly is one append of a few milliseconds at the very beginning.
     spans = {float(width) for width in re.findall(r'class="zoomable[^>]*viewBox="[\d.]+ 0 ([\d.]+) ', document)}
     assert len(spans) == 1
@@ -280,7 +287,7 @@ def test_showing_an_anomaly_in_the_timeline_zooms_every_chart_to_it(synthetic: S
 @pytest.mark.external
 @pytest.mark.parametrize("topic", ["log", "__consumer_offsets", "payments.transactions-of-a-region.v3"])
 def test_no_name_of_a_lane_is_cut_off_or_stands_beside_another_lane(
-    synthetic: Synthetic, tmp_path: Path, topic: str
+    synthetic: Synthetic, in_browser: InBrowser, topic: str
 ) -> None:
     run = synthetic(seconds=3.0, rate=30.0).write("VALID")
     run.status.write_text(run.status.read_text().replace('"log/', f'"{topic}/'))
@@ -302,5 +309,5 @@ def test_no_name_of_a_lane_is_cut_off_or_stands_beside_another_lane(
       document.title = `measured: ${wrong.join("; ") || "none"}`;
     </script></body>"""
     page.write_text(page.read_text().replace("</body>", measure))
-    document, _ = in_browser(page, tmp_path / "profile")
+    document = in_browser(page)
     assert re.findall(r"measured: ([^<]*)</title>", document) == ["none"]

@@ -18,7 +18,7 @@ def open_page(url: str) -> Iterator[Any]:
     if browser is None:
         pytest.skip("no chromium on this machine: apt-get install chromium")
     with playwright.sync_playwright() as running:
-        opened = running.chromium.launch(executable_path=browser, args=["--no-sandbox"])
+        opened = running.chromium.launch(executable_path=browser, args=["--no-sandbox", "--disable-gpu"])
         shown = opened.new_page()
         shown.set_default_timeout(60_000)
         wrong: list[str] = []

@@ -3,32 +3,24 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from typing import Any
 
 import httpx
 import pytest
+from tests import warm
 from tests.harness.output.view.conftest import open_page
 
 pytestmark = [pytest.mark.slow, pytest.mark.external]
 
-LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"]
-
 
 @pytest.fixture(scope="module")
 def control() -> Iterator[httpx.Client]:
-    process = subprocess.Popen([*LAUNCH, "up", "--json", "--topic", "orders:1"], stdout=subprocess.PIPE, text=True)
-    try:
-        assert process.stdout is not None
+    with warm.Process([*warm.SEATRIAL, "up", "--json", "--topic", "orders:1"]) as process:
         with httpx.Client(base_url=json.loads(process.stdout.readline())["control"], timeout=60) as client:
             yield client
-        process.terminate()
-        assert process.wait(timeout=30) == 0
-    finally:
-        process.kill()
+        assert process.stop() == 0
 
 
 @pytest.fixture(scope="module")

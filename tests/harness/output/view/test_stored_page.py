@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import httpx
 import psutil
@@ -23,15 +25,9 @@ RELEASED = Path(__file__).parents[3] / "released/2e84b85.zip"
 @contextmanager
 def viewed(*words: str, cwd: Path) -> Iterator[str]:
     """The page's address; it is ended politely."""
-    process = subprocess.Popen([*warm.SEATRIAL, "view", *words], cwd=cwd, stdout=subprocess.PIPE, text=True)
-    try:
-        assert process.stdout is not None
+    with warm.Process([*warm.SEATRIAL, "view", *words], cwd=cwd) as process:
         yield process.stdout.readline().split()[0]
-        process.terminate()
-        assert process.wait(timeout=30) == 0
-    finally:
-        process.kill()
-        process.wait()
+        assert process.stop() == 0
 
 
 @pytest.fixture(scope="module")
@@ -78,9 +74,16 @@ def test_other_machines_need_a_token_and_what_is_no_run_is_refused(old_run: Path
         assert httpx.get(f"{url}/state", headers={"Authorization": "Bearer secret"}).status_code == 200
 
 
+@pytest.fixture(scope="module")
+def page() -> Iterator[Any]:
+    with open_page("about:blank") as shown:
+        yield shown
+
+
 @pytest.mark.external
-def test_the_slider_replays_a_run(old_run: Path) -> None:
-    with viewed("run", cwd=old_run.parent) as url, open_page(url) as page:
+def test_the_slider_replays_a_run(old_run: Path, page: Any) -> None:
+    with viewed("run", cwd=old_run.parent) as url:
+        page.goto(url)
         page.wait_for_selector("#player:not([hidden])")
         assert page.locator("#heal").is_hidden() and not page.locator(".buttons button").count()
         page.focus("#moment")
@@ -91,31 +94,41 @@ def test_the_slider_replays_a_run(old_run: Path) -> None:
         page.keyboard.press("Home")
         page.click("#play")
         page.wait_for_function("parseFloat(document.querySelector('#clock').textContent) > 1")
+        page.goto("about:blank")
+
+
+# A checker that holds back the verdict until the test has seen the run without one.
+GATE = """
+import pathlib, time
+
+def until_opened(run):
+    while not pathlib.Path(__file__).with_name("opened").exists():
+        time.sleep(0.05)
+    return ()
+"""
+KILL = {"kind": "kill", "target": [1], "at_us": 500_000, "duration_us": 200_000}
 
 
 @pytest.mark.external
-def test_a_run_is_shown_while_it_goes_on_and_then_how_it_ended(tmp_path: Path) -> None:
-    words = ["run", "--view", "--workload", "kv", "--faults", "kill", "--duration", "15s", "--out", "shown"]
-    words += ["--rate", "40"]
-    with open_page("about:blank") as page:
-        process = subprocess.Popen([*warm.SEATRIAL, *words], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
-        try:
-            assert process.stderr is not None
-            url = next(found[1] for line in process.stderr if (found := re.match(r"view +(\S+)", line)))
-            seen = "document.querySelector('#summary').textContent"
-            # The page's server ends with its input. Keep that open, because a busy browser can be slower than the run.
-            children = psutil.Process(process.pid).children()
-            server = next(child for child in children if "seatrial.harness.output.view" in child.cmdline())
-            with Path(f"/proc/{server.pid}/fd/0").open("wb"):
-                assert httpx.get(url.rstrip("/") + "/state", timeout=60, trust_env=False).json()["verdict"] is None
-                page.goto(url)
-                page.wait_for_function("document.querySelector('#events').textContent.includes('kill node')")
-                page.wait_for_selector("rect.ok")
-                page.wait_for_function("document.querySelector('path.arrived')?.getAttribute('d').length > 100")
-                page.wait_for_selector("#player")
-            process.communicate(timeout=120)
-            page.wait_for_function(f"{seen}.includes('seatrial view shown')")
-            assert process.returncode == 0
-        finally:
-            process.kill()
-            process.wait()
+@pytest.mark.timeout(300)
+def test_a_run_is_shown_while_it_goes_on_and_then_how_it_ended(tmp_path: Path, page: Any) -> None:
+    (tmp_path / "gate.py").write_text(GATE)
+    (tmp_path / "plan.json").write_text(json.dumps([KILL]))
+    words = (
+        "run --view --workload kv --plan plan.json --checker gate.py:until_opened --duration 2s --rate 20 --out shown"
+    )
+    with warm.Process([*warm.SEATRIAL, *words.split()], cwd=tmp_path, stderr=subprocess.STDOUT) as process:
+        url = next(found[1] for line in process.stdout if (found := re.match(r"view +(\S+)", line)))
+        # The page's server ends with its input. Keep that open, because a busy browser can be slower than the run.
+        children = psutil.Process(process.pid).children()
+        server = next(child for child in children if "seatrial.harness.output.view" in child.cmdline())
+        with Path(f"/proc/{server.pid}/fd/0").open("wb"):
+            assert httpx.get(url.rstrip("/") + "/state", timeout=60, trust_env=False).json()["verdict"] is None
+            (tmp_path / "opened").touch()
+            page.goto(url)
+            page.wait_for_function("document.querySelector('#events').textContent.includes('kill node')")
+            page.wait_for_selector("rect.ok")
+            page.wait_for_function("document.querySelector('path.arrived')?.getAttribute('d').length > 100")
+            page.wait_for_selector("#player")
+        assert process.wait(timeout=120) == 0, process.stdout.read()
+    page.wait_for_function("document.querySelector('#summary').textContent.includes('seatrial view shown')")
