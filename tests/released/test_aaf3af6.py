@@ -146,13 +146,11 @@ def assert_stored_contents(expected, servers, http):
 def test_the_stored_cluster_serves_its_records_offsets_and_keys(release):
     options = ["--option", "acls=true", "--option", "offsets_retention_minutes=52560000"]
     command = [*warm.SEATRIAL, "up", "--directory", "data", "--users", "users.toml", *options]
-    with subprocess.Popen(command, cwd=release, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            output = ""
-            while not (servers := re.search(r"bootstrap.servers=(\S+)", output)):
-                output += (line := process.stdout.readline())
-                assert line, output
-            expected = json.loads((release / "expected.json").read_text())
-            assert_stored_contents(expected, servers[1], re.search(r"http://[\d.:]+", output)[0])
-        finally:
-            process.terminate()
+    with warm.Process(command, cwd=release) as process:
+        output = ""
+        while not (servers := re.search(r"bootstrap.servers=(\S+)", output)):
+            output += (line := process.stdout.readline())
+            assert line, output
+        expected = json.loads((release / "expected.json").read_text())
+        assert_stored_contents(expected, servers[1], re.search(r"http://[\d.:]+", output)[0])
+        process.stop()

@@ -101,11 +101,7 @@ def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
 @pytest.mark.full
 @FIRST_RELEASE
 def test_stored_data_is_served(release: Path) -> None:
-    process = subprocess.Popen(
-        [*warm.SEATRIAL, "up", "--directory", "data"], cwd=release, stdout=subprocess.PIPE, text=True
-    )
-    try:
-        assert process.stdout is not None
+    with warm.Process([*warm.SEATRIAL, "up", "--directory", "data"], cwd=release) as process:
         said = ""
         while "bootstrap.servers=" not in said:
             said += (line := process.stdout.readline())
@@ -113,10 +109,7 @@ def test_stored_data_is_served(release: Path) -> None:
         http = re.findall(r"http://[\d.:]+", said)[0]
         servers = said.rpartition("bootstrap.servers=")[2].strip()
         assert_all_is_there(servers, http)
-        process.send_signal(signal.SIGINT)
-        assert process.wait(timeout=20) in (0, 130)
-    finally:
-        process.kill()
+        assert process.stop(signal.SIGINT) == 0
 
 
 @pytest.mark.slow
