@@ -21,6 +21,7 @@ def test_an_application_that_commits_before_it_has_processed_is_found(tmp_path: 
     files["shop.py"] = (
         files["shop.py"].replace(COMMIT, "").replace("    for order in batch:", f"{COMMIT}    for order in batch:")
     )
+    files["test_shop.py"] += "\nimport pytest\npytestmark = pytest.mark.cluster(nodes=1)\n"
     for name, content in files.items():
         (tmp_path / name).write_text(content)
     command = [*warm.PYTEST, "-q", "-p", "no:cacheprovider", "test_shop.py"]

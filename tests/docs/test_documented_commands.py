@@ -24,7 +24,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -127,8 +126,10 @@ def commands_to_run(page: Page) -> list[list[str]]:
 
 def shortened(words: list[str]) -> list[str]:
     kinds = words[words.index("--faults") + 1].count(",") + 1 if "--faults" in words else 1
-    shorter = {"--duration": f"{2 + 2 * kinds}s", "--seeds": "2"}  # long enough for each kind of fault to be injected
-    if "search" in words:
+    shorter = {"--seeds": "2"}
+    if "--plan" not in words:
+        shorter["--duration"] = f"{1 + kinds}s"  # The run goes on until each kind of fault has had its turn.
+    if "search" in words or "sim" in words[:2]:
         shorter["--budget"] = "1s"  # Only the first trials start.
     words = [re.sub(r"^(--cluster-repeat|--flake-hunt)=\d+$", r"\1=2", word) for word in words]
     return [shorter.get(before, word) for before, word in zip(["", *words], words, strict=False)]
@@ -141,9 +142,9 @@ def seeded(words: list[str]) -> list[str]:
 
 
 def with_light_load(words: list[str]) -> list[str]:
-    """Limit the rate of a run on real processes, whose default would take most of its CPU time."""
-    has_default_rate = words[0] == "run" and not {"--rate", "sim"} & set(words)
-    return [*words, "--rate", "50"] if has_default_rate else words
+    """Limit the rate of a run, whose default would take most of its CPU time."""
+    has_default_rate = words[0] == "run" and "--rate" not in words
+    return [*words, "--rate", "20"] if has_default_rate else words
 
 
 def of_releases() -> Iterator[zipfile.Path]:
@@ -191,23 +192,12 @@ def check_make(words: list[str]) -> None:
 
 
 def check_lives_until_interrupted(words: list[str], directory: Path, shows: str) -> None:
-    process = subprocess.Popen(
-        [*warm.SEATRIAL, *words[1:]], cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    )
-    try:
-        assert process.stdout is not None
-        said = []
-        deadline = time.monotonic() + 30
-        while time.monotonic() < deadline and (line := process.stdout.readline()):
-            said.append(line)
-            if shows in line:
-                break
-        assert any(shows in line for line in said), "".join(said)
-        process.send_signal(signal.SIGINT)
-        assert process.wait(timeout=15) == 0
-    finally:
-        process.kill()
-        process.wait()
+    with warm.Process([*warm.SEATRIAL, *words[1:]], cwd=directory, stderr=subprocess.STDOUT) as process:
+        said = ""
+        while shows not in said:
+            said += (line := process.stdout.readline())
+            assert line, said
+        assert process.stop(signal.SIGINT) == 0
 
 
 def check_python(words: list[str], directory: Path) -> None:
