@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import json
 from collections.abc import Awaitable, Callable
+from contextlib import aclosing
 from typing import Any
 
 import httpx
@@ -17,6 +19,7 @@ from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.drivers.etcd import CATCH_UP_ENTRIES, EtcdDriver
 from seatrial.harness.drivers.registry import prepare
 from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.workloads.lean_http import LeanHttp
 
 pytestmark = pytest.mark.slow
 OWN = pytest.param("own", None, id="own")
@@ -156,12 +159,13 @@ def test_all_killed_at_once_come_back_with_what_was_acknowledged(system: str, ve
 @pytest.mark.parametrize(("system", "version"), [ETCDS[0]])
 def test_an_idle_follower_has_caught_up_once_it_has_installed_a_snapshot(system: str, version: str) -> None:
     """etcd reports the index and the term from before the snapshot until the next write, as a stuck node would."""
-    writers = 20
+    writers, body = 100, json.dumps({"key": encode("x")}).encode()
 
     async def write_many(url: str) -> None:
-        async with httpx.AsyncClient(trust_env=False, verify=False, timeout=30) as http:
+        async with aclosing(LeanHttp(answer_s=30)) as http:  # httpx would use more CPU time than etcd.
             for _ in range((CATCH_UP_ENTRIES + 400) // writers):
-                (await http.post(url, json={"key": encode("x")})).raise_for_status()
+                response = await http.request("POST", url, content=body)
+                assert response.status_code == 200, response.content
 
     async def scenario(cluster: Cluster) -> None:
         await cluster.wait_for_consensus(30)

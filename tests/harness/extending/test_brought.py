@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from tests import warm
+from tests.harness import in_process
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import parse_kinds
@@ -22,26 +24,20 @@ from seatrial.history import OpType
 from seatrial.inputs import plugins
 
 BROUGHT = Path(__file__).with_name("brought.py")
+Ran = Callable[..., tuple[int, dict[str, Any], str]]
 
 
-def ran(directory: Path, *words: str) -> tuple[int, dict[str, Any], str]:
-    """Exit status, verdict, and what was said, of `seatrial run` in the simulator."""
-    command = [
-        *warm.SEATRIAL,
-        "run",
-        "--env",
-        "sim",
-        "--duration",
-        "5s",
-        "--seed",
-        "4",
-        "--json",
-        "--out",
-        "run",
-        *words,
-    ]
-    done = warm.run(command, cwd=directory, timeout=110)
-    return done.returncode, json.loads(done.stdout or "{}"), done.stderr
+@pytest.fixture(scope="module")
+def ran() -> Iterator[Ran]:
+    """A function that returns the exit status, the verdict and the messages of `seatrial run` in the simulator."""
+
+    def run(directory: Path, *words: str) -> tuple[int, dict[str, Any], str]:
+        options = ("--env", "sim", "--duration", "3s", "--seed", "4", "--json", "--out", directory / "run")
+        done = in_process.run(directory, "run", *options, *words)
+        return done.returncode, json.loads(done.stdout or "{}"), done.stderr
+
+    with in_process.one_zygote():
+        yield run
 
 
 def judged(verdict: dict[str, Any]) -> dict[str, str]:
@@ -50,7 +46,7 @@ def judged(verdict: dict[str, Any]) -> dict[str, str]:
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_users_workload_and_fault_are_run_judged_and_kept_for_a_replay(tmp_path: Path) -> None:
+def test_a_users_workload_and_fault_are_run_judged_and_kept_for_a_replay(ran: Ran, tmp_path: Path) -> None:
     status, verdict, said = ran(
         tmp_path, "--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:Snapshots:leader,kill"
     )
@@ -66,8 +62,10 @@ def test_a_users_workload_and_fault_are_run_judged_and_kept_for_a_replay(tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_what_a_users_client_loses_its_checker_finds(tmp_path: Path) -> None:
-    status, verdict, said = ran(tmp_path, "--workload", f"{BROUGHT}:Sets", "--client", f"{BROUGHT}:Losing")
+def test_what_a_users_client_loses_its_checker_finds(ran: Ran, tmp_path: Path) -> None:
+    status, verdict, said = ran(
+        tmp_path, "--nodes", "1", "--workload", f"{BROUGHT}:Sets", "--client", f"{BROUGHT}:Losing"
+    )
     assert status == 1, said
     assert judged(verdict)["nothing-lost (sets)"] == "INVALID"
 
@@ -79,14 +77,24 @@ def test_what_a_users_client_loses_its_checker_finds(tmp_path: Path) -> None:
     [("txn", "list-append (txn)"), ("queue", "total-queue (queue)"), ("stream", "partition-log (stream)")],
 )
 def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
-    workload: str, checker: str, tmp_path: Path
+    workload: str, checker: str, ran: Ran, tmp_path: Path
 ) -> None:
-    words = ("--workload", workload, "--faults", "kill", "--client")
-    status, verdict, said = ran(tmp_path, *words, f"{BROUGHT}:Documents")
+    words = ("--workload", workload, "--client")
+    status, verdict, said = ran(tmp_path, "--faults", "kill", *words, f"{BROUGHT}:Documents")
     assert status == 0, said
     assert judged(verdict)[checker] == "VALID"
     (tmp_path / "careless").mkdir()
-    status, verdict, said = ran(tmp_path / "careless", *words, f"{BROUGHT}:CarelessDocuments")
+    status, verdict, said = ran(
+        tmp_path / "careless",
+        "--nodes",
+        "1",
+        "--rate",
+        "max",
+        "--duration",
+        "0.5s",
+        *words,
+        f"{BROUGHT}:CarelessDocuments",
+    )
     assert status == 1, said
     assert judged(verdict)[checker] == "INVALID"
 
@@ -110,9 +118,9 @@ def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
     ],
 )
 def test_what_goes_wrong_in_a_users_file_is_unknown_and_names_its_line(
-    tmp_path: Path, words: tuple[str, ...], reason: str
+    ran: Ran, tmp_path: Path, words: tuple[str, ...], reason: str
 ) -> None:
-    status, verdict, said = ran(tmp_path, *words)
+    status, verdict, said = ran(tmp_path, "--nodes", "1", "--rate", "20", *words)
     assert status == 2, said
     reasons = " ".join(checker["reason"] for checker in verdict["checkers"])
     assert re.search(reason, reasons, flags=re.DOTALL), reasons
@@ -122,7 +130,7 @@ def test_what_goes_wrong_in_a_users_file_is_unknown_and_names_its_line(
 @pytest.mark.full
 def test_the_workload_kv_drives_a_users_blocking_client_on_real_processes(tmp_path: Path) -> None:
     words = ["--workload", "kv", "--client", f"{BROUGHT}:Registers", "--duration", "2s", "--seed", "1", "--out", "run"]
-    done = warm.run([*warm.SEATRIAL, "run", *words], cwd=tmp_path, timeout=110)
+    done = warm.run([*warm.SEATRIAL, "run", "--nodes", "1", "--rate", "50", *words], cwd=tmp_path, timeout=110)
     assert done.returncode == 0, done.stderr
 
 
@@ -136,16 +144,16 @@ def test_a_system_is_tried_with_its_own_workload_and_client() -> None:
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_the_workload_kv_judges_a_users_client(tmp_path: Path) -> None:
-    status, verdict, said = ran(tmp_path, "--workload", "kv", "--client", f"{BROUGHT}:Forgetful")
+def test_the_workload_kv_judges_a_users_client(ran: Ran, tmp_path: Path) -> None:
+    status, verdict, said = ran(tmp_path, "--nodes", "1", "--workload", "kv", "--client", f"{BROUGHT}:Forgetful")
     assert status == 1, said
     assert judged(verdict)["linearizability (kv)"] == "INVALID"
 
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_blocking_client_is_refused_in_the_simulator_with_the_reason(tmp_path: Path) -> None:
-    status, _, said = ran(tmp_path, "--workload", "kv", "--client", f"{BROUGHT}:Registers")
+def test_a_blocking_client_is_refused_in_the_simulator_with_the_reason(ran: Ran, tmp_path: Path) -> None:
+    status, _, said = ran(tmp_path, "--nodes", "1", "--workload", "kv", "--client", f"{BROUGHT}:Registers")
     assert status == 2
     assert "Registers.read is synchronous, but the simulator runs only `async def`" in said
 
@@ -165,8 +173,10 @@ def test_a_blocking_client_is_refused_in_the_simulator_with_the_reason(tmp_path:
         (("--env", "sim", "--faults", "memory"), "requires real processes"),
     ],
 )
-def test_a_wrong_name_is_refused_before_anything_is_started(words: tuple[str, ...], message: str) -> None:
-    done = warm.run([*warm.SEATRIAL, "run", *words], timeout=60)
+def test_a_wrong_name_is_refused_before_anything_is_started(
+    words: tuple[str, ...], message: str, tmp_path: Path
+) -> None:
+    done = in_process.run(tmp_path, "run", *words)
     assert done.returncode == 64
     assert message in done.stderr
 

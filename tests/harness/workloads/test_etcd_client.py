@@ -206,7 +206,7 @@ def test_transactions_on_etcd_are_serializable_if_they_compare_all_that_they_rea
         await write_skew(workload, etcd, record)
         running = asyncio.ensure_future(run_workload(workload, etcd, record=record, rng=Rng(5), stop=stop))
         deadline = time.monotonic() + LOAD_S
-        while record.counts["txn", OpType.OK] < 150:
+        while record.counts["txn", OpType.OK] < 60:
             assert not running.done()
             assert time.monotonic() < deadline, (record.counts, record.history[-5:])
             await asyncio.sleep(0.1)

@@ -9,7 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 from msgspec.structs import asdict
-from tests import warm
+from tests.harness import in_process
 
 from seatrial.api import Client
 from seatrial.cli.parser import run_arguments
@@ -26,8 +26,7 @@ from seatrial.history import FaultEvent
 
 
 def run(directory, options):
-    command = [*warm.SEATRIAL, "run", "--json", "--seed", "1", "--out", str(directory)]
-    result = warm.run([*command, *options.split()], timeout=100)
+    result = in_process.run(directory.parent, "run", "--json", "--seed", 1, "--out", directory, *options.split())
     assert result.returncode == 0, result.stdout + result.stderr
     return [json.loads(line) for line in (directory / "history.jsonl").read_text().splitlines()]
 
@@ -119,15 +118,19 @@ def test_a_quiet_period_outlasts_its_fault_but_yields_to_one_that_needs_clients(
 @pytest.mark.slow
 @pytest.mark.full
 def test_a_varied_load_pauses_and_bursts_and_a_steady_one_does_neither(tmp_path):
+    """Each fault begins a burst or a quiet period with a chance of one in three, so some of these 39 do."""
+    pause = {"kind": "pause", "target": [1], "duration_us": 50_000, "over_budget": True}
+    (tmp_path / "plan.json").write_text(json.dumps([pause | {"at_us": n * 500_000} for n in range(1, 40)]))
+
     def starts(shape):
-        options = f"--env sim --workload kv --clients 2 --rate 10 --faults kill --duration 40s --load-shape {shape}"
-        history = run(tmp_path / shape, f"{options} --planner 1")
+        options = "--env sim --nodes 1 --workload kv --clients 2 --rate 10 --plan plan.json --duration 20s"
+        history = run(tmp_path / shape, f"{options} --load-shape {shape}")
         return [op["time_ns"] / 1e9 for op in history if op["type"] == "invoke" and "node" not in op], history
 
     def idle_s(history):
         active, since, longest = 0, 0, 0
         for op in history:
-            if not active and op["time_ns"] < 40e9:
+            if not active and op["time_ns"] < 20e9:
                 longest = max(longest, op["time_ns"] - since)
             active, since = active + (1 if op["type"] == "invoke" else -1), op["time_ns"]
         return longest / 1e9
@@ -135,7 +138,8 @@ def test_a_varied_load_pauses_and_bursts_and_a_steady_one_does_neither(tmp_path)
     def most_per_half_second(times):
         return max(sum(begin <= time < begin + 0.5 for time in times) for begin, _ in pairwise(times))
 
-    (varied, varied_history), (steady, steady_history) = starts("varied"), starts("steady")
+    with in_process.one_zygote():
+        (varied, varied_history), (steady, steady_history) = starts("varied"), starts("steady")
     assert idle_s(varied_history) > 1 > idle_s(steady_history)
     assert most_per_half_second(varied) > 10 > most_per_half_second(steady)
 
