@@ -205,6 +205,7 @@ def test_a_search_of_a_sound_store_lists_what_no_seed_reached(tmp_path):
 )
 def test_explore_reports_a_failed_assertion(bug, tmp_path):
     options = ("--faults", "kill", "--operations", "3", "--jobs", "1")
+    options += ("--budget", "1ms") if bug == "miscounts" else ()  # The first experiment always runs, and shows it.
     verdict = seatrial(tmp_path, "explore", "--system", python_store(tmp_path, bug), *options)
     assert verdict["validity"] == ("VALID" if bug == "none" else "INVALID")
     assert {one["symptom"] for one in verdict["findings"]} == (set() if bug == "none" else {"assertion-failed"})

@@ -5,11 +5,16 @@
 driver.py describes each bug.
 """
 
+# ruff: noqa: E402
+
+import sys
+
+sys.modules["ssl"] = None  # asyncio would import it, which lengthens every start.
+
 import asyncio
 import contextlib
 import json
 import os
-import sys
 import time
 import zlib
 from pathlib import Path

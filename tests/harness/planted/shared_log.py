@@ -9,9 +9,8 @@ import os
 import sys
 import threading
 import zlib
-from http.server import BaseHTTPRequestHandler
 from pathlib import Path
-from socketserver import ThreadingTCPServer
+from socketserver import StreamRequestHandler, ThreadingTCPServer
 
 node, data, address, bug = sys.argv[1:]
 log = Path(data).parents[1].joinpath("log").open("a+")
@@ -51,8 +50,9 @@ def status():
     return json.dumps({**state, "term": term, "digest": str(zlib.crc32(repr(content).encode()))})
 
 
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
+class Handler(StreamRequestHandler):
+    """Serves HTTP/1.1. Importing http.server would double the time of a start."""
+
     disable_nagle_algorithm = True
 
     def perform(self, key, body):
@@ -68,12 +68,21 @@ class Handler(BaseHTTPRequestHandler):
         if (bug, node, is_first_start) == ("panics", "2", True) and state["applied"] > 10:
             print("panic: the index is full", file=sys.stderr, flush=True)
             os._exit(70)
-        client, sequence = self.headers["Seatrial-Client-Id"], int(self.headers.get("Seatrial-Sequence", 0))
+        client, sequence = self.headers.get("seatrial-client-id"), int(self.headers.get("seatrial-sequence", 0))
         append({"key": key, "value": body, "client": client, "sequence": sequence})
         return 200, ""
 
+    def handle(self):
+        while request := self.rfile.readline():
+            self.command, self.path, _ = request.decode().split()
+            self.headers = {}
+            for line in iter(self.rfile.readline, b"\r\n"):
+                name, value = line.decode().split(":", 1)  # This raises if the request was cut short.
+                self.headers[name.lower()] = value.strip()
+            self.respond()
+
     def respond(self):
-        length = int(self.headers.get("Content-Length", 0))
+        length = int(self.headers.get("content-length", 0))
         body = self.rfile.read(length)
         if len(body) < length:
             return
@@ -84,8 +93,6 @@ class Handler(BaseHTTPRequestHandler):
             finally:
                 fcntl.flock(log, fcntl.LOCK_UN)
         self.wfile.write(f"HTTP/1.1 {code} -\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
-
-    do_GET = do_PUT = do_POST = respond  # noqa: N815
 
 
 class Server(ThreadingTCPServer):

@@ -6,6 +6,12 @@ Requests and responses are lines of JSON. Any node accepts a request and forward
 each bug.
 """
 
+# ruff: noqa: E402
+
+import sys
+
+sys.modules["ssl"] = None  # asyncio would import it, which lengthens every start.
+
 import asyncio
 import contextlib
 import functools
@@ -13,7 +19,6 @@ import itertools
 import json
 import os
 import random
-import sys
 import time
 import zlib
 from pathlib import Path
@@ -26,6 +31,7 @@ HEARTBEAT_S, ELECTION_S, CALL_S = 0.1, 0.7, 1.0
 BATCH = 200
 SECOND_PORT = 7100
 RESTARTED = (DIRECTORY / "started").exists()
+BUGS_WITH_GREETINGS = ("second-data-port", "udp", "unix-socket", "never-reconnects")
 NETWORK_ERRORS = (OSError, TimeoutError, ValueError)
 if BUG == "never-joins":
     PEERS = {}
@@ -127,7 +133,7 @@ class Datagrams(asyncio.DatagramProtocol):
 
 
 class Network:
-    """Calls to the other nodes. Each node greets its peers regularly, and learns where they listen."""
+    """Calls to the other nodes. With some bugs, a node greets its peers regularly, and learns where they listen."""
 
     def __init__(self):
         self.idle, self.hosts, self.reached, self.abandoned, self.datagrams = {}, {}, set(), set(), None
@@ -399,7 +405,8 @@ async def main():
     await replica.network.listen(replica.on_peer)
     await asyncio.start_server(functools.partial(serve_lines, replica.on_client), *split(CLIENT_ADDRESS))
     replica.stuck |= BUG == "deaf-to-peers-after-restart" and RESTARTED
-    await asyncio.gather(replica.stand_for_election(), *map(replica.network.greet, PEERS))
+    greeted = PEERS if BUG in BUGS_WITH_GREETINGS else ()
+    await asyncio.gather(replica.stand_for_election(), *map(replica.network.greet, greeted))
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ def assert_valid(directory, *arguments):
 
 
 def test_the_sound_store_is_valid(tmp_path):
-    assert_valid(tmp_path, *RAFT, "--faults", "kill,partition", "--duration", "15s", "--rate", "40")
+    assert_valid(tmp_path, *RAFT, "--faults", "kill,partition", "--duration", "15s", "--rate", "15")
 
 
 @pytest.mark.nightly

@@ -14,6 +14,7 @@ from seatrial.harness.drivers import registry
 from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, Settings
 from seatrial.harness.environments.exact.launcher import Launcher
 from seatrial.harness.environments.exact.template import templates
+from seatrial.harness.environments.exact.trial.run import RARE_COLLECTIONS
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -25,7 +26,7 @@ from seatrial.pytest_plugin import exact_runner
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 QUICK = ("sound-log", "panics", "diverges", "forgets-term")
-PARTS = 4  # of the rows, each of which one pytest runs
+PARTS = 3  # of the rows, each of which one pytest runs
 STATUS = {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}
 
 
@@ -136,7 +137,7 @@ def failures_in_pytest(bugs, directory):
     variables = {exact_runner.INSIDE: "1", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     settings = Settings(seed=1, environment=variables, files_out=directory, until_ns=3600 * 10**9)
     output = []
-    execution = launcher.execute(["-c", exact_runner.START], settings, output.append)
+    execution = launcher.execute(["-c", f"{RARE_COLLECTIONS}\n{exact_runner.START}"], settings, output.append)
     assert (directory / "junit.xml").exists(), execution.failure + b"".join(output).decode()
     failures = dict.fromkeys(bugs, "")
     cases = list(ElementTree.parse(directory / "junit.xml").iter("testcase"))

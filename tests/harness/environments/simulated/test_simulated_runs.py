@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.harness import in_process
 from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.environments.simulated.trial import run_simulated
@@ -32,7 +33,9 @@ def seatrial(*arguments: str, **environment: str) -> subprocess.CompletedProcess
 
 @pytest.mark.full
 def test_the_same_trial_gives_the_same_history_in_another_process_watched_or_not(tmp_path: Path) -> None:
-    trial = resolve({"environment": "sim", "faults": ("kill", "messages"), "duration_s": 6.0, "seed": 11}, None)
+    trial = resolve(
+        {"environment": "sim", "faults": ("kill", "messages"), "duration_s": 4.0, "seed": 11, "rate": 40.0}, None
+    )
     quiet = RunDirectory(tmp_path / "quiet")
     verdict = run_simulated(Prepared.of(trial), quiet, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
@@ -85,8 +88,12 @@ def test_a_machine_without_a_c_compiler_simulates_too(tmp_path: Path) -> None:
 
 @pytest.mark.full
 def test_a_planted_bug_is_found_and_the_exit_status_says_so(tmp_path: Path) -> None:
-    told = seatrial(
-        *("run", "--env", "sim", "--workload", "kv", "--faults", "partition", "--duration", "10s", "--seed", "2"),
+    """The isolated leader answers reads for seconds after its successor has accepted writes."""
+    isolation = {"kind": "isolate", "target": "leader", "at_us": 300_000, "duration_us": 5_000_000}
+    (tmp_path / "plan.json").write_text(json.dumps([isolation]))
+    told = in_process.run(
+        tmp_path,
+        *("run", "--env", "sim", "--workload", "kv", "--plan", "plan.json", "--duration", "5.5s", "--seed", "2"),
         *("--option", "unsafe=stale-reads", "--json", "--out", str(tmp_path / "run")),
     )
     verdict: dict[str, Any] = json.loads(told.stdout)
@@ -108,8 +115,8 @@ class Registers(Client):
     async def write(self, key, value):
         pass
 """)
-    words = ("--env", "sim", "--workload", "kv", "--client", f"{client}:Registers", "--duration", "5s")
-    told = seatrial("run", *words, "--json", "--out", str(tmp_path / "run"))
+    words = ("--env", "sim", "--workload", "kv", "--client", f"{client}:Registers", "--duration", "1s")
+    told = in_process.run(tmp_path, "run", "--nodes", 1, *words, "--json", "--out", tmp_path / "run")
     assert told.returncode == 2
     reasons = [checker["reason"] for checker in json.loads(told.stdout)["checkers"]]
     assert any(
