@@ -9,7 +9,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import psycopg
-import redis
+
+if "indexed" in sys.argv:  # The import would take a third of the other designs' start.
+    import redis
 
 TOKEN = f"Bearer {os.getpid()}"  # A restart ends the session.
 CLAIM = "INSERT INTO keys VALUES (%s) ON CONFLICT DO NOTHING"
@@ -63,8 +65,11 @@ def mailing(db, key):
 
 def indexed(db, key):
     atomic(db, key)
-    with redis.Redis.from_url(os.environ["REDIS_URL"]) as index:
-        index.sadd("orders", key)
+    try:
+        with redis.Redis.from_url(os.environ["REDIS_URL"]) as index:
+            index.sadd("orders", key)
+    except redis.RedisError:
+        return 503
     return 200
 
 
@@ -86,7 +91,7 @@ class Handler(BaseHTTPRequestHandler):
             try:
                 with connect() as db:
                     status = globals()[sys.argv[1]](db, self.path[1:])
-            except (psycopg.Error, redis.RedisError):
+            except psycopg.Error:
                 status = 503
         self.send_response(status)
         self.end_headers()

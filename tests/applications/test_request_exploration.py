@@ -139,7 +139,13 @@ def explore_orders(design, *options, directory):
     return verdict["checkers"][0]
 
 
-LOG_IN = shlex.join([sys.executable, "-c", "import sys, httpx; print(httpx.post(sys.argv[1], trust_env=False).text)"])
+POST = """
+import http.client, os
+connection = http.client.HTTPConnection("127.0.0.1", int(os.environ["PORT"]))
+connection.request("POST", "/login")
+print(connection.getresponse().read().decode())
+"""
+LOG_IN = shlex.join([sys.executable, "-ISc", POST])
 
 
 @pytest.mark.slow
@@ -150,7 +156,7 @@ def test_a_service_with_a_login_and_two_databases_is_killed_without_its_mock(tmp
     pytest.importorskip("psycopg")
     pytest.importorskip("redis")
     options = ["--system", "redis", "--results", "SELECT id FROM orders", "--results", "SMEMBERS orders"]
-    options += ["--login", f"{LOG_IN} http://127.0.0.1:$PORT/login", "--mock", "echo started >> starts; exec sleep 600"]
+    options += ["--login", LOG_IN, "--mock", "echo started >> starts; exec sleep 600"]
     verdict = explore_orders("indexed login", *options, "--faults", "kill-before", directory=tmp_path)
     assert (verdict["validity"], verdict["reason"]) == ("VALID", "2 faults at 2 commits of the request")
     assert verdict["stats"]["unknown"] == 0 and (tmp_path / "starts").read_text() == "started\n"
@@ -260,7 +266,7 @@ def verdict_of_up(options, *requests):
 def test_up_runs_and_kills_the_application():
     pytest.importorskip("psycopg")
     port = free_port()
-    options = ["--system", "postgres", "--app", f"PORT={port} {shlex.join(SERVICE)} atomic"]
+    options = ["--system", "postgres", "--option", "fsync=off", "--app", f"PORT={port} {shlex.join(SERVICE)} atomic"]
     feed = "/records", {"url": f"http://127.0.0.1:{port}/payments/{{n}}", "rate": 10, "retries": 3}
     check = "/verdict", {"results": "SELECT id FROM payments", "pending": "SELECT 0"}
     verdict = verdict_of_up([*options, "--faults", "kill:app"], feed, check)

@@ -1,6 +1,5 @@
 """Every anomaly of every checker reaches the summary, the JSON verdict, JUnit and the HTML report."""
 
-import functools
 import io
 import json
 import re
@@ -90,9 +89,7 @@ def outputs(verdict, evidence, run):
 
 
 @pytest.mark.full
-def test_every_anomaly_is_in_every_output(tmp_path, monkeypatch):
-    # Compiling the templates for each page would take most of the time.
-    monkeypatch.setattr(html, "_environment", functools.cache(html._environment))
+def test_every_anomaly_is_in_every_output(tmp_path):
     shown = set()
     for checker, evidence in cases():
         verdict = checker.check(evidence)
