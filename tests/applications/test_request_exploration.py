@@ -38,14 +38,22 @@ def free_port():
         ([*REQUEST, "--faults", "power"], "drop-response"),
         ([*REQUEST, "--workload", "kv"], "exclude"),
         (["--system", "own", *REQUEST[2:]], "requires PostgreSQL, MySQL or Redis"),
-        ([*REQUEST, "--system", "own"], "requires PostgreSQL, MySQL or Redis"),
-        ([*REQUEST, "--system", "postgres"], "also sets DATABASE_URL"),
         ([*REQUEST, "--results", "exec: "], "must not be empty"),
         (["--system", "own", "--system", "tanker"], "--system was given more than once; using tanker"),
     ],
 )
 def test_bad_options_are_rejected_before_anything_starts(arguments, error, capsys):
     assert run_arguments(["explore", *arguments]) == 64
+    assert error in capsys.readouterr().err
+
+
+@pytest.mark.external
+@pytest.mark.parametrize(
+    ("second", "error"), [("own", "requires PostgreSQL, MySQL or Redis"), ("postgres", "also sets DATABASE_URL")]
+)
+def test_a_bad_second_system_is_rejected_before_anything_starts(second, error, capsys):
+    pytest.importorskip("psycopg")  # Otherwise the driver would download it.
+    assert run_arguments(["explore", *REQUEST, "--system", second]) == 64
     assert error in capsys.readouterr().err
 
 

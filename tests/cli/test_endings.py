@@ -206,7 +206,7 @@ def begun(directory: Path, *arguments: str) -> subprocess.Popen[str]:
 @pytest.mark.slow
 @pytest.mark.full
 def test_a_run_whose_disk_is_full_keeps_what_it_wrote_and_is_unknown(tmp_path: Path) -> None:
-    process = begun(tmp_path)
+    process = begun(tmp_path, "--nodes", "1")
     resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (20_000, 20_000))
     _, complaint = process.communicate(timeout=100)
     assert process.returncode == 2

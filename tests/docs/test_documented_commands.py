@@ -54,7 +54,12 @@ BUGGY = re.compile(r"unsafe=|registers-quick|3\.5\.1|--system etcd --faults disk
 
 
 def commands_of(page: Page) -> list[list[str]]:
-    blocks = re.findall(r"```sh\n(.*?)```", page.read_text(), flags=re.DOTALL)
+    return commands_in(page.read_text())
+
+
+@functools.cache
+def commands_in(text: str) -> list[list[str]]:
+    blocks = re.findall(r"```sh\n(.*?)```", text, flags=re.DOTALL)
     lines = [line.split("#")[0].strip() for block in blocks for line in block.splitlines()]
     return [shlex.split(line) for line in lines if line]
 
@@ -93,6 +98,7 @@ def files_of_today() -> set[tuple[str, str]]:
     return {essence(name, content) for page in PAGES for name, content in files_of(page).items()}
 
 
+@functools.cache
 def essence(name: str, content: str) -> tuple[str, str]:
     """Identify a file by its name and behaviour, ignoring the comments and test names of Python code."""
     if name.endswith(".py"):

@@ -7,6 +7,7 @@ fail as users.toml records, and each search must pass.
 import io
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -17,6 +18,7 @@ import venv
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.environments.local.linux.disk_faults import unavailable as without_disk_faults
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
@@ -64,6 +66,14 @@ def cases():
                 yield pytest.param(script, True, id=f"{name}-search", marks=mark)
 
 
+def run_script(script, **settings):
+    """Run a script in a shell, unless it is a single command of this checkout, which can start from a warm process."""
+    if RELEASE is None and re.fullmatch(r"(seatrial|pytest) [\w ,.:=-]+", script):
+        program, *arguments = script.split()
+        return warm.run([sys.executable, "-m", program, *arguments], **settings)
+    return subprocess.run(["bash", "-ec", COMMANDS + script], capture_output=True, text=True, **settings)
+
+
 @pytest.mark.parametrize(("script", "passes"), list(cases()))
 def test_the_user_passes(script, passes, programs, tmp_path):
     if "exact" in script and (platform.machine() != "x86_64" or without_namespaces()):
@@ -73,6 +83,5 @@ def test_the_user_passes(script, passes, programs, tmp_path):
     shutil.copytree(CORPUS, tmp_path, dirs_exist_ok=True)
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "COV"))}
     environment["PATH"] = f"{programs}:{environment['PATH']}"
-    command = ["bash", "-ec", COMMANDS + script]
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=DEADLINE_S)
+    done = run_script(script, cwd=tmp_path, env=environment, timeout=DEADLINE_S)
     assert (done.returncode == 0) is passes, f"{script}\n{done.stdout[-4000:]}{done.stderr[-2000:]}"
