@@ -1,5 +1,6 @@
 """Comparing an execution with a recording, and the search for the time at which a failure became inevitable."""
 
+import os
 import sys
 
 import pytest
@@ -51,6 +52,19 @@ def test_changed_and_removed_inputs_are_named_but_unused_ones_are_not(tmp_path):
     told = recorded.describe_divergence(3 * SECOND, fingerprint([str(changed)], {"TOKEN": "other"}))
     assert told.endswith(f"at 2.0 s; these inputs differ: $TOKEN, {changed}, {removed}")
     assert str(unused) not in told
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the fingerprint reads /proc")
+@pytest.mark.parametrize("is_settled", [False, True])
+def test_a_remembered_digest_hides_no_change_that_keeps_the_size(is_settled, tmp_path, monkeypatch):
+    monkeypatch.setattr(f"{fingerprint.__module__}.SETTLED_S", -3600 if is_settled else 3600)
+    path, digests = tmp_path / "input", set()
+    for number in range(3):
+        path.write_text(str(number))
+        if is_settled:  # The change then has a timestamp of its own.
+            os.utime(path, (number, number))
+        digests.add(fingerprint([str(path)], {})[str(path)])
+    assert len(digests) == 3
 
 
 def test_a_damaged_recording_is_named(tmp_path):
