@@ -138,6 +138,7 @@ BANNED_IN_SERVER = frozenset({"time", "random", "secrets", "threading", "uuid", 
 BANNED_NAMES = frozenset({"utils", "util", "common", "helpers", "helper", "misc"})
 MODULE_LINES_MAX = 700
 FUNCTION_LINES_MAX = 70
+TESTED_BY_NAME = ("harness.search", "harness.trial")
 MOCK_FREE_TESTS = {"server", "sim", "simtest", "checkers"}
 
 
@@ -263,7 +264,7 @@ def test_code_asks_for_the_traits_of_an_environment_and_not_for_its_name():
 
 
 def test_every_name_in_the_tables_exists():
-    named = {*MAY_IMPORT, *STANDARD_LIBRARY_ONLY, *(name for names in STANDS_IN.values() for name in names)}
+    named = {*MAY_IMPORT, *STANDARD_LIBRARY_ONLY, *TESTED_BY_NAME}.union(*STANDS_IN.values())
     assert named <= {name_of(path) for path in MODULES}
 
 
@@ -360,6 +361,25 @@ def test_no_module_is_dead() -> None:
         if path.name in ("__init__.py", "__main__.py") or name in entry_points:
             continue
         assert f"seatrial.{name}" in imported, f"{path} is imported by nobody"
+
+
+def test_each_module_of_the_search_and_of_trials_has_a_test_file_of_its_name() -> None:
+    """A module without any function only declares data, and needs none."""
+
+    def functions_in(path: Path) -> list[str]:
+        nodes = nodes_of(path) if path.exists() else ()
+        return [node.name for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+
+    def offences() -> Iterator[str]:
+        for path in MODULES:
+            if not any(is_within(name_of(path), package) for package in TESTED_BY_NAME):
+                continue
+            tests = (ROOT / "tests" / path.relative_to(SOURCE)).with_name(f"test_{path.name}")
+            has_tests = any(name.startswith("test_") for name in functions_in(tests))
+            if functions_in(path) and not has_tests:
+                yield f"{path} has no tests in {tests.relative_to(ROOT)}"
+
+    nowhere(offences())
 
 
 def test_names_imported_from_shared_modules_exist() -> None:

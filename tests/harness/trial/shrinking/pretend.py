@@ -4,12 +4,14 @@ from collections import Counter
 from itertools import count
 
 import msgspec
+from msgspec import structs
 
 from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.output.report.summary import FaultCounts, RunSummary
+from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.history import FaultEvent
@@ -75,3 +77,19 @@ def bench_of(rule, runs=2000, width=1, validity="VALID"):
 
 def kinds_of(attempt):
     return [event.fault for event in attempt.events if event.targets]
+
+
+class RuleRunner:
+    """Runs jobs on the system of a rule, and reports the last one first. Each costs `cpu_s`, and has a directory."""
+
+    def __init__(self, rule, width=1, cpu_s=1.0):
+        self.rule, self.width, self.cpu_s, self.trials = rule, width, cpu_s, []
+
+    def run_all(self, jobs, root):
+        self.trials += [job.trial for job in jobs]
+        for job in reversed(jobs):
+            made = attempt(job.trial, self.rule)
+            directory = root / job.place / f"seed-{job.seed}"
+            directory.mkdir(parents=True)
+            summary = structs.replace(made.summary, run_directory=str(directory))
+            yield job, Finished(summary, self.cpu_s, made.events)

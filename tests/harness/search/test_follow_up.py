@@ -1,0 +1,113 @@
+"""A search shrinks, measures and retries its findings, on a system that is only a rule."""
+
+from dataclasses import replace
+
+import pytest
+from msgspec import structs
+from tests.harness.search.made_up import accepting, failure
+from tests.harness.trial.shrinking.pretend import (
+    LOST,
+    RuleRunner,
+    planned,
+)
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.campaign import Campaign, attempt_of
+from seatrial.harness.search.finding_set import FindingSet
+from seatrial.harness.search.findings import Examination, failure_of
+from seatrial.harness.search.follow_up import FollowUp
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.runners.benches import Benches
+from seatrial.harness.trial.runners.repeat import Job
+from seatrial.harness.trial.shrinking.reproduction import load_reproductions
+
+SPACE = {"environment": "exact", "workloads": ("kv",), "faults": ("kill",), "seed": 0}
+STEPS_MAX = 20
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def examined(trial, run):
+    """Add the failures that a search's worker finds in a run."""
+    plan, events = FaultPlan.from_data(trial.plan), run.examination
+    failures = [failure_of(problem, plan, events) for problem in run.summary.problems]
+    return replace(run, examination=Examination(failures=failures, events=events))
+
+
+class Search:
+    """A campaign on the system of a rule, and the work that its failures leave."""
+
+    def __init__(self, rule, root, *, stored=(), cpu_s=1.0):
+        self.root, self.runner = root, RuleRunner(rule, cpu_s=cpu_s)
+        self.campaign = Campaign(kinds=["kill"], findings=FindingSet(stored))
+        benches = Benches(self.runner, root, attempt_of=self._add_attempt)
+        self.follow_up = FollowUp(Space.of(SPACE), self.campaign, benches, 0, lambda note: None)
+
+    def _add_attempt(self, trial, run):
+        return self.campaign.add_attempt(trial, examined(trial, run))
+
+    def after(self, *plans):
+        """Run a trial with each list of faults, do the work that they leave, and return the content of search.json."""
+        for seed, kinds in enumerate(plans):
+            trial = structs.replace(planned(kinds), seed=seed, workloads=("kv",))
+            ((_, run),) = self.runner.run_all([Job(trial, seed)], self.root)
+            run = examined(trial, run)
+            for found in self.campaign.add(trial, run):
+                self.follow_up.add(attempt_of(trial, run), found)
+        for _ in range(STEPS_MAX):
+            if not self.follow_up.is_due:
+                return self.campaign.to_data()
+            self.follow_up.step()
+        raise AssertionError("the work does not end")
+
+
+def lost_after(*causes):
+    """Return the rule of a system that loses a write after any of these kinds of fault."""
+    return lambda trial, kinds: [LOST] * any(kind in causes for kind in kinds)
+
+
+def test_a_finding_is_shrunk_and_measured_and_only_its_smallest_run_is_kept(tmp_path):
+    (finding,) = Search(lost_after("kill"), tmp_path).after(["pause", "kill", "cut"])["findings"]
+    assert (finding["title"], finding["faults"], finding["is_minimal"]) == ("lost-write after kill", 1, True)
+    (kept,) = tmp_path.rglob("seed-*")
+    measured = load_reproductions(RunDirectory(kept))[LOST]
+    assert str(kept) == finding["run_directory"] and measured.failed == measured.runs > 0
+    assert finding["reproduction"] == {"failed": measured.failed, "runs": measured.runs}
+
+
+def test_a_problem_that_only_a_shrinking_run_has_is_reported_and_shrunk_too(tmp_path):
+    def rule(trial, kinds):
+        crashes = "cut" in kinds and "kill" not in kinds
+        return [LOST] * ("kill" in kinds and "cut" in kinds) + [Signature("process-crashed")] * crashes
+
+    findings = Search(rule, tmp_path).after(["cut", "kill"])["findings"]
+    assert {one["title"] for one in findings} == {"lost-write after cut and kill", "process-crashed after cut"}
+
+
+def test_expensive_runs_end_the_shrinking_without_a_claim_to_a_minimum(tmp_path):
+    kinds = ["cut", "pause", "kill"]
+    search = Search(lambda trial, injected: [LOST] * (injected == kinds), tmp_path, cpu_s=1000)
+    (finding,) = search.after(kinds)["findings"]
+    assert (finding["faults"], finding["is_minimal"]) == (3, False) and len(search.runner.trials) <= 3
+
+
+@pytest.mark.parametrize(("causes", "titles"), [(["kill"], []), (["kill", "cut"], ["lost-write after cut"])])
+def test_an_accepted_problem_is_new_only_if_it_recurs_without_the_accepted_faults(causes, titles, tmp_path):
+    search = Search(lost_after(*causes), tmp_path, stored=accepting(failure("kill", name="lost-write")))
+    assert [one["title"] for one in search.after(["kill"], ["kill", "cut"])["findings"]] == titles
+
+
+def test_a_stored_finding_is_seen_again_by_its_script_alone(tmp_path):
+    first = Search(lost_after("kill"), tmp_path / "earlier")
+    first.after(["kill"])
+    (entry,) = first.campaign.to_store(Space.of(SPACE).base)
+    second = Search(lost_after("kill"), tmp_path / "later", stored=[entry])
+    second.follow_up.retry(entry)
+    result = second.campaign.to_data()
+    assert [(one["title"], one["is_new"]) for one in result["findings"]] == [(entry.title, False)]
+    assert len(second.runner.trials) == 1 and not result["no_longer_seen"]

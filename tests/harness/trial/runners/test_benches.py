@@ -1,0 +1,62 @@
+"""The budgets and the directories of the runs that shrink or verify a failure."""
+
+import pytest
+from msgspec import structs
+from tests.harness.trial.shrinking.pretend import (
+    LOST,
+    RuleRunner,
+    planned,
+)
+
+from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
+from seatrial.harness.trial.settings.model import Trial
+
+
+def trials(count=100):
+    return [structs.replace(planned([]), seed=seed) for seed in range(count)]
+
+
+def passing(trial, kinds):
+    return []
+
+
+@pytest.mark.parametrize(
+    ("budget", "runs"),
+    [(Budget(3), 3), (Budget(3, runs_min=5), 5), (Budget(1, runs_min=50), 4), (Budget(10, runs_max=2), 2)],
+    ids=["its time", "its fewest runs", "its overdraft", "its most runs"],
+)
+def test_each_bench_has_a_budget_of_its_own_in_cpu_time(budget, runs, tmp_path):
+    benches = Benches(RuleRunner(passing, cpu_s=1), tmp_path)
+    for _ in range(2):
+        assert len(list(benches.bench(budget).attempts(trials()))) == runs
+
+
+def test_more_cores_do_not_use_up_the_budget_in_fewer_steps(tmp_path):
+    benches = Benches(RuleRunner(passing, width=8, cpu_s=1), tmp_path)
+    assert len(list(benches.bench(Budget(6)).attempts(trials()))) == 3 * 8
+
+
+def test_a_bench_whose_runs_are_not_wanted_has_no_time(tmp_path):
+    assert not Benches(RuleRunner(passing), tmp_path).bench(Budget(99), lambda: False).has_time()
+
+
+def test_the_order_in_which_runs_end_changes_neither_the_attempts_nor_the_first_failure(tmp_path):
+    benches = Benches(RuleRunner(lambda trial, kinds: [LOST] * (trial.seed > 0), width=3), tmp_path)
+    attempts = list(benches.bench(Budget(99)).attempts(trials(6)))
+    assert [(one.trial.seed, bool(one.signatures)) for one in attempts] == [(seed, seed > 0) for seed in range(6)]
+    assert benches.failures == {LOST: attempts[1]}
+
+
+def test_only_its_own_directories_are_removed_and_a_kept_run_only_on_request(tmp_path):
+    (tmp_path / "seed-1").mkdir()
+    benches = Benches(RuleRunner(passing), tmp_path)
+    deleted, kept = benches.bench(Budget(99)).attempts(trials(2))
+    deleted.directory.rmdir()
+    benches.remove_empty_directories()
+    assert set(tmp_path.iterdir()) == {tmp_path / "seed-1", kept.directory.parent}
+    benches.remove_runs()
+    assert set(tmp_path.iterdir()) == {tmp_path / "seed-1"}
+
+
+def test_trials_in_real_time_run_one_at_a_time_unless_the_user_asks_for_more():
+    assert (jobs_for(Trial(environment="local"), None), jobs_for(Trial(environment="local"), 4)) == (1, 4)
