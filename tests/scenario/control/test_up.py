@@ -68,7 +68,7 @@ def test_faults_are_begun_ended_and_told_and_clients_can_be_cut_off() -> None:
 @pytest.mark.full
 @pytest.mark.skipif(without_namespaces() is not None, reason=str(without_namespaces()))
 def test_an_application_outside_reaches_a_cluster_that_loses_packets() -> None:
-    with up("--env", "netns", "--nodes", "2", "--topic", "orders:1") as (told, control):
+    with up("--env", "netns", "--topic", "orders:1") as (told, control):
         producer = Producer({"bootstrap.servers": told["bootstrap_servers"]})
         lossy = control.post("/faults", json={"fault": "packet-loss", "target": "all", "settings": {"percent": 20}})
         assert lossy.status_code == 201, lossy.text

@@ -75,8 +75,17 @@ async def test_one_address_follows_the_primary(cluster):
         await eventually(has_followed, 20)
 
 
+UNTIL_A_PAUSE_TOOK_EFFECT = """
+import json, os, sys, httpx
+url = os.environ["SEATRIAL_CONTROL"] + "/events?follow=true"
+with httpx.stream("GET", url, timeout=100, trust_env=False) as events:
+    next(event for event in map(json.loads, events.iter_lines()) if event["fault"] == "pause" and event.get("bit"))
+sys.exit(5)
+"""
+
+
 @pytest.mark.timeout(150)
 def test_a_plan_with_a_storm_is_accepted():
-    words = [*UP, "--faults", "pause", "--seed", "1", "--", "sh", "-c", "sleep 3; exit 5"]
+    words = [*UP, "--faults", "pause", "--seed", "1", "--", sys.executable, "-c", UNTIL_A_PAUSE_TOOK_EFFECT]
     done = warm.run(words, timeout=140)
     assert done.returncode == 5 and "faults that took effect: pause " in done.stderr, done.stderr

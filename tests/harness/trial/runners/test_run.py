@@ -41,6 +41,9 @@ def one_fault_each(directory: Path, *kinds: str) -> str:
     """Write a plan in which these faults hit the leader in turn, and return its path."""
     fault = {"target": "leader", "duration_us": 800_000, "ordered": True}
     plan = [fault | {"kind": kind, "at_us": 500_000 + turn * 1_000_000} for turn, kind in enumerate(kinds)]
+    for step in plan:
+        if step["kind"].startswith("packet-"):
+            step["settings"] = {"percent": 30}  # A busy host sends too few packets for the default share.
     return plan_file(directory, plan)
 
 
