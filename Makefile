@@ -38,7 +38,7 @@ test: $(STAMP)   ## the main test suite, real processes included (under 4 minute
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
 test-rest: $(STAMP) ## what `make test` omitted or skipped, with a sample of the `sampled` tests and variants; ARGS are passed to pytest
-	$(BIN)/pytest -q -n 6 --dist worksteal -m 'not nightly' --sample 40 --remainder=$(SKIPPED) --durations 25 $(ARGS)
+	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly' --sample 40 --remainder=$(SKIPPED) --durations 25 $(ARGS)
 
 test-all: lint   ## every test but the nightly ones; those that need a missing optional program are skipped
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly'
