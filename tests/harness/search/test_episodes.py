@@ -13,6 +13,7 @@ from seatrial.harness.search.trials import Space
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.full
 def test_the_kinds_of_episode_follow_their_weights():
     cycle = sum(generator.search * generator.cost for generator in GENERATORS)
     space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0})

@@ -111,3 +111,16 @@ def test_a_stored_finding_is_seen_again_by_its_script_alone(tmp_path):
     result = second.campaign.to_data()
     assert [(one["title"], one["is_new"]) for one in result["findings"]] == [(entry.title, False)]
     assert len(second.runner.trials) == 1 and not result["no_longer_seen"]
+
+
+def test_many_findings_of_a_costly_system_share_a_limited_time_and_all_are_reported(tmp_path):
+    kinds = ["kill", "pause", "cut", "isolate", "latency", "reset"]
+
+    def rule(trial, injected):
+        return [Signature("process-crashed", error=injected[0])] if len(injected) == len(kinds) else []
+
+    search = Search(rule, tmp_path, cpu_s=60)
+    findings = search.after(*([*kinds[first:], *kinds[:first]] for first in range(len(kinds))))["findings"]
+    assert len(findings) == len(kinds) and all(finding["shrink"] for finding in findings)
+    following_up_s = 60 * (len(search.runner.trials) - len(kinds))
+    assert 0 < following_up_s <= 7 * 60
