@@ -134,7 +134,7 @@ def shortened(words: list[str]) -> list[str]:
     kinds = words[words.index("--faults") + 1].count(",") + 1 if "--faults" in words else 1
     shorter = {"--seeds": "2"}
     if "--plan" not in words:
-        shorter["--duration"] = f"{1 + kinds}s"  # The run goes on until each kind of fault has had its turn.
+        shorter["--duration"] = f"{2 + 2 * kinds}s"  # long enough for each kind of fault to be injected
     if "search" in words or "sim" in words[:2]:
         shorter["--budget"] = "1s"  # Only the first trials start.
     words = [re.sub(r"^(--cluster-repeat|--flake-hunt)=\d+$", r"\1=2", word) for word in words]
@@ -150,7 +150,7 @@ def seeded(words: list[str]) -> list[str]:
 def with_light_load(words: list[str]) -> list[str]:
     """Limit the rate of a run, whose default would take most of its CPU time."""
     has_default_rate = words[0] == "run" and "--rate" not in words
-    return [*words, "--rate", "20"] if has_default_rate else words
+    return [*words, "--rate", "50"] if has_default_rate else words
 
 
 def of_releases() -> Iterator[zipfile.Path]:
