@@ -232,7 +232,7 @@ _LEADERS_FAIL_EARLY: Final = (
     _leader_fails(CueKind.ELECTION, 1, (0.8, 1.0, 1.0)),
     _leader_fails(CueKind.COMMIT, 0.8, (0.3, 0.7)),
 )
-# Nothing else happens. Other faults often cut a succession of failed leaders short, and so hide the bugs that need one.
+# This has no other rules, because they often cut a succession of failed leaders short, and so hide its bugs.
 SUCCESSION: Final = Beat(weight=1, load=(0.15, 0.7), slowdown=0.2, patterns=_LEADERS_FAIL_EARLY, random_rules=[0])
 BEATS: Final = (
     Beat(  # Each leader lasts until it has acknowledged a write.

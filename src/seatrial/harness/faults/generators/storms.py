@@ -106,7 +106,7 @@ def draw_storm(scope: Scope, rng: Rng, beats: Sequence[Beat] = BEATS) -> Episode
 
 
 def draw_succession(scope: Scope, rng: Rng) -> Episode | None:
-    """Return a storm in which only the leaders fail."""
+    """Return a storm that takes out new leaders, and has none of the rules that disturb the other nodes."""
     return draw_storm(scope, rng, [SUCCESSION])
 
 
