@@ -89,8 +89,9 @@ class FinalReadClient(ThreadedClient):
             wanted,
             began + READ_S_MAX,
         )
-        others = {_broker_of(place, sample) for sample in statistics} - {node, -1}
-        if node is not None and others:
+        if node is None:
+            return records
+        if others := {_broker_of(place, sample) for sample in statistics} - {node, -1}:
             raise Unproven(f"node {sorted(others)} served records that were requested from node {node}")
         return records
 
