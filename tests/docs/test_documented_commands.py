@@ -135,7 +135,7 @@ def shortened(words: list[str]) -> list[str]:
     shorter = {"--seeds": "2"}
     if "--plan" not in words:
         shorter["--duration"] = f"{2 + 2 * kinds}s"  # long enough for each kind of fault to be injected
-    if "search" in words or "sim" in words[:2]:
+    if "search" in words:
         shorter["--budget"] = "1s"  # Only the first trials start.
     words = [re.sub(r"^(--cluster-repeat|--flake-hunt)=\d+$", r"\1=2", word) for word in words]
     return [shorter.get(before, word) for before, word in zip(["", *words], words, strict=False)]

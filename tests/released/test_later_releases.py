@@ -169,7 +169,7 @@ def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(rel
     assert seatrial(release, "check", "exact")[0] == 1
     if platform.machine() != "x86_64" or without_namespaces():
         pytest.skip("the engine requires x86-64 and user namespaces")
-    status, output = seatrial(release, "run", "exact/trial.toml", "--no-bundle", "--out", "again")
+    status, output = seatrial(release, "run", "exact/trial.toml", "--out", "again")
     assert status in (1, 2) and "replayed exactly" not in output, output
     assert injected(release / "again") == injected(release / "exact")
 
@@ -282,34 +282,17 @@ def assert_replays_exactly(directory):
     assert (again["digest"], again["calls"]) == (recorded["digest"], recorded["calls"])
 
 
-# The small Raft store of 0.5.0, described with the keys of 0.4.0.
-RAFTKV_FOR_0_4 = """
-name = "raftkv"
-command = [
-  "{here}/examples/raftkv", "{node}", "{data_dir}", "{peer_address}", "{http_address}", "{peers}", "64", "1000", "none",
-]
-ports = { peer = 7000, http = 8000 }
-peers.format = "{node}={address}={http_address}"
-health.url = "http://{http_address}/status"
-status = { url = "http://{http_address}/status", leader = "leader" }
-endpoints.http = "http://{http_address}"
-"""
-PAUSE_OF_THE_LEADER = {"kind": "pause", "target": "leader", "at_us": 500_000, "duration_us": 1_500_000}
-
-
 @pytest.mark.slow
-@pytest.mark.full
+@pytest.mark.external
 @pytest.mark.timeout(660)
+@pytest.mark.skipif(shutil.which("node") is None, reason="the recorded system requires Node.js")
 @NEEDS_ENGINE
-@OF_0_5
-def test_a_bundle_that_a_release_recorded_replays_exactly(with_raftkv):
-    """Bundles hold programs, so none is stored. The run fails because an election takes longer than it allows."""
-    (with_raftkv / "store.toml").write_text(RAFTKV_FOR_0_4)
-    (with_raftkv / "pause.json").write_text(json.dumps([PAUSE_OF_THE_LEADER]))
-    words = "--system store.toml --plan pause.json --unavailability-max 100ms --duration 3s --rate 20 --seed 5"
-    record_with("1268d4fa", with_raftkv, words)
-    (with_raftkv / "examples/raftkv").unlink()
-    assert_replays_exactly(with_raftkv)
+@pytest.mark.parametrize("release", ["1268d4fa"], indirect=True)
+def test_a_bundle_that_a_release_recorded_replays_exactly(release):
+    """Bundles hold programs, so none is stored."""
+    record_with("1268d4fa", release, "--system examples/registers-quick.toml --faults partition --duration 3s --seed 5")
+    (release / "examples/registers.js").unlink()
+    assert_replays_exactly(release)
 
 
 @pytest.mark.slow
