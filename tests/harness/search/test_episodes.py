@@ -19,7 +19,17 @@ def test_the_kinds_of_episode_follow_their_weights():
     space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0})
     episodes = episodes_in(map(space.trial, range(math.lcm(cycle, SMALL) // SMALL)))
     turns = math.lcm(cycle, SMALL) // cycle
-    assert Counter(episode.purpose for episode in episodes) == {one.purpose: one.search * turns for one in GENERATORS}
+    drawn = Counter(episode.purpose for episode in episodes)
+    by_weight = Counter({one.purpose: one.search * turns for one in GENERATORS})
+    assert not by_weight - drawn
+    assert list(drawn - by_weight) == ["mixed"]  # for the faults that are due
+
+
+@pytest.mark.full
+def test_a_default_search_plans_every_fault_within_as_many_trials():
+    space = Space.of(ETCD | {"nodes": 3, "seed": 5})
+    trials = map(space.trial, range(5, 5 + len(space.kinds)))
+    assert {fault["kind"] for trial in trials for fault in trial.plan} >= set(space.kinds)
 
 
 def test_every_trial_has_each_named_fault_although_storms_lack_some():

@@ -40,20 +40,23 @@ class Turn:
         size: The size of the search's trials.
         is_brief: Whether it is smaller than that, and has the shortest storms.
         has_operations: Whether any trial of the search sends declared operations.
+        due: The faults whose turn it is. Many occur only in `mixed` episodes, which are too few to draw them all.
     """
 
     number: int
     size: int
     is_brief: bool = False
     has_operations: bool = False
+    due: Sequence[Choice] = ()
 
 
 def draw_episodes(scope: Scope, turn: Turn, rng: Rng, *, needs_every_fault: bool = False) -> list[Episode]:
     """Return the episodes of one trial of a search.
 
     With `needs_every_fault`, each requested fault that they lack gets one more episode. A storm's faults do not count,
-    because their cues may never occur. Otherwise some faults are omitted at random.
+    because their cues may never occur. Otherwise only the due faults get one, and some others are omitted at random.
     """
+    needed = [choice for choice in scope.choices if needs_every_fault or choice in turn.due]
     choices = scope.choices if needs_every_fault else _without_some(scope.choices, rng.child("omitted"))
     longest_us = (LEFT_FAILOVERS_MIN if turn.is_brief else EPISODE_FAILOVERS) * scope.setting.failover_us
     scope = replace(scope, choices=choices, uses=Counter(), left_us=max(LEFT_US_MIN, longest_us))
@@ -62,9 +65,15 @@ def draw_episodes(scope: Scope, turn: Turn, rng: Rng, *, needs_every_fault: bool
         if episode := generator.draw(scope, rng.child(f"episode {place}")):
             scope.uses.update(fault.kind for fault in episode.faults)
             episodes.append(episode)
-    lacking = [choice for choice in choices if needs_every_fault and not scope.uses[choice.kind]]
+    lacking = [choice for choice in needed if not scope.uses[choice.kind]]
     of_lacking = (MIXED.draw(Scope([choice], scope.setting), rng.child("lacking")) for choice in lacking)
     return [*episodes, *filter(None, of_lacking)]
+
+
+def due_faults(order: Sequence[Choice], number: int, size: int) -> list[Choice]:
+    """Return the faults of a trial's stretch of an endless cycle. Larger trials get more."""
+    count = min(size // SMALL, len(order))
+    return [order[place % len(order)] for place in range(number * count, (number + 1) * count)]
 
 
 def _generators_of(turn: Turn, scope: Scope) -> list[Generator]:

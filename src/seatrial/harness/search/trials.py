@@ -30,7 +30,7 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.search.cover import covering
-from seatrial.harness.search.episodes import LARGE, MEDIUM, SMALL, Turn, draw_episodes
+from seatrial.harness.search.episodes import LARGE, MEDIUM, SMALL, Turn, draw_episodes, due_faults
 from seatrial.harness.search.quotas import within_quotas, written_bytes
 from seatrial.harness.search.workloads import OPERATIONS, supported_workloads, weighted_workloads
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -194,7 +194,9 @@ class Space:
         is_single = settings.nodes == 1
         like = sum((self._sequence[earlier].nodes == 1) == is_single for earlier in range(number))
         has_operations = OPERATIONS in self.base.workloads
-        return Turn(number=like, size=self._size, is_brief=settings.is_brief, has_operations=has_operations)
+        order = Rng(self.base.seed).child("faults").sample(self.choices, len(self.choices))
+        due = due_faults(order, like, self._size)
+        return Turn(number=like, size=self._size, is_brief=settings.is_brief, has_operations=has_operations, due=due)
 
     def _trial_without_plan(self, seed: int, settings: Settings, unusable: Unusable, rng: Rng) -> Trial:
         """Return the base trial with this seed and these settings, apart from the `unusable` ones."""
