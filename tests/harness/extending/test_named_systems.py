@@ -116,6 +116,17 @@ def test_zookeeper_has_an_observer_only_beside_enough_voters(nodes: int, observe
     assert [name for name, value in settings.items() if value.endswith("observer")] == observers
 
 
+@pytest.mark.parametrize(
+    ("version", "drawn"), [("2.8.4", set()), ("2.9.3", {"cipher"}), ("2.10.22", {"cipher", "sync_interval"})]
+)
+def test_nats_gets_only_the_settings_that_its_release_knows(version: str, drawn: set[str], tmp_path: Path) -> None:
+    pytest.importorskip("nats")
+    driver = by_name("nats", version, {})
+    assert {*driver.tunables, *driver.explore_options} & {"cipher", "sync_interval"} == drawn
+    driver.configure(Node(id=1, directory=tmp_path))
+    assert "sync_interval" not in (tmp_path / "nats.conf").read_text()
+
+
 def test_a_nats_server_that_restarts_without_its_peers_does_not_lead():
     """Until a recovered stream has its Raft group again, the monitoring page names its own server as the leader."""
 
