@@ -10,9 +10,18 @@ from seatrial.systems.nats_streams import connected
 PREFIX = "OPERATIONS_"  # of the names of the streams
 TENANT = "tenant"  # the name of an account with a quota, and the name and the password of its user
 RETENTIONS = ("limits", "limits", "interest", "workqueue")
+MESSAGE_LIMITS = (-1, -1, -1, -1, 2, 3, 4, 3)  # of a new stream; -1 is none
+SETTLEMENTS = (b"+ACK", b"-NAK", b"+ACK", b"+TERM")  # of a delivered message
+FIRST_WITH_CONSUMER_NAMES = (2, 9)  # Before, only a durable consumer has a name, and its own endpoint.
+WRONG_SEQUENCE = "wrong last sequence: "
+SIZE_FACTOR = 3  # between successive messages, so that the last ones can exceed a quota
 REPLICAS_MAX = 5
 SECOND_NS = 10**9
 REPORT_S = 0.2  # A server reports all its streams at once, so one report answers the reads of this period.
+
+
+class Rejected(Failed):
+    """A request that the server has refused."""
 
 
 class StreamOperations(Client):
@@ -27,14 +36,14 @@ class StreamOperations(Client):
     async def close(self) -> None:
         await self.server.close()
 
-    async def request(self, subject: str, body: Any = None) -> Any:
+    async def request(self, subject: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
         if self.server.is_closed:
             raise Failed("the connection has been closed", reconnect=True)
         payload = b"" if body is None else json.dumps(body).encode()
-        answer = json.loads((await self.server.request(subject, payload, timeout=self.timeout)).data)
+        answer = json.loads((await self.server.request(subject, payload, self.timeout, headers=headers)).data)
         if error := answer.get("error"):
             is_rejected = 400 <= error["code"] < 500 or error["description"] == "maximum messages exceeded"
-            raise (Failed if is_rejected else RuntimeError)(error["description"])
+            raise (Rejected if is_rejected else RuntimeError)(error["description"])
         return answer
 
     async def update(self, key: str, **settings: Any) -> None:
@@ -43,7 +52,13 @@ class StreamOperations(Client):
 
     async def add_consumer(self, key: str, name: str, **settings: Any) -> None:
         body = {"stream_name": PREFIX + key, "config": {"name": name, **settings}}
-        await self.request(f"$JS.API.CONSUMER.CREATE.{PREFIX}{key}.{name}", body)
+        version = self.server.connected_server_version
+        if (version.major, version.minor) >= FIRST_WITH_CONSUMER_NAMES:
+            await self.request(f"$JS.API.CONSUMER.CREATE.{PREFIX}{key}.{name}", body)
+        elif "durable_name" in settings:
+            await self.request(f"$JS.API.CONSUMER.DURABLE.CREATE.{PREFIX}{key}.{name}", body)
+        else:
+            await self.request(f"$JS.API.CONSUMER.CREATE.{PREFIX}{key}", body)
 
     @operation()
     async def create_stream(self, key: str, value: int) -> Any:
@@ -51,15 +66,19 @@ class StreamOperations(Client):
             "name": PREFIX + key,
             "subjects": [f"operations.{key}"],
             "retention": RETENTIONS[value % len(RETENTIONS)],
+            "max_msgs": MESSAGE_LIMITS[value % len(MESSAGE_LIMITS)],
             "num_replicas": min(REPLICAS_MAX, len(self.nodes)),
         }
         await self.request(f"$JS.API.STREAM.CREATE.{PREFIX}{key}", config)
+        if config["retention"] != "limits":  # Such a stream exists for its consumers.
+            await self.add_consumer(key, "reader", durable_name="reader", ack_policy="explicit")
         return await self.publish(key, 1)  # Most operations do nothing on an empty stream.
 
     @operation()
     async def publish(self, key: str, value: int) -> Any:
         await self.request(f"$JS.API.STREAM.INFO.{PREFIX}{key}")  # Without a stream, nothing rejects a message.
-        acknowledgements = [await self.request(f"operations.{key}", value) for _ in range(value)]
+        bodies = ["x" * SIZE_FACTOR**number for number in range(value)]
+        acknowledgements = [await self.request(f"operations.{key}", body) for body in bodies]
         return {"last_seq": acknowledgements[-1]["seq"]}
 
     @operation()
@@ -96,12 +115,13 @@ class StreamOperations(Client):
         inbox = await self.server.subscribe(self.server.new_inbox())
         pull = json.dumps({"batch": value, "no_wait": True}).encode()
         await self.server.publish(f"$JS.API.CONSUMER.MSG.NEXT.{PREFIX}{key}.reader", pull, reply=inbox.subject)
-        for _ in range(value):
+        for number in range(value):
             message = await inbox.next_msg(self.timeout)
             if not message.reply:  # This is a status, such as "no messages".
                 break
             if consumer["config"]["ack_policy"] != "none":
-                await self.server.request(message.reply, b"+ACK", timeout=self.timeout)
+                settlement = SETTLEMENTS[(value + number) % len(SETTLEMENTS)]
+                await self.server.request(message.reply, settlement, timeout=self.timeout)
         await inbox.unsubscribe()
 
     @operation()
@@ -142,5 +162,18 @@ class StreamOperations(Client):
     async def consumer_state(self, key: str) -> Any:
         try:
             return {"pending": (await self.request(f"$JS.API.CONSUMER.INFO.{PREFIX}{key}.reader"))["num_pending"]}
-        except Failed as rejection:
+        except Rejected as rejection:
             return {"error": str(rejection)}
+
+    @operation(reads=True)
+    async def expected_sequence(self, key: str) -> Any:
+        """Return the sequence that a conditional publish must name. The rejection of a wrong one states it."""
+        await self.request(f"$JS.API.STREAM.INFO.{PREFIX}{key}")  # Without a stream, nothing rejects a message.
+        try:
+            return await self.request(f"operations.{key}", 0, {"Nats-Expected-Last-Sequence": str(1 << 60)})
+        except Rejected as rejection:
+            if not str(rejection).startswith(WRONG_SEQUENCE):  # A limit may reject the message first.
+                raise
+            # The leader of several replicas also counts its proposals, which may never commit.
+            counter = "last_seq" if len(self.nodes) == 1 else "proposed_seq"
+            return {counter: int(str(rejection).removeprefix(WRONG_SEQUENCE))}

@@ -98,6 +98,26 @@ def test_a_missing_nats_stream_is_not_a_missing_key(nats_server) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.external
+def test_a_closed_nats_connection_is_not_an_answer(nats_server) -> None:
+    _, address = nats_server
+
+    async def scenario() -> None:
+        client = importlib.import_module(f"{BUILT_IN}.nats_operations").StreamOperations.configured(timeout=30)()
+        client.node = Node(id=1, ports={"client": address})
+        client.nodes = [client.node]
+        await client.open()
+        assert await client.consumer_state("n1") == {"error": "stream not found"}
+        await client.create_stream("n1", 1)
+        assert await client.publish("n1", 2) == await client.expected_sequence("n1") == {"last_seq": 3}
+        await client.close()
+        with pytest.raises(Failed, match="closed"):
+            await client.consumer_state("n1")
+
+    asyncio.run(scenario())
+
+
 @pytest.mark.parametrize(
     ("where", "reconnect", "opened"), [("write", False, 1), ("write", True, 2), ("open", False, 2)]
 )
