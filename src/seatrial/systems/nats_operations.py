@@ -70,8 +70,6 @@ class StreamOperations(Client):
             "num_replicas": min(REPLICAS_MAX, len(self.nodes)),
         }
         await self.request(f"$JS.API.STREAM.CREATE.{PREFIX}{key}", config)
-        if config["retention"] != "limits":  # Such a stream exists for its consumers.
-            await self.add_consumer(key, "reader", durable_name="reader", ack_policy="explicit")
         return await self.publish(key, 1)  # Most operations do nothing on an empty stream.
 
     @operation()
