@@ -105,3 +105,12 @@ def test_a_timetable_keeps_the_times_and_counts_the_seats_from_its_first_leader(
         ("clock", [100, 100], [1], 40),
         ("clock", [1000, 1000], [2, 0], 40),
     ]
+
+
+def test_a_fault_that_the_nemesis_repeated_is_planned_last_and_under_load():
+    trial = planned(["reset", "kill"], ordered=True, episode=0, when={"syscall": "sync"}, target="trigger")
+    reset, kill = injections_of(trial)
+    script = Script.of(trial, [reset, kill, replace(reset, id=2, time_ns=9 * 10**9)])
+    assert [fault["kind"] for fault in script.part(script.faults, Fidelity()).plan] == ["reset", "kill", "reset"]
+    (alone,) = script.part(script.faults[2:], Fidelity()).plan
+    assert (alone["kind"], alone["load"], list(alone["target"]), alone.get("when")) == ("reset", "steady", [2], None)

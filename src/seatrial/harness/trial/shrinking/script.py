@@ -17,9 +17,10 @@ from msgspec import structs
 
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cues import CueKind
-from seatrial.harness.faults.episodes import FAILOVERS, PAUSE_US
+from seatrial.harness.faults.episodes import FAILOVERS, PAUSE_US, end_us
 from seatrial.harness.faults.network import Isolate
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrades import Upgrade
@@ -111,8 +112,9 @@ class Script:
 
     @classmethod
     def of(cls, trial: Trial, events: Sequence[FaultEvent], until_ns: int | None = None) -> Script:
-        """Read the faults that began until a time. The nemesis's own repetitions of planned faults are omitted."""
+        """Read the faults that began until a time. One that the nemesis has repeated gets a new entry in the plan."""
         plan = FaultPlan.from_data(trial.plan).faults
+        repetitions: list[PlannedFault] = []
         heals = {event.id: event for event in events if event.type == "heal"}
         faults = []
         storm = 0
@@ -127,7 +129,10 @@ class Script:
             elif event.struck is not None:
                 struck = msgspec.convert(event.struck, Struck)
                 faults.append(Injected(number=storm, event=event, struck=struck, end_ns=end_ns))
-        return cls(trial, faults)
+            elif repetition := _repetition(event, end_ns, [*plan, *repetitions]):
+                faults.append(Injected(number=len(plan) + len(repetitions), event=event, end_ns=end_ns))
+                repetitions.append(repetition)
+        return cls(with_plan(trial, FaultPlan((*plan, *repetitions))) if repetitions else trial, faults)
 
     @property
     def removable(self) -> list[Injected]:
@@ -166,6 +171,18 @@ class Script:
         return with_plan(self.trial, FaultPlan((brief,)))
 
 
+def _repetition(event: FaultEvent, end_ns: int, plan: Sequence[PlannedFault]) -> PlannedFault | None:
+    """Return an entry that follows a plan and injects this fault under load, or None if the plan has no such fault."""
+    original = next((fault for fault in reversed(plan) if by_name(fault.kind).name == event.fault), None)
+    if original is None:
+        return None
+    lasted_us = (end_ns - event.time_ns) // 1000 or original.duration_us
+    alone = replace(original, when=None, until=None, target=event.targets if original.when else original.target)
+    alone = replace(alone, at_us=end_us(plan) + PAUSE_US, duration_us=min(original.duration_us, lasted_us))
+    last_episode = plan[-1].episode
+    return alone if last_episode is None else replace(alone, episode=last_episode + 1, load=Load.STEADY)
+
+
 def with_steps_changed(fault: PlannedFault, change: Callable[[Step], Step]) -> PlannedFault:
     """Return a storm with each step of its script changed, and any other fault as it is."""
     storm = fault.build()
@@ -190,14 +207,14 @@ def without_kinds(script: Script, kinds: Collection[str]) -> Trial | None:
 
 def _without_idle_time(kept: dict[int, PlannedFault], plan: Sequence[PlannedFault]) -> Iterator[PlannedFault]:
     """Move the kept faults of a plan forward. Those that overlap or follow each other closely keep their distances."""
-    end_us = saved_us = 0
+    ended_us = saved_us = 0
     episode = None
     for number, fault in kept.items():
         pause_us = PAUSE_US_MAX
         if fault.ordered and fault.episode != episode:
             pause_us = min(pause_us, _pause_before_episode(plan, number))
-        saved_us += max(0, fault.at_us - end_us - pause_us)
-        end_us = max(end_us, fault.at_us + fault.duration_us if fault.ordered else latest_end_us(fault))
+        saved_us += max(0, fault.at_us - ended_us - pause_us)
+        ended_us = max(ended_us, fault.at_us + fault.duration_us if fault.ordered else latest_end_us(fault))
         episode = fault.episode
         yield replace(fault, at_us=fault.at_us - saved_us)
 
