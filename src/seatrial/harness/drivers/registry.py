@@ -6,9 +6,10 @@ import inspect
 import re
 import shlex
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from importlib.machinery import NamespaceLoader
 from pathlib import Path
 from typing import Any
 
@@ -258,6 +259,7 @@ def _driver_class(reference: str) -> type[Driver]:
 def _built_in(name: str, *, fetch: bool = True) -> type[Driver]:
     """Import a built-in driver, and fetch its client library if that is missing. Raises BadExtension."""
     reference, libraries = f"seatrial.systems.{BUILT_IN[name].driver}", BUILT_IN[name].libraries
+    imported = set(sys.modules)
     try:
         return _driver_class(reference)
     except plugins.BadExtension as error:
@@ -271,7 +273,16 @@ def _built_in(name: str, *, fetch: bool = True) -> type[Driver]:
     if place is None:
         raise plugins.BadExtension(f"{missing}; `seatrial run` can also install the library for you")
     sys.path.append(str(place))
+    _forget_directories(sys.modules.keys() - imported)
     return _driver_class(reference)
+
+
+def _forget_directories(modules: Iterable[str]) -> None:
+    """Forget those modules that are only directories. Python imports a user's `redis/` if the library is missing."""
+    for name in modules:
+        spec = getattr(sys.modules[name], "__spec__", None)
+        if spec is not None and isinstance(spec.loader, NamespaceLoader):
+            del sys.modules[name]
 
 
 def systems() -> tuple[SystemEntry, ...]:
