@@ -4,12 +4,13 @@ seatrial run --system kafka --faults kill
 """
 
 import asyncio
+import base64
 import json
 import re
 import shlex
 import struct
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kafka.admin import KafkaAdminClient
 from kafka.structs import TopicPartition
@@ -17,11 +18,16 @@ from kafka.structs import TopicPartition
 from seatrial.api import Driver, Effect, Fault, Node, Rng, Service, Status, Target
 from seatrial.systems.java import CHEAP_START, java_lacks
 
+if TYPE_CHECKING:
+    from seatrial.systems.kafka_members import Controller
+
 JAVA = shlex.join(("java", "-Xmx384m", *CHEAP_START, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"))
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, 0)  # size, API key, version, correlation id, empty client id
 HAS_KAFKA_PYTHON_3 = hasattr(KafkaAdminClient, "alter_partition_reassignments")
 SASL = "sasl.mechanism.inter.broker.protocol"
 LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="n" user_n="n";'
+CLUSTER_ID = "c2VhdHJpYWwtdHJpYWxzYQ"
+KRAFT_VERSION = "kraft.version"  # With 1, the quorum of controllers is dynamic.
 
 
 def operations_clients() -> dict[str, type]:
@@ -35,7 +41,7 @@ def operations_clients() -> dict[str, type]:
 class Kafka(Driver):
     """Apache Kafka (4.4.0, or another version of Maven Central); each node is a broker and a controller.
 
-    Options are broker settings, such as min.insync.replicas or unclean.leader.election.enable.
+    Options are broker settings, such as min.insync.replicas, and kraft.version=1 for a dynamic quorum.
     """
 
     default_version = "4.4.0"
@@ -58,11 +64,26 @@ class Kafka(Driver):
         "authorizer.class.name": (None, "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         SASL: (None, None, "PLAIN"),
     }
+    options_for = {"membership": {KRAFT_VERSION: "1"}}
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
         if (version or "").startswith("3."):  # The consumer protocol is available from 4.0.
             self.search_workloads = [name for name in self.search_workloads if name != "consumers"]
+        self.is_before_3_9 = bool(re.match(r"3\.[0-8]\.", version or ""))
+        self.is_dynamic = str(self.options.get(KRAFT_VERSION)) == "1" and not self.is_before_3_9
+        self.removed: set[int] = set()  # These nodes are no longer formatted as initial voters.
+        self.directory_ids: dict[int, bytes] = {}  # of the voters that have been added
+
+    def implements(self, method: str) -> bool:
+        if method not in ("remove_member", "add_member"):
+            return super().implements(method)
+        if self.is_before_3_9 or not HAS_KAFKA_PYTHON_3:
+            return False
+        if self.older_build and not self.older_build.implements(method):  # That build formats the cluster.
+            return False
+        has_chosen_quorum = KRAFT_VERSION in self.options or "controller.quorum.voters" in self.options
+        return self.is_dynamic or not has_chosen_quorum
 
     def unavailable(self) -> str | None:
         return java_lacks(8 if (self.version or "").startswith("3.") else 17)
@@ -72,7 +93,9 @@ class Kafka(Driver):
         return {} if self.is_user_build else {"maven": [itself, "org.slf4j:slf4j-simple:1.7.36"]}
 
     def configure(self, node: Node) -> None:
-        voters = ",".join(f"{id}@{address}" for id, address in node.peers.items())
+        quorum = {"controller.quorum.voters": ",".join(f"{id}@{address}" for id, address in node.peers.items())}
+        if self.is_dynamic:
+            quorum = {"controller.quorum.bootstrap.servers": ",".join(map(str, node.peers.values()))}
         listens = {
             "CONTROLLER": node.address("peer"),
             "BROKER": node.address("broker"),
@@ -83,12 +106,12 @@ class Kafka(Driver):
             "CLIENT": node.clients.get("kafka", node.address("kafka")),
         }
         # Since 3.9, a controller tells the others its address. Earlier versions reject this entry.
-        if not re.match(r"3\.[0-8]\.", self.version or ""):
+        if not self.is_before_3_9:
             advertised["CONTROLLER"] = node.peers[node.id]
         settings = {
             "process.roles": "broker,controller",
             "node.id": node.id,
-            "controller.quorum.voters": voters,
+            **quorum,
             "listeners": ",".join(f"{name}://{address}" for name, address in listens.items()),
             "advertised.listeners": ",".join(f"{name}://{address}" for name, address in advertised.items()),
             "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in listens),
@@ -125,7 +148,12 @@ class Kafka(Driver):
     def start(self, node: Node) -> list[object]:
         conf = shlex.quote(str(node.directory / "conf"))
         marker = shlex.quote(str(node.directory / "logs" / "meta.properties"))
-        formatting = f"{JAVA} kafka.tools.StorageTool format --ignore-formatted -t c2VhdHJpYWwtdHJpYWxzYQ -c {conf}"
+        formatting = f"{JAVA} kafka.tools.StorageTool format --ignore-formatted -t {CLUSTER_ID} -c {conf}"
+        if self.is_dynamic and node.id in self.removed:
+            formatting += " --no-initial-controllers"
+        elif self.is_dynamic:
+            voters = (f"{id}@{address}:{uuid_text(first_directory_id(id))}" for id, address in node.peers.items())
+            formatting += f" --initial-controllers {','.join(voters)}"
         # The tool would do nothing after the first start, but a JVM is expensive to start.
         return ["sh", "-c", f"[ -e {marker} ] || {formatting} && exec {JAVA} kafka.Kafka {conf}"]
 
@@ -143,6 +171,19 @@ class Kafka(Driver):
         state = json.loads((node.directory / "logs" / "__cluster_metadata-0" / "quorum-state").read_text())
         return Status(leader=state["leaderId"] if state["leaderId"] in node.peers else None, term=state["leaderEpoch"])
 
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        self.removed.add(node.id)
+        await self.controller(leader).remove(node, self.directory_ids.get(node.id, first_directory_id(node.id)))
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        self.directory_ids[node.id] = stored_directory_id(node)
+        await self.controller(leader).add(node, self.directory_ids[node.id])
+
+    def controller(self, leader: Node) -> "Controller":
+        from seatrial.systems.kafka_members import Controller  # It requires kafka-python 3.
+
+        return Controller(self.client_view(leader), CLUSTER_ID, login="n" if self.options.get(SASL) == "PLAIN" else "")
+
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         if not anomaly.startswith("lost") and anomaly != "answer-changed":
             return None
@@ -151,6 +192,22 @@ class Kafka(Driver):
         if any("power" in fault for fault in faults) and "log.flush.interval.messages" not in self.options:
             return "Kafka does not sync before it acknowledges, and relies on an in-sync replica that keeps its power"
         return None
+
+
+def first_directory_id(node: int) -> bytes:
+    """Return the id of an initial voter's directory. Kafka identifies a voter by its number and by this id."""
+    return b"seatrial" + node.to_bytes(8)
+
+
+def stored_directory_id(node: Node) -> bytes:
+    """Return the id that the node's directory got when it was formatted."""
+    lines = (node.directory / "logs" / "meta.properties").read_text().splitlines()
+    properties = dict(line.split("=", 1) for line in lines if "=" in line)
+    return base64.urlsafe_b64decode(properties["directory.id"] + "==")
+
+
+def uuid_text(id: bytes) -> str:
+    return base64.urlsafe_b64encode(id).decode().rstrip("=")
 
 
 class MoveLeaders(Fault):

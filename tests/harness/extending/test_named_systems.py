@@ -14,9 +14,12 @@ import pytest
 from tests import warm
 
 from seatrial.api import Address, Node
+from seatrial.harness.cluster.driver import driver_lacks
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.registry import BUILT_IN, by_name, systems
 from seatrial.harness.environments.spawn import spawn_cluster
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")
 
@@ -55,6 +58,7 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
     [
         ("etcd", "--workload kv,operations --faults replace-node --option peer_auto_tls=true"),
         ("kafka", "--workload log,operations --faults kill --option sasl.mechanism.inter.broker.protocol=PLAIN"),
+        ("kafka", "--faults replace-node --option sasl.mechanism.inter.broker.protocol=PLAIN"),
         ("nats", "--workload stream,operations --faults replace-node,wipe --option cipher=aes"),
         ("openraft", "--faults replace-node"),
         ("zookeeper", "--workload kv,operations --faults replace-node,wipe --option quorum.auth.enableSasl=true"),
@@ -65,6 +69,29 @@ def test_its_operations_and_members_pass_with_its_security_settings(system: str,
     status, said = exit_status(system, tmp_path, *words.split(), "--duration", "8s", "--rate", "20")
     assert status == 0, said
     assert "never answered" not in said
+
+
+@pytest.mark.parametrize(
+    ("version", "options", "can_replace"),
+    [
+        (None, {}, True),
+        ("3.9.1", {}, True),
+        ("3.8.1", {}, False),
+        (None, {"kraft.version": "0"}, False),
+        (None, {"upgrade_from": "3.8.1"}, False),
+    ],
+)
+def test_kafka_replaces_nodes_only_if_its_quorum_can_be_dynamic(version, options, can_replace):
+    assert (driver_lacks(by_name("kafka", version, options), "membership") is None) == can_replace
+
+
+@pytest.mark.parametrize(("fault", "is_static"), [("kill", True), ("replace-node", False)])
+def test_kafka_keeps_its_static_quorum_unless_a_node_is_replaced(fault, is_static, tmp_path):
+    driver = Prepared.of(Trial(system="kafka", faults=(fault,)), with_workloads=False).driver
+    ports = {name: Address("127.0.0.1", number) for name, number in driver.ports.items()}
+    reached = {name: {1: address} for name, address in ports.items()}
+    driver.configure(Node(id=1, ports=ports, peers=reached["peer"], reached=reached, directory=tmp_path))
+    assert ("controller.quorum.voters=" in (tmp_path / "conf").read_text()) == is_static
 
 
 @pytest.mark.parametrize("system", BUILT_IN)

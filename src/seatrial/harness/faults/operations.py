@@ -227,8 +227,9 @@ class ReplaceNode(Wipe):
 async def _change_members(cluster: Cluster, operation: str, node: int) -> None:
     """Send a membership change to the current leader until it is accepted. Raises DeadlineExceeded."""
     last = "no response"
+    seconds = MEMBERSHIP_S + (cluster.driver.start_timeout or 0)  # The change may need a node that is still starting.
     try:
-        async with asyncio.timeout(MEMBERSHIP_S):
+        async with asyncio.timeout(seconds):
             while True:
                 try:
                     leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S)
@@ -237,4 +238,4 @@ async def _change_members(cluster: Cluster, operation: str, node: int) -> None:
                     last = str(error) or last
                 await asyncio.sleep(RETRY_S)
     except TimeoutError:
-        raise DeadlineExceeded(f"successful {operation} of node {node}", MEMBERSHIP_S, {node: last}) from None
+        raise DeadlineExceeded(f"successful {operation} of node {node}", seconds, {node: last}) from None
