@@ -100,6 +100,12 @@ def test_a_requested_version_is_fetched_or_rejected_but_never_ignored(system):
     assert "98.7.6" in f"{driver.unavailable()} {driver.packages()}"
 
 
+def test_a_directory_with_the_name_of_a_client_library_does_not_hide_it(tmp_path):
+    (tmp_path / "nats").mkdir()
+    code = "from seatrial.harness.drivers.registry import by_name; print(by_name('nats', None, {}).name)"
+    assert subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True) == "nats\n"
+
+
 def test_the_nodes_of_pysyncobj_import_the_requested_version():
     async def environment_of_a_node():
         async with spawn_cluster(ClusterSpec(system="pysyncobj", version="0.3.15", nodes=2)) as cluster:
