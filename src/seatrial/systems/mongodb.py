@@ -4,6 +4,7 @@ seatrial run --system mongodb --workload set --option w=1 --faults partition:lea
 """
 
 import asyncio
+import re
 import struct
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
@@ -13,7 +14,7 @@ import bson
 from pymongo import AsyncMongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
-from seatrial.api import Client, Driver, Failed, Node, Service, Status
+from seatrial.api import Client, Driver, Failed, Node, NotReady, Service, Status
 from seatrial.systems.documented import FAILOVERS, lost_in
 
 ELECTION = {"electionTimeoutMillis": 1500, "heartbeatIntervalMillis": 300, "catchUpTimeoutMillis": 500}
@@ -24,6 +25,7 @@ READ_CONCERNS = ("linearizable", "majority", "local")
 GUARANTEES = {"snapshot": "snapshot-isolation", "majority": "read-committed", "local": "read-uncommitted"}
 ABORTED = {112, 251}  # WriteConflict and NoSuchTransaction
 PARAMETERS = {"diagnosticDataCollectionEnabled": "false", "transactionLifetimeLimitSeconds": 4}
+RECONFIG_TIMEOUT_MS = 4000
 
 
 def connect(node: Node, **settings: Any) -> Any:
@@ -54,6 +56,19 @@ async def command(node: Node, name: str, value: Any = 1, database: str = "admin"
     if not response["ok"]:
         raise ConnectionError(f"{name} failed: {response['errmsg']}")
     return response
+
+
+async def committed_config(primary: Node) -> Any:
+    """Return the replica set's configuration. Raises NotReady if its last change could still be lost."""
+    response = await command(primary, "replSetGetConfig", commitmentStatus=True)
+    if not response["commitmentStatus"]:
+        raise NotReady("the replica set's configuration is not committed")
+    return response["config"]
+
+
+async def set_members(primary: Node, config: Any, members: list[Any]) -> None:
+    changed = {**config, "members": members, "version": config["version"] + 1}
+    await command(primary, "replSetReconfig", changed, maxTimeMS=RECONFIG_TIMEOUT_MS)
 
 
 class Connection(Client):
@@ -179,6 +194,11 @@ class MongoDb(Driver):
         self.clients = {"kv": registers, "txn": client, "bank": client}
         self.search_workloads = ("txn", "bank") if level == "snapshot-isolation" else ("txn",)
 
+    def implements(self, method: str) -> bool:
+        if method in ("remove_member", "add_member"):  # Before 4.4, a change of the members can lose committed writes.
+            return not re.match(r"4\.[0-2]\b", self.version or "")
+        return super().implements(method)
+
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:
             return {}
@@ -226,6 +246,32 @@ class MongoDb(Driver):
 
     async def transfer_leadership(self, leader: Node, successor: Node) -> None:
         await command(leader, "replSetStepDown", 2, secondaryCatchUpPeriodSecs=1)
+
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        if node.id == leader.id:
+            await self.transfer_leadership(leader, leader)
+            raise NotReady("a primary cannot remove itself, and has stepped down")
+        config = await committed_config(leader)
+        others = [member for member in config["members"] if member["_id"] != node.id]
+        if others != config["members"]:
+            await set_members(leader, config, others)
+            await committed_config(leader)
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        """Add the node without a vote, and give it one after its initial sync."""
+        config = await committed_config(leader)
+        members = {member["_id"]: member for member in config["members"]}
+        if node.id not in members:
+            new = {"_id": node.id, "host": str(leader.peers[node.id]), "votes": 0, "priority": 0}
+            await set_members(leader, config, [*members.values(), new])
+            raise NotReady("the node has been added without a vote")
+        if members[node.id]["votes"]:
+            return
+        if not (await command(node, "hello"))["secondary"]:
+            raise NotReady("the node has not completed its initial sync")
+        members[node.id] |= {"votes": 1, "priority": 1}
+        await set_members(leader, config, list(members.values()))
+        await committed_config(leader)
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         is_majority = self.w == "majority" or 2 * int(self.w) > self.members

@@ -59,6 +59,7 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
         ("etcd", "--workload kv,operations --faults replace-node --option peer_auto_tls=true"),
         ("kafka", "--workload log,operations --faults kill --option sasl.mechanism.inter.broker.protocol=PLAIN"),
         ("kafka", "--faults replace-node --option sasl.mechanism.inter.broker.protocol=PLAIN"),
+        ("mongodb", "--faults replace-node"),
         ("nats", "--workload stream,operations --faults replace-node,wipe --option cipher=aes"),
         ("openraft", "--faults replace-node"),
         ("zookeeper", "--workload kv,operations --faults replace-node,wipe --option quorum.auth.enableSasl=true"),
