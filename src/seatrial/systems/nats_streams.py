@@ -10,8 +10,11 @@ from typing import Any
 from nats import connect
 from nats.errors import TimeoutError as FetchTimeout
 from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy, StreamConfig
+from nats.js.errors import BadRequestError
 
 from seatrial.api import Client, Failed, Node
+
+OTHER_CONFIGURATION = 10058  # JetStream's error code for a stream that exists with other settings
 
 
 async def connected(node: Node, **login: str) -> Any:
@@ -32,7 +35,11 @@ class Stream(Client):
         self.stream = self.server.jetstream(timeout=2)
         subjects = [f"{'queue' if self.name == 'jobs' else 'stream'}.>"]
         config = StreamConfig(self.name, subjects=subjects, retention=self.retention, num_replicas=len(self.nodes))
-        await self.stream.add_stream(config)
+        try:
+            await self.stream.add_stream(config)
+        except BadRequestError as error:
+            if error.err_code != OTHER_CONFIGURATION:  # The fault `maintenance` changes it.
+                raise
 
     async def append(self, key: str, value: int) -> Any:
         return (await self.stream.publish(key, str(value).encode())).seq

@@ -50,6 +50,24 @@ def nats_server(tmp_path: Path) -> Iterator[tuple[subprocess.Popen[bytes], Addre
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.external
+def test_a_nats_stream_accepts_new_clients_after_its_maintenance(nats_server) -> None:
+    async def scenario() -> None:
+        client = importlib.import_module(f"{BUILT_IN}.nats_streams").Stream()
+        client.node = Node(id=1, ports={"client": nats_server[1]})
+        client.nodes = [client.node]
+        await client.open()
+        await client.close()
+        await importlib.import_module(f"{BUILT_IN}.nats_jetstream").Nats().maintain("update-stream", client.node)
+        await client.open()
+        assert await client.append("stream.main", 1) == 1
+        await client.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.external
 def test_a_silent_nats_server_is_not_an_empty_queue(nats_server) -> None:
     server, address = nats_server
 
