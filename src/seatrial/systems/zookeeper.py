@@ -34,8 +34,6 @@ RECONFIG = "reconfigEnabled"
 ADMIN = "super"  # the name and the password of the user who may change the members
 RECONFIG_SETTINGS = {"DigestAuthenticationProvider.superDigest": make_digest_acl_credential(ADMIN, ADMIN)}
 ADMIN_TIMEOUT_S = 2
-PEER_TYPE = "peerType"  # of node 1
-VOTERS_MIN = 3  # Fewer could not do without any of them, so a small cluster has no observer.
 LOGINS = """
 QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_peer="peer"; };
 QuorumLearner { org.apache.zookeeper.server.auth.DigestLoginModule required username="peer" password="peer"; };
@@ -110,7 +108,6 @@ class ZooKeeper(Driver):
         "snapshotSizeFactor": (None, -1, 100),
         "autopurge.purgeInterval": (None, 1),  # In hours. A node also deletes old logs and snapshots at each start.
         SASL: (None, None, True),
-        PEER_TYPE: (None, None, "observer"),
     }
     options_for = {"membership": {RECONFIG: "true"}}
     log_events = dict.fromkeys(("snapshot-transfer", "snapshot-installed"), "Getting a snapshot from leader")
@@ -160,7 +157,6 @@ class ZooKeeper(Driver):
             **(SASL_SETTINGS if self.uses_sasl else {}),
             **(RECONFIG_SETTINGS if self.is_dynamic else {}),
             **self.options,
-            PEER_TYPE: self.peer_type(node, node.id),
             **{f"server.{other}": self.server_entry(node, other) for other in node.peers},
         }
         (node.directory / "zoo.cfg").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
@@ -168,15 +164,10 @@ class ZooKeeper(Driver):
 
     def server_entry(self, node: Node, other: int) -> str:
         """Return the addresses of the server `other` in this node's configuration."""
-        entry = f"{node.peer(other).port}:{node.peer(other, 'election').port}:{self.peer_type(node, other)}"
+        ports = f"{node.peer(other).port}:{node.peer(other, 'election').port}"
         if self.is_dynamic:
-            return f"node{other}:{entry};{node.peer(other, 'client')}"
-        return f"node{other}:{entry}" if other == node.id else f"{node.peer(other).host}:{entry}"
-
-    def peer_type(self, node: Node, other: int) -> str:
-        """Return whether the server `other` is a "participant", which votes, or an "observer"."""
-        may_observe = other == 1 and len(node.peers) > VOTERS_MIN
-        return str(self.options.get(PEER_TYPE, "participant")) if may_observe else "participant"
+            return f"node{other}:{ports}:participant;{node.peer(other, 'client')}"
+        return f"node{other}:{ports}" if other == node.id else f"{node.peer(other).host}:{ports}"
 
     def host(self, node: Node, other: int) -> str:
         """Return the IP address to which this node resolves the name of the server `other`.

@@ -63,7 +63,7 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
         ("nats", "--workload stream,operations --faults replace-node,wipe --option cipher=aes"),
         ("openraft", "--faults replace-node"),
         ("zookeeper", "--workload kv,operations --faults replace-node,wipe --option quorum.auth.enableSasl=true"),
-        ("zookeeper", "--nodes 5 --faults invalid-requests,replace-node --option peerType=observer"),
+        ("zookeeper", "--faults invalid-requests,kill"),
     ],
 )
 def test_its_operations_and_members_pass_with_its_security_settings(system: str, words: str, tmp_path: Path) -> None:
@@ -137,17 +137,6 @@ def test_pysyncobj_does_not_report_a_term_that_it_is_still_storing():
             return before.term, storing.term
 
     assert asyncio.run(terms_before_and_while_storing()) == (1, 1)
-
-
-@pytest.mark.parametrize(("nodes", "observers"), [(3, []), (5, ["server.1"])])
-def test_zookeeper_has_an_observer_only_beside_enough_voters(nodes: int, observers: list[str], tmp_path: Path) -> None:
-    pytest.importorskip("kazoo")
-    peers = {id: Address(f"127.0.0.{id}", 2888) for id in range(1, nodes + 1)}
-    ports = {"peer": peers[2], "client": Address("127.0.0.2", 2181)}
-    node = Node(id=2, ports=ports, peers=peers, reached={"election": peers}, directory=tmp_path)
-    by_name("zookeeper", None, {"peerType": "observer"}).configure(node)
-    settings = dict(line.split("=", 1) for line in (tmp_path / "zoo.cfg").read_text().splitlines())
-    assert [name for name, value in settings.items() if value.endswith("observer")] == observers
 
 
 @pytest.mark.parametrize(
