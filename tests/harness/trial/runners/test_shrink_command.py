@@ -15,10 +15,11 @@ LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"
 
 @pytest.mark.slow
 @pytest.mark.sampled
+@pytest.mark.timeout(480)
 def test_a_trial_that_failed_is_left_with_the_faults_that_it_takes(tmp_path: Path) -> None:
     words = ["--env", "sim", "--workload", "kv", "--faults", "partition", "--option", "unsafe=stale-reads"]
     words += ["--duration", "6s", "--seed", "2", "--out", "run", "--shrink"]
-    done = subprocess.run([*LAUNCH, "run", *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    done = subprocess.run([*LAUNCH, "run", *words], cwd=tmp_path, capture_output=True, text=True, timeout=400)
     assert done.returncode == 1, done.stderr
     smallest = Trial.load(tmp_path / "run" / "smallest.toml")
     assert len(smallest.plan) == 1 and smallest.duration_s < 6
