@@ -47,8 +47,11 @@ def test_the_signal_that_asks_a_container_to_stop_is_no_crash():
 
 
 SERVER = """
-import os, signal, socket, sys
+import os, signal, socket, sys, time
+shell = os.getppid()
 def stop(*_):
+    while os.getppid() == shell:  # A shell that is dying could still collect the status, and never pass it on.
+        time.sleep(0.01)
     {stop}
 signal.signal(signal.SIGTERM, stop)
 server = socket.create_server((sys.argv[1], int(sys.argv[2])))
