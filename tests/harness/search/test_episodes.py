@@ -17,12 +17,14 @@ pytestmark = pytest.mark.slow
 def test_the_kinds_of_episode_follow_their_weights():
     cycle = sum(generator.search * generator.cost for generator in GENERATORS)
     space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0})
-    episodes = episodes_in(map(space.trial, range(math.lcm(cycle, SMALL) // SMALL)))
+    trials = math.lcm(cycle, SMALL) // SMALL
+    episodes = episodes_in(map(space.trial, range(trials)))
     turns = math.lcm(cycle, SMALL) // cycle
     drawn = Counter(episode.purpose for episode in episodes)
     by_weight = Counter({one.purpose: one.search * turns for one in GENERATORS})
     assert not by_weight - drawn
     assert list(drawn - by_weight) == ["mixed"]  # for the faults that are due
+    assert (drawn - by_weight).total() <= trials
 
 
 @pytest.mark.full
