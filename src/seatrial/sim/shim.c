@@ -5,7 +5,9 @@
  * The clock is that of seatrial.sim.clocks.HostClock, in whole microseconds, so that C and Python always agree.
  */
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
+#include <stdarg.h>
 #include <stdint.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
@@ -74,6 +76,19 @@ int getentropy(void *bytes, size_t count) {
     if (!seatrial_shim[ACTIVE]) return syscall(SYS_getrandom, bytes, count, 0) == (long)count ? 0 : -1;
     fill(bytes, count);
     return 0;
+}
+
+/* Programs that were built for an older C library ask for entropy by number, as the Python of conda-forge does. */
+long syscall(long number, ...) {
+    static long (*original)(long, ...);
+    long words[6];
+    va_list arguments;
+    va_start(arguments, number);
+    for (int place = 0; place < 6; place++) words[place] = va_arg(arguments, long);
+    va_end(arguments);
+    if (number == SYS_getrandom && seatrial_shim[ACTIVE]) return getrandom((void *)words[0], words[1], 0);
+    if (!original) original = dlsym(RTLD_NEXT, "syscall");
+    return original(number, words[0], words[1], words[2], words[3], words[4], words[5]);
 }
 
 int nanosleep(const struct timespec *wanted, struct timespec *left) {

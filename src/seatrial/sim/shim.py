@@ -69,7 +69,7 @@ def built(directory: Path | None = None) -> Path:
             written = Path(scratch) / "shim.c"
             written.write_bytes(text)
             made = Path(scratch) / "shim.so"
-            command = [compiler, "-O2", "-shared", "-fPIC", "-o", str(made), str(written)]
+            command = [compiler, "-O2", "-shared", "-fPIC", "-o", str(made), str(written), "-ldl"]
             done = subprocess.run(command, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S, check=False)
             if done.returncode != 0:
                 raise ShimUnavailable(f"{compiler} failed: {done.stderr.strip()[-500:]}")

@@ -91,21 +91,24 @@ def test_without_the_shim_compiled_clients_are_warned_of() -> None:
 def test_the_shim_gives_compiled_code_the_hosts_clock_and_entropy() -> None:
     """`ctypes` calls libc past every Python patch, as a Cython module does."""
     program = """
-import asyncio, ctypes, os
+import asyncio, ctypes, os, platform
 from time import monotonic as early
 from seatrial.sim import SimNetwork, World, run
 class Timeval(ctypes.Structure):
     _fields_ = [("seconds", ctypes.c_long), ("microseconds", ctypes.c_long)]
 libc = ctypes.CDLL(None)
+GETRANDOM = {"x86_64": 318, "aarch64": 278}[platform.machine()]
 async def probe():
     await asyncio.sleep(1)
     now = Timeval()
     libc.gettimeofday(ctypes.byref(now), None)
     entropy = ctypes.create_string_buffer(8)
     libc.getrandom(entropy, 8, 0)
+    by_number = ctypes.create_string_buffer(8)
+    assert libc.syscall(GETRANDOM, by_number, ctypes.c_long(8), 0) == 8
     assert early() == asyncio.get_running_loop().time(), (early(), asyncio.get_running_loop().time())
     assert libc.nanosleep(ctypes.byref(Timeval(0, 1)), None) == -1
-    return now.seconds, now.microseconds, entropy.raw, os.urandom(4)
+    return now.seconds, now.microseconds, entropy.raw, by_number.raw, os.urandom(4)
 world = World(1)
 host = SimNetwork(world).add_host("h", drift_ppm=-200_000, wall_offset_us=5_000_000)
 task = host.spawn(probe())
