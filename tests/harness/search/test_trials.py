@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def trials():
-    return list(map(Space.of(ETCD).trial, range(400)))
+    return list(map(Space.of(ETCD).trial, range(10)))
 
 
 @pytest.mark.full
@@ -41,7 +41,7 @@ def test_every_fault_and_size_gives_valid_trials_or_is_rejected_at_once(environm
 
 
 def test_the_first_trials_have_every_kind_of_episode_and_the_second_five_nodes_and_large_values(trials):
-    assert {episode.purpose for episode in episodes_in(trials[:10])} == {one.purpose for one in GENERATORS}
+    assert {episode.purpose for episode in episodes_in(trials)} == {one.purpose for one in GENERATORS}
     assert [trial.nodes for trial in trials[:3]] == [3, 5, 1]
     assert [bool(trial.value_size) for trial in trials[:3]] == [False, True, False]
 

@@ -111,9 +111,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def to_data(self) -> dict[str, Any]:
         """Return the trigger as plain data for JSON or TOML. Fields that have their default value are omitted."""
         # msgspec's `omit_defaults` compares by identity, which a value loses on its way from a worker process.
-        defaults = {field.name: field.default for field in msgspec.structs.fields(self)}
         data: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(self))
-        return {name: value for name, value in data.items() if value != defaults[name]}
+        return {name: value for name, value in data.items() if value != _DEFAULTS[name]}
 
     @property
     def needs(self) -> str:
@@ -142,6 +141,9 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.leader_change:
             return "the failover of some episodes, because no other leader was elected in time"
         return f"a fault at a log line that matches {self.log!r} in some episodes, which had none" if self.log else ""
+
+
+_DEFAULTS = {field.name: field.default for field in msgspec.structs.fields(Trigger)}
 
 
 @dataclass(frozen=True, slots=True)

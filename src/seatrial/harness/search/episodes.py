@@ -87,7 +87,8 @@ def _generators_of(turn: Turn, scope: Scope) -> list[Generator]:
     possible = _possible(scope)
     if not possible:
         return []
-    order = _cycle(_possible(_with_operations(scope, sent=True)) if turn.has_operations else possible)
+    omits_operations = turn.has_operations and not scope.setting.has_operations
+    order = _cycle(_possible(_with_operations(scope, sent=True)) if omits_operations else possible)
     *starts, length = accumulate((generator.cost for generator in order), initial=0)
     # Episodes with large values cost more. A stretch that is as long as the costliest turn always has one.
     used = max(SMALL, turn.size // 2) if turn.is_brief or scope.setting.has_large_values else turn.size
@@ -98,7 +99,7 @@ def _generators_of(turn: Turn, scope: Scope) -> list[Generator]:
         return [by_start[position % length] for position in positions if position % length in by_start]
 
     due = beginning_in(range(first, first + used))
-    if scope.setting.has_operations and not turn.is_brief:
+    if scope.setting.has_operations and turn.without_operations and not turn.is_brief:
         earlier = beginning_in(range(first - turn.without_operations * turn.size, first))
         passed_over = set(earlier) - {*due, *_possible(_with_operations(scope, sent=False))}
         due += passed_over
