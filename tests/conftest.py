@@ -1,6 +1,4 @@
-"""What all tests share: Hypothesis without a time limit an example, because this machine may be busy, gRPC that leaves
-forks alone, a garbage collector that does not look through thousands of tests again and again, and a process that is
-the same for each."""
+"""The settings that all tests share, and the options that select samples and shards of them."""
 
 from __future__ import annotations
 
@@ -18,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 # Nodes are forked from this process, and gRPC's handlers for that can hang in the child before it becomes a node.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -26,9 +25,11 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# In CI the same examples every time: a red build is then about the change, and a seed found elsewhere becomes a test.
-settings.register_profile("seatrial", deadline=None, print_blob=True, derandomize=bool(os.environ.get("CI")))
+# Each test gets the same examples every time. Hypothesis would also draw the constants of all imported modules, which
+# depend on the tests that the worker has run before. It has no setting for that.
+settings.register_profile("seatrial", deadline=None, print_blob=True, derandomize=True)
 settings.load_profile("seatrial")
+providers._get_local_constants = lambda: providers._local_constants
 
 # What is imported and collected stays: to look through it takes a seventh of collecting, and a tenth of the tests.
 gc.disable()

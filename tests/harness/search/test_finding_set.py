@@ -31,7 +31,7 @@ def listed(findings):
 
 
 @pytest.mark.slow
-@settings(max_examples=60, derandomize=True, deadline=None)
+@settings(max_examples=60)
 @given(
     st.lists(
         st.tuples(st.lists(st.sampled_from(SIGNATURES), max_size=3, unique=True), kinds, st.booleans()), max_size=6

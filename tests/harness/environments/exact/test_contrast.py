@@ -14,7 +14,7 @@ LOST, STALE, HANG = map(Signature, ("lost-write", "nonlinearizable", "no-recover
 runs = st.lists(st.tuples(st.sets(st.sampled_from([LOST, STALE, HANG])), st.sets(st.integers(0, 4))), max_size=9)
 
 
-@settings(max_examples=40, derandomize=True, deadline=None)
+@settings(max_examples=40)
 @given(runs)
 def test_the_scores_are_those_of_the_definition(runs):
     contrast = Contrast()

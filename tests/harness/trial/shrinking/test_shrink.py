@@ -30,7 +30,7 @@ def needing(*needed, share=1.0):
     return rule
 
 
-@settings(max_examples=25, derandomize=True, deadline=None)
+@settings(max_examples=25)
 @given(
     st.lists(st.sampled_from(KINDS), min_size=1, max_size=12),
     st.sampled_from([planned, storming]),
