@@ -35,7 +35,7 @@ check: lint      ## lint, types and the tests that start no process
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
 test: $(STAMP)   ## the main test suite, real processes included (under 4 minutes on two cores)
-	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
+	$(BIN)/pytest -q -n 3 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
 test-rest: $(STAMP) ## what `make test` omitted or skipped, with a sample of the `sampled` tests and variants; ARGS are passed to pytest
 	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly' --sample 40 --remainder=$(SKIPPED) --durations 25 $(ARGS)

@@ -196,6 +196,7 @@ def test_the_oldest_outage_ends_for_a_majority_and_a_storm_without_commits_has_n
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(("standstill", "links_cut"), [(100, 0), (None, 4)])
 def test_an_outage_ends_if_a_connected_majority_makes_no_progress(standstill, links_cut):
     async def script(cluster, until):
@@ -209,6 +210,7 @@ def test_an_outage_ends_if_a_connected_majority_makes_no_progress(standstill, li
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_storm_without_writes_ends_its_slowdown_and_then_itself():
     async def script(cluster, until):
         await until("heal", 1)
@@ -221,6 +223,7 @@ def test_a_storm_without_writes_ends_its_slowdown_and_then_itself():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(("restart_share", "kills"), [(1e-9, 1), (None, 2)])
 def test_no_process_is_stopped_once_restarts_have_used_their_share(restart_share, kills, durable):
     async def script(cluster, until):
@@ -236,6 +239,7 @@ def test_no_process_is_stopped_once_restarts_have_used_their_share(restart_share
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_rule_for_followers_spares_the_leader():
     async def script(cluster, until):
         elect(cluster, 1)
@@ -248,6 +252,7 @@ def test_a_rule_for_followers_spares_the_leader():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_rare_log_line_is_a_cue_and_a_fault_can_hit_one_link():
     async def script(cluster, until):
         with cluster.log_files(2)[1].open("a") as log:
@@ -260,6 +265,7 @@ def test_a_rare_log_line_is_a_cue_and_a_fault_can_hit_one_link():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_crash_that_is_slow_to_begin_keeps_other_crashes_from_its_nodes(durable):
     async def script(cluster, until):
         elect(cluster, 1)
@@ -277,6 +283,7 @@ def test_a_crash_that_is_slow_to_begin_keeps_other_crashes_from_its_nodes(durabl
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_storm_pauses_until_a_write_is_acknowledged():
     async def script(cluster, until):
         await asyncio.sleep(0.7)
@@ -292,6 +299,7 @@ def test_a_storm_pauses_until_a_write_is_acknowledged():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_storm_spares_a_majority_that_a_checker_may_assume():
     async def script(cluster, until):
         await until("inject", 1)
@@ -323,6 +331,7 @@ def test_a_log_line_that_triggers_a_fault_is_quoted_from_its_message(template, m
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_seats_of_a_script_are_counted_from_the_leader_at_its_start():
     async def script(cluster, until):
         await until("inject", 2)
